@@ -25,7 +25,7 @@ const SECOND_FAST: Config = Config { name: "the second clock fast, the first slo
 const CRASH: Config = Config { name: "a crash", surprises: 2, crashes: 1, ..EVEN };
 /// The shortest way to two survivors takes 10 ticks from there.
 const HEARD: Config =
-    Config { name: "a record is taken back", ticks: 10, surprises: 3, crashes: 1, heard: true, ..EVEN };
+    Config { name: "a decision is withdrawn", ticks: 10, surprises: 3, crashes: 1, heard: true, ..EVEN };
 const FORGETS: Config = Config { name: "the router restarts", surprises: 3, forgets: 1, ..EVEN };
 
 fn cut(config: &Config) -> Config {

@@ -46,7 +46,7 @@ const MOVING_ELECTORS: Config = Config {
 
 /// Two nodes vote and grant, and have lost each other: one of them may go on alone.
 const PAIR: Config = Config {
-    name: "one of two goes on",
+    name: "takeover",
     nodes: 2,
     voters: 0b11,
     electors: 2,
@@ -62,7 +62,7 @@ const PAIR: Config = Config {
 
 /// The first node may go on, and opens what the second one had.
 const OPENS: Config = Config {
-    name: "one of two goes on, its peer had everything",
+    name: "takeover, peer owns all buckets",
     owners: [1, 1],
     leased: 0b10,
     leaders: 0b01,
@@ -74,7 +74,7 @@ const OPENS: Config = Config {
 
 /// The first node leads and lets a third one vote.
 const THIRD_VOTES: Config = Config {
-    name: "one of two goes on, a third is to vote",
+    name: "takeover, third voter added",
     nodes: 3,
     history: &[Intent::Move(1, 1)],
     log: 5,
@@ -85,7 +85,7 @@ const THIRD_VOTES: Config = Config {
 
 /// The first node leads and lets a third one grant leases. There is nothing to cancel before that: it is elected.
 const THIRD_GRANTS: Config = Config {
-    name: "one of two goes on, a third is to grant",
+    name: "takeover, third elector added",
     nodes: 3,
     history: &[Intent::ElectorsCancel],
     log: 4,
@@ -109,7 +109,7 @@ pub const ALONE: [(Config, &[Reached]); 7] = [
     (OPENS, &[Reached::OpenedAlone, Reached::Expired, Reached::FromRecord, Reached::Resumed]),
     (
         Config {
-            name: "one of two goes on, a bucket between them",
+            name: "takeover, a bucket moves between them",
             owners: [0, 0],
             history: &[Intent::ElectorsCancel],
             leased: 0b01,
@@ -125,7 +125,7 @@ pub const ALONE: [(Config, &[Reached]); 7] = [
     ),
     (
         Config {
-            name: "one of two goes on, a third had everything",
+            name: "takeover, third node owns all buckets",
             nodes: 3,
             owners: [2, 2],
             leased: 0b100,
@@ -138,7 +138,7 @@ pub const ALONE: [(Config, &[Reached]); 7] = [
     (THIRD_VOTES, &[Reached::Ineligible, Reached::LongerLog, Reached::TakenOver, Reached::VotersChanged]),
     (
         Config {
-            name: "one of two goes on, a third votes no more",
+            name: "takeover, third voter removed",
             voters: 0b111,
             voter_changes: &[0b011],
             ..THIRD_VOTES
