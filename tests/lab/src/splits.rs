@@ -49,7 +49,7 @@ pub fn note(path: &Path, row: Row) -> Result<()> {
 /// The rows as a table in Markdown.
 #[must_use]
 pub fn table(rows: &[Row]) -> String {
-    let head = "| cluster | what happens | who serves meanwhile | taken over after | whole again after |\n|---|---|---|---|---|\n";
+    let head = "| cluster | fault | served during the fault by | failover time | recovery time |\n|---|---|---|---|---|\n";
     rows.iter().fold(head.to_owned(), |mut text, row| {
         let Row { cluster, case, outcome, taken_over_ms, whole_ms } = row;
         let taken = taken_over_ms.map_or("-".to_owned(), |ms| format!("{ms} ms"));
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     fn row(cluster: &str, case: &str, taken_over_ms: Option<u64>) -> Row {
-        let outcome = "the other one".to_owned();
+        let outcome = "one server".to_owned();
         Row { cluster: cluster.into(), case: case.into(), outcome, taken_over_ms, whole_ms: 1_960 }
     }
 
@@ -82,7 +82,7 @@ mod tests {
     fn the_table_has_a_line_per_row() {
         let text = table(&[row("a", "x", Some(120)), row("a", "y", None)]);
         assert_eq!(text.lines().count(), 4);
-        assert!(text.contains("| a | x | the other one | 120 ms | 1.9 s |\n"), "{text}");
-        assert!(text.ends_with("| a | y | the other one | - | 1.9 s |\n"), "{text}");
+        assert!(text.contains("| a | x | one server | 120 ms | 1.9 s |\n"), "{text}");
+        assert!(text.ends_with("| a | y | one server | - | 1.9 s |\n"), "{text}");
     }
 }

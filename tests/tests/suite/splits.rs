@@ -69,7 +69,7 @@ fn nothing(_: &Farm) -> Result<()> {
 }
 
 impl Two {
-    const NAME: &str = "2 servers, a router decides";
+    const NAME: &str = "2 servers and a tie-break";
 
     fn up(prefix: &str) -> Result<Self> {
         Self::with(prefix, &[])
@@ -124,11 +124,11 @@ impl Two {
 #[test]
 fn two_servers_and_one_is_lost() -> Result<()> {
     let two = Two::up("split-lost")?;
-    let other = "the other one";
+    let other = "the other server";
     let Roles { leader, follower } = two.roles()?;
     let these = |place| Expected::These(vec![place]);
     two.run(
-        ("the leader loses its power", other),
+        ("the leader loses power", other),
         these(follower),
         &[leader],
         &|farm| farm.power_off(leader),
@@ -144,7 +144,7 @@ fn two_servers_and_one_is_lost() -> Result<()> {
     )?;
     let Roles { leader, follower } = two.roles()?;
     two.run(
-        ("the leader's daemon stands still", other),
+        ("the leader's daemon is frozen", other),
         these(follower),
         &[],
         &|farm| farm.freeze(leader),
@@ -164,23 +164,31 @@ fn two_servers_and_one_is_lost() -> Result<()> {
 fn two_servers_that_do_not_hear_each_other() -> Result<()> {
     let two = Two::up("split-two")?;
     let with_router = |place| [&BETWEEN[..], &both_ways(ROUTER, place)].concat();
-    two.block(("neither hears the other; both reach the router", "one of them"), Expected::One, &BETWEEN)?;
+    two.block(("the servers lose contact; both reach the router", "one server"), Expected::One, &BETWEEN)?;
     let Roles { leader, follower } = two.roles()?;
-    let only = "neither hears the other; only the leader reaches the router";
+    let only = "the servers lose contact; only the leader reaches the router";
     two.block((only, "the leader"), Expected::These(vec![leader]), &with_router(follower))?;
     let Roles { leader, follower } = two.roles()?;
-    let only = "neither hears the other; only the follower reaches the router";
+    let only = "the servers lose contact; only the follower reaches the router";
     two.block((only, "the follower"), Expected::These(vec![follower]), &with_router(leader))?;
     let none = apart(&[&[ONE], &[TWO], &[ROUTER]]);
-    two.block(("neither hears the other or the router", "nobody"), Expected::Nobody, &none)?;
+    two.block(
+        ("the servers lose contact with each other and the router", "no server"),
+        Expected::Nobody,
+        &none,
+    )?;
     let Roles { leader, follower } = two.roles()?;
     two.block(
-        ("the leader does not hear the follower", "one of them"),
+        ("packets from the follower to the leader are lost", "one server"),
         Expected::One,
         &[(follower, leader)],
     )?;
     let Roles { leader, follower } = two.roles()?;
-    two.block(("the follower does not hear the leader", "one of them"), Expected::One, &[(leader, follower)])
+    two.block(
+        ("packets from the leader to the follower are lost", "one server"),
+        Expected::One,
+        &[(leader, follower)],
+    )
 }
 
 #[test]
@@ -196,16 +204,16 @@ fn two_servers_and_a_cable_that_comes_and_goes() -> Result<()> {
         }
         Ok(())
     };
-    let what = ("the cable between them comes and goes", "both, or one of them; both when it stays");
+    let what = ("the link between the servers flaps", "one or both; both once the link is stable");
     two.run(what, Expected::Everybody, &[], &flap, &nothing)
 }
 
 #[test]
 fn two_servers_and_the_router_fails() -> Result<()> {
     let two = Two::up("split-rout")?;
-    let (undisturbed, one) = (Expected::Undisturbed, "one of them");
+    let (undisturbed, one) = (Expected::Undisturbed, "one server");
     let dies: &dyn Fn(&Farm) -> Result<()> = &|farm| farm.cut(ROUTER);
-    two.run(("the router dies", "both"), undisturbed.clone(), &[], dies, &|farm| farm.heal(ROUTER))?;
+    two.run(("the router fails", "both"), undisturbed.clone(), &[], dies, &|farm| farm.heal(ROUTER))?;
     two.run(("the router restarts", "both"), undisturbed, &[], &|farm| restart_router(farm), &nothing)?;
     let heal: &dyn Fn(&Farm) -> Result<()> = &|farm| farm.unblock(&BETWEEN);
     let later = |farm: &Farm| {
@@ -214,7 +222,7 @@ fn two_servers_and_the_router_fails() -> Result<()> {
         restart_router(farm)
     };
     two.run(
-        ("neither hears the other, and later the router restarts", one),
+        ("the servers lose contact, and later the router restarts", one),
         Expected::One,
         &[],
         &later,
@@ -225,7 +233,7 @@ fn two_servers_and_the_router_fails() -> Result<()> {
         (0..20).try_for_each(|_| forget(farm))
     };
     two.run(
-        ("neither hears the other, and the router forgets its neighbours", one),
+        ("the servers lose contact, and the router flushes its neighbour table", one),
         Expected::One,
         &[],
         &forgets,
@@ -240,7 +248,7 @@ fn two_servers_and_the_router_fails() -> Result<()> {
         farm.namespace(Place::Client).ip(&format!("addr del {address}\n"))?;
         farm.unblock(&BETWEEN)
     };
-    let what = ("neither hears the other; another machine has the router's address too", one);
+    let what = ("the servers lose contact; another machine has the router's address too", one);
     two.run(what, Expected::One, &[], &twice, &once)
 }
 
@@ -250,11 +258,11 @@ fn two_servers_and_the_router_is_no_help() -> Result<()> {
     let leader = two.roles()?.leader;
     let strike = |farm: &Farm| farm.cut(ROUTER).and_then(|()| farm.power_off(leader));
     let mend = |farm: &Farm| farm.heal(ROUTER).and_then(|()| farm.power_on(leader));
-    let case = "the router is dead, and the leader loses its power";
-    two.run((case, "nobody, until the other one is there"), Expected::Nobody, &[leader], &strike, &mend)?;
+    let case = "the router is down, and the leader loses power";
+    two.run((case, "no server, until the peer returns"), Expected::Nobody, &[leader], &strike, &mend)?;
     let Roles { leader, follower } = two.roles()?;
     let mute = [&BETWEEN[..], &[(leader, ROUTER)]].concat();
-    let case = "neither hears the other, and the router does not hear the leader";
+    let case = "the servers lose contact, and packets from the leader to the router are lost";
     two.block((case, "the follower"), Expected::These(vec![follower]), &mute)
 }
 
@@ -263,10 +271,10 @@ fn two_servers_start_again_one_after_the_other() -> Result<()> {
     let two = Two::up("split-pow")?;
     let Roles { leader, follower } = two.roles()?;
     let off = |farm: &Farm| PAIR.iter().try_for_each(|place| farm.power_off(*place));
-    let (waits, nobody) = ("nobody, until the other one is there", Expected::Nobody);
+    let (waits, nobody) = ("no server, until the peer returns", Expected::Nobody);
     for (first, second, case) in [
-        (leader, follower, "both lose their power; the leader starts alone"),
-        (follower, leader, "both lose their power; the follower starts alone"),
+        (leader, follower, "both lose power; the leader starts alone"),
+        (follower, leader, "both lose power; the follower starts alone"),
     ] {
         let strike = |farm: &Farm| off(farm).and_then(|()| farm.power_on(first));
         let mend = |farm: &Farm| farm.power_on(second);
@@ -278,17 +286,17 @@ fn two_servers_start_again_one_after_the_other() -> Result<()> {
         farm.await_sole_owner(&[follower])?;
         farm.power_off(follower)
     };
-    let case = "one is lost, the survivor loses its power too; it starts alone";
+    let case = "one server fails, the survivor loses power too; it starts alone";
     let strike = |farm: &Farm| alone(farm).and_then(|()| farm.power_on(follower));
     let survivor = Expected::These(vec![follower]);
-    two.run((case, "it, as before"), survivor, &[leader], &strike, &|farm| farm.power_on(leader))?;
+    two.run((case, "the survivor"), survivor, &[leader], &strike, &|farm| farm.power_on(leader))?;
     let Roles { leader, follower } = two.roles()?;
     let alone = |farm: &Farm| {
         farm.power_off(leader)?;
         farm.await_sole_owner(&[follower])?;
         farm.power_off(follower)
     };
-    let case = "one is lost, the survivor loses its power too; the other one starts alone";
+    let case = "one server fails, the survivor loses power too; its peer starts alone";
     let strike = |farm: &Farm| alone(farm).and_then(|()| farm.power_on(leader));
     two.run((case, waits), nobody, &[follower], &strike, &|farm| farm.power_on(follower))
 }
@@ -297,8 +305,8 @@ fn two_servers_start_again_one_after_the_other() -> Result<()> {
 fn two_servers_that_may_serve_when_they_start_alone() -> Result<()> {
     let two = Two::with("split-alon", &["--start-alone=5s"])?;
     for case in [
-        "both lose their power; the leader starts alone, where that may serve (--start-alone)",
-        "both lose their power; the follower starts alone, where that may serve (--start-alone)",
+        "both lose power; the leader starts alone (--start-alone)",
+        "both lose power; the follower starts alone (--start-alone)",
     ] {
         let (lone, other) = two.named(case)?;
         let strike = |farm: &Farm| {
@@ -314,7 +322,7 @@ fn two_servers_that_may_serve_when_they_start_alone() -> Result<()> {
             Ok(())
         };
         let mend = |farm: &Farm| farm.power_on(other);
-        let outcome = (case, "it, after the time that was set");
+        let outcome = (case, "that server, after the configured wait");
         two.run(outcome, Expected::These(vec![lone]), &[other], &strike, &mend)?;
     }
     let strike = |farm: &Farm| {
@@ -325,14 +333,10 @@ fn two_servers_that_may_serve_when_they_start_alone() -> Result<()> {
         PAIR.iter().try_for_each(|place| farm.start_nginx(*place).map(drop))?;
         PAIR.iter().try_for_each(|place| farm.start_farmd(*place).map(drop))
     };
-    let case = "both lose their power, and start without hearing each other (--start-alone)";
-    two.run(
-        (case, "one of them, after twice the time that was set"),
-        Expected::One,
-        &[],
-        &strike,
-        &|farm| farm.unblock(&BETWEEN),
-    )?;
+    let case = "both lose power, and start without contact (--start-alone)";
+    two.run((case, "one server, after twice the configured wait"), Expected::One, &[], &strike, &|farm| {
+        farm.unblock(&BETWEEN)
+    })?;
     let Roles { leader, follower } = two.roles()?;
     let strike = |farm: &Farm| {
         farm.power_off(leader)?;
@@ -346,7 +350,7 @@ fn two_servers_that_may_serve_when_they_start_alone() -> Result<()> {
         sleep(Duration::from_secs(12));
         Ok(())
     };
-    let case = "one is lost, and starts again without hearing the survivor (--start-alone)";
+    let case = "one server fails, and restarts without contact with the survivor (--start-alone)";
     let survivor = Expected::These(vec![follower]);
     two.run((case, "the survivor"), survivor, &[leader], &strike, &|farm| farm.unblock(&BETWEEN))
 }
@@ -356,8 +360,8 @@ fn two_servers_that_may_serve_when_they_start_alone() -> Result<()> {
 fn two_servers_and_the_router_comes_back_too_late() -> Result<()> {
     let two = Two::with("split-late", &["--start-alone=5s"])?;
     for case in [
-        "the router is dead, the leader loses its power, the router is back (--start-alone)",
-        "the router is dead, the follower loses its power, the router is back (--start-alone)",
+        "the router is down, the leader loses power, the router is back (--start-alone)",
+        "the router is down, the follower loses power, the router is back (--start-alone)",
     ] {
         let (lost, left) = two.named(case)?;
         let strike = |farm: &Farm| {
@@ -367,7 +371,7 @@ fn two_servers_and_the_router_comes_back_too_late() -> Result<()> {
             farm.await_event(left, "contest_lost", known)?;
             farm.heal(ROUTER)
         };
-        let outcome = (case, "the other one, after the time that was set");
+        let outcome = (case, "the other server, after the configured wait");
         two.run(outcome, Expected::These(vec![left]), &[lost], &strike, &|farm| farm.power_on(lost))?;
     }
     Ok(())
@@ -387,11 +391,11 @@ fn two_servers_and_a_survivor_that_was_away() -> Result<()> {
     for ((leave, come), case) in [
         (
             off,
-            "the survivor is off, the other one starts alone; the survivor starts without hearing it (--start-alone)",
+            "the survivor is off, its peer starts alone; the survivor starts without contact (--start-alone)",
         ),
         (
             still,
-            "the survivor stands still, the other one starts alone; the survivor goes on without hearing it (--start-alone)",
+            "the survivor is frozen, its peer starts alone; the survivor resumes without contact (--start-alone)",
         ),
     ] {
         let Roles { leader, follower } = two.roles()?;
@@ -408,7 +412,7 @@ fn two_servers_and_a_survivor_that_was_away() -> Result<()> {
             Ok(())
         };
         let other = Expected::These(vec![leader]);
-        two.run((case, "the other one"), other, &[], &strike, &|farm| farm.unblock(&BETWEEN))?;
+        two.run((case, "the other server"), other, &[], &strike, &|farm| farm.unblock(&BETWEEN))?;
     }
     Ok(())
 }
@@ -430,8 +434,9 @@ fn two_servers_and_the_survivor_dies_in_the_middle() -> Result<()> {
             farm.start_farmd(follower)?;
             farm.power_on(leader)
         };
-        let case = "one loses its power; the other one's daemon dies at every step of the take-over; both start again";
-        two.run((case, "one of them, or nobody; both again"), Expected::Everybody, &[], &strike, &nothing)?;
+        let case =
+            "one server loses power; its peer's daemon dies at every step of the takeover; both start again";
+        two.run((case, "one server or none, then both"), Expected::Everybody, &[], &strike, &nothing)?;
     }
     Ok(())
 }
@@ -521,30 +526,26 @@ impl Several {
 #[test]
 fn two_servers_and_a_witness_lose_one() -> Result<()> {
     let trio = Several::with_witness("split-wit")?;
-    trio.lose(("the leader loses its power", "the other one"), trio.roles()?.0)?;
-    trio.lose(("the follower loses its power", "the other one"), trio.roles()?.1[0])?;
+    trio.lose(("the leader loses power", "the other server"), trio.roles()?.0)?;
+    trio.lose(("the follower loses power", "the other server"), trio.roles()?.1[0])?;
     let lone: [&[Place]; 2] = [&[WITNESS], &PAIR];
-    trio.apart(("the servers do not hear the witness", "both"), Expected::Undisturbed, &lone)
+    trio.apart(("the servers lose contact with the witness", "both"), Expected::Undisturbed, &lone)
 }
 
 #[test]
 fn two_servers_and_a_witness_split() -> Result<()> {
     let trio = Several::with_witness("split-wits")?;
-    trio.block(
-        ("the servers do not hear each other; both hear the witness", "one of them"),
-        Expected::One,
-        &BETWEEN,
-    )?;
+    trio.block(("the servers lose contact; both reach the witness", "one server"), Expected::One, &BETWEEN)?;
     let (leader, others) = trio.roles()?;
-    let what = ("the leader and the witness do not hear each other", "both");
+    let what = ("the leader and the witness lose contact", "both");
     trio.block(what, Expected::Undisturbed, &both_ways(leader, WITNESS))?;
-    let what = ("the follower and the witness do not hear each other", "both");
+    let what = ("the follower and the witness lose contact", "both");
     trio.block(what, Expected::Undisturbed, &both_ways(others[0], WITNESS))?;
     let (leader, others) = trio.roles()?;
     let groups: [&[Place]; 2] = [&[leader], &[others[0], WITNESS]];
-    trio.apart(("the leader hears nobody", "the other one"), Expected::These(others.clone()), &groups)?;
+    trio.apart(("the leader is isolated", "the other server"), Expected::These(others.clone()), &groups)?;
     let groups: [&[Place]; 3] = [&[ONE], &[TWO], &[WITNESS]];
-    trio.apart(("nobody hears anybody", "nobody"), Expected::Nobody, &groups)
+    trio.apart(("all nodes are isolated", "no server"), Expected::Nobody, &groups)
 }
 
 #[test]
@@ -552,28 +553,28 @@ fn three_servers_split_in_two_and_in_three() -> Result<()> {
     let three = Several::of("split-three", 3, "3 servers")?;
     let (leader, others) = three.roles()?;
     let rest = Expected::These(others.clone());
-    three.apart(("the leader is alone", "the other two"), rest, &[&[leader], &others])?;
+    three.apart(("the leader is isolated", "the other two"), rest, &[&[leader], &others])?;
     let (leader, others) = three.roles()?;
     let kept = [leader, others[0]];
     let rest = Expected::These(kept.to_vec());
-    three.apart(("a follower is alone", "the other two"), rest, &[&[others[1]], &kept])?;
+    three.apart(("a follower is isolated", "the other two"), rest, &[&[others[1]], &kept])?;
     let (leader, others) = three.roles()?;
     let groups: [&[Place]; 3] = [&[leader], &[others[0]], &[others[1]]];
-    three.apart(("all are alone", "nobody"), Expected::Nobody, &groups)
+    three.apart(("all nodes are isolated", "no server"), Expected::Nobody, &groups)
 }
 
 #[test]
 fn three_servers_and_some_do_not_hear_some() -> Result<()> {
     let three = Several::of("split-part", 3, "3 servers")?;
     let (_, others) = three.roles()?;
-    let what = ("two followers do not hear each other", "all");
+    let what = ("two followers lose contact", "all");
     three.block(what, Expected::Undisturbed, &both_ways(others[0], others[1]))?;
     let (leader, others) = three.roles()?;
-    let what = ("the leader hears nobody, and is heard", "the other two");
+    let what = ("the leader can send but not receive", "the other two");
     let deaf = others.iter().map(|other| (*other, leader)).collect::<Vec<_>>();
     three.block(what, Expected::These(others), &deaf)?;
     let (leader, others) = three.roles()?;
-    let what = ("the leader is not heard, and hears", "the other two");
+    let what = ("the leader can receive but not send", "the other two");
     let mute = others.iter().map(|other| (leader, *other)).collect::<Vec<_>>();
     three.block(what, Expected::These(others), &mute)
 }
@@ -582,8 +583,7 @@ fn three_servers_and_some_do_not_hear_some() -> Result<()> {
 fn three_servers_and_a_follower_does_not_hear_the_leader() -> Result<()> {
     let three = Several::of("split-tri", 3, "3 servers")?;
     let (leader, others) = three.roles()?;
-    let what =
-        ("the leader and a follower do not hear each other; both hear the third", "the leader and the third");
+    let what = ("the leader and a follower lose contact; both reach the third", "the leader and the third");
     three.block(what, Expected::These(vec![leader, others[1]]), &both_ways(leader, others[0]))
 }
 
@@ -592,15 +592,19 @@ fn five_servers_in_two_parts() -> Result<()> {
     let five = Several::of("split-five", 5, "5 servers")?;
     let (leader, others) = five.roles()?;
     let rest = Expected::These(others.clone());
-    five.apart(("1 and 4, the leader alone", "the four"), rest, &[&[leader], &others])?;
+    five.apart(("split into 1 and 4, the leader isolated", "the group of 4"), rest, &[&[leader], &others])?;
     let (leader, others) = five.roles()?;
     let (few, many) = ([leader, others[0]], &others[1..]);
     let rest = Expected::These(many.to_vec());
-    five.apart(("2 and 3, the leader among the two", "the three"), rest, &[&few, many])?;
+    five.apart(("split into 2 and 3, the leader among the two", "the group of 3"), rest, &[&few, many])?;
     let (leader, others) = five.roles()?;
     let many = [leader, others[0], others[1]];
     let rest = Expected::These(many.to_vec());
-    five.apart(("2 and 3, the leader among the three", "the three"), rest, &[&others[2..], &many])
+    five.apart(
+        ("split into 2 and 3, the leader among the three", "the group of 3"),
+        rest,
+        &[&others[2..], &many],
+    )
 }
 
 #[test]
@@ -609,14 +613,14 @@ fn five_servers_in_more_parts() -> Result<()> {
     let (leader, others) = five.roles()?;
     let many = [leader, others[0], others[1]];
     let groups: [&[Place]; 3] = [&many, &others[2..3], &others[3..]];
-    five.apart(("3, 1 and 1", "the three"), Expected::These(many.to_vec()), &groups)?;
+    five.apart(("split into 3, 1 and 1", "the group of 3"), Expected::These(many.to_vec()), &groups)?;
     let (leader, others) = five.roles()?;
     let groups: [&[Place]; 3] = [&[leader, others[0]], &others[1..3], &others[3..]];
-    five.apart(("2, 2 and 1", "nobody"), Expected::Nobody, &groups)?;
+    five.apart(("split into 2, 2 and 1", "no server"), Expected::Nobody, &groups)?;
     let (leader, others) = five.roles()?;
     let groups: [&[Place]; 4] = [&[leader, others[0]], &others[1..2], &others[2..3], &others[3..]];
-    five.apart(("2, 1, 1 and 1", "nobody"), Expected::Nobody, &groups)?;
+    five.apart(("split into 2, 1, 1 and 1", "no server"), Expected::Nobody, &groups)?;
     let (leader, others) = five.roles()?;
     let groups: [&[Place]; 5] = [&[leader], &others[..1], &others[1..2], &others[2..3], &others[3..]];
-    five.apart(("all alone", "nobody"), Expected::Nobody, &groups)
+    five.apart(("all nodes are isolated", "no server"), Expected::Nobody, &groups)
 }
