@@ -1,4 +1,4 @@
-//! Which buckets take which step now.
+//! Selects the buckets that are ready for the next step of a change: Prepare, Move, Activate or Settle.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +10,14 @@ use crate::model::{BucketSet, Membership, Module, ModuleName, Node, Phase, Readi
 use crate::planner::{Claim, plan};
 use crate::time::Span;
 
-/// Renewals that a step waits for the rest of its change (fast: 50 ms), so that one entry serves all of it.
+/// Renewals that a step waits for the other buckets of its change (fast: 50 ms), so that one entry covers them all.
 const GATHER_RENEWALS: u64 = 2;
 /// Renewals after which the buckets without request sockets stop waiting for those that have some (fast: 200 ms).
 const REQUESTS_RENEWALS: u64 = 8;
 /// Renewals between two Activates, and between two Settles, of parts of one change (fast: 1 s).
 const PART_RENEWALS: u64 = 40;
 
-/// What a plan depends on: while it stays the same, so does the plan.
+/// The inputs of a plan. The plan need not be recomputed while they are unchanged.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) struct PlanKey {
     epoch: Epoch,
@@ -52,7 +52,7 @@ impl View<'_> {
         self.moving(transfers)
     }
 
-    /// The second step of a planned change: the new owner knows of it.
+    /// The second step of a planned change, once the new owner has reported Prepare.
     pub(super) fn move_prepared(&self) -> Option<Body> {
         let mut transfers = Vec::new();
         for (name, module, groups) in self.modules() {
@@ -71,8 +71,8 @@ impl View<'_> {
         if transfers.is_empty() { None } else { self.moving(transfers) }
     }
 
-    /// The third step: nobody else accepts, and the previous owner has no handshake half done and no connected UDP
-    /// socket. True when it is a part of a change whose rest still waits.
+    /// The third step, once no other node accepts and the previous owner has no half-open connection and no connected
+    /// UDP socket. The flag is true if other buckets of the change still wait.
     pub(super) fn activate(&self) -> Option<(Body, bool)> {
         let paused = self.now.since(self.controller.activated_part) < self.renewals(PART_RENEWALS);
         let mut part = false;
@@ -83,7 +83,7 @@ impl View<'_> {
                 let found: Option<Vec<Evidence>> =
                     group.state.pending.iter().map(|p| self.evidence(p)).collect();
                 let Some(found) = found else { continue };
-                // One that lost its lease finishes no handshake: there is nothing to wait for.
+                // A node without a lease completes no handshake, so there is nothing to wait for.
                 let expired = found.iter().any(|e| matches!(e, Evidence::Expired { .. }));
                 let ready = if expired { group.buckets.iter().collect() } else { self.released(name, group) };
                 let whole = ready.len() == group.buckets.len();
@@ -101,7 +101,7 @@ impl View<'_> {
         (!evidence.is_empty()).then_some((Body::Activate { buckets, evidence }, part))
     }
 
-    /// The last step; true when it is a part of a change whose rest still drains.
+    /// The last step. The flag is true if other buckets of the change are still draining.
     pub(super) fn settle(&self) -> Option<(Body, bool)> {
         let paused = self.now.since(self.controller.settled_part) < self.renewals(PART_RENEWALS);
         let mut picked = Picked::default();
@@ -119,7 +119,7 @@ impl View<'_> {
         picked.done().map(|list| (Body::Settle(list), part))
     }
 
-    /// Takes back what was prepared for a node that can no longer have it.
+    /// Cancels a Prepare whose new owner can no longer take the buckets.
     pub(super) fn cancel(&self) -> Option<Body> {
         let mut picked = Picked::default();
         for (name, module, groups) in self.modules() {
@@ -142,7 +142,7 @@ impl View<'_> {
         picked.done().map(Body::Cancel)
     }
 
-    /// The first step of a planned change; or, when there is none to make, what that was decided from.
+    /// The first step of a planned change. If no change is needed, returns the inputs of that decision instead.
     pub(super) fn prepare(&self) -> (Option<Body>, Option<PlanKey>) {
         let weights =
             self.modules().map(|(name, m, groups)| (name.clone(), self.weights(m, groups))).collect();
@@ -173,7 +173,7 @@ impl View<'_> {
         }
     }
 
-    /// Who takes over buckets that their owner cannot serve, and buckets that never had an owner.
+    /// New owners for buckets that their owner cannot serve, and for buckets that never had one.
     fn rescue(&self, name: &ModuleName, module: &Module, groups: &[Group]) -> Vec<Transfer> {
         if !groups.iter().any(|g| self.needs_rescue(module, g)) {
             return Vec::new();
@@ -201,13 +201,14 @@ impl View<'_> {
         transfers_of(name, module, moves)
     }
 
-    /// Whether nobody serves new flows of these buckets, or soon would. A leader that does not hear a majority of
-    /// the electors is itself the one that is cut off: what it proposed would only hurt when its network comes back.
+    /// Whether new flows of these buckets are, or will soon be, unserved. A leader without contact to a majority of the
+    /// electors is isolated itself, and its proposals would only do harm when its network returns.
     fn needs_rescue(&self, module: &Module, group: &Group) -> bool {
         group.state.loser().is_none_or(|n| !self.serves_module(module, n) && self.hears_majority())
     }
 
-    /// Who gets a bucket whose owner died in an open change: the other party, if it lives.
+    /// If the owner fails during an open change, the other node of that change gets the bucket, provided that it
+    /// serves.
     fn heir(&self, module: &Module, group: &Group) -> Option<NodeId> {
         let other = match group.state.phase {
             Phase::Stable => None,
@@ -217,8 +218,9 @@ impl View<'_> {
         other.filter(|n| self.serves_module(module, *n))
     }
 
-    /// With whom buckets wait that nobody can serve, while their owner goes: with the new self of one that was overruled, or
-    /// with anybody who stays, unless the owner was silent for a moment only, and serves them still.
+    /// Where to park buckets that no node can serve, so that their owner can be removed. Those of an overruled node go
+    /// to its new membership. Those of a leaving node go to any remaining server, unless the owner was only briefly
+    /// unreachable and still serves them.
     fn keeper(&self, module: &Module, group: &Group) -> Option<NodeId> {
         let owner = group.state.loser().and_then(|id| self.state.nodes.get(&id))?;
         let stays = |n: &&Node| n.role == Role::Server && n.membership == Membership::Member;
@@ -253,17 +255,16 @@ impl View<'_> {
         (plan(weights, &claims).into_iter().filter(|(b, _)| live(b)).collect(), waits)
     }
 
-    /// Buckets of a Move for whose new flows the previous owner need not be asked any more.
+    /// The buckets of a Move whose new flows no longer have to pass through the previous owner.
     fn released(&self, module: &ModuleName, group: &Group) -> Vec<usize> {
         let all = || group.buckets.iter().collect();
         let Some(previous) = group.state.previous else { return all() };
         let known_for = self.known_for(group.state.changed);
         let closed = group.state.phase == Phase::MoveClosed;
-        // An application that does not run finishes no handshake, whatever is left of it in the kernel; nor does one that
-        // its clients do not reach.
+        // A stopped or unreachable application completes no handshake, even if the kernel still has its sockets.
         let unable = |m: &Module| m.readiness(previous) == Readiness::Closed || self.is_cut_off(m, previous);
         let stopped = self.state.modules.get(module).is_some_and(unable);
-        // Who is silent for a moment has its half-open connections still.
+        // A briefly unreachable node still has its half-open connections, so wait until its lease has expired.
         if closed || stopped || self.has_lapsed(previous) {
             return all();
         }
@@ -281,7 +282,7 @@ impl View<'_> {
         if patient && clear.len() < group.buckets.len() { Vec::new() } else { clear }
     }
 
-    /// How long connections of `module` may stay with their previous node.
+    /// The drain timeout of `module`.
     fn drain_limit(&self, module: &ModuleName) -> Span {
         let said = self.state.modules.get(module).and_then(|m| m.drain);
         said.unwrap_or(self.controller.patience.drain)
@@ -294,7 +295,7 @@ impl View<'_> {
             return Vec::new();
         }
         let (silent_for, known_for) = (self.silent_for(previous), self.known_for(group.state.changed));
-        // One that was silent for a moment has its connections still.
+        // A briefly unreachable node still has its connections.
         let cut_off = self.state.modules.get(module).is_some_and(|m| self.is_cut_off(m, previous));
         let gone_for = if cut_off { known_for } else { silent_for.min(known_for) };
         let dead = gone_for >= self.controller.patience.hold;

@@ -1,5 +1,5 @@
-//! What the leader knows about nodes that lost buckets: reports of the electors, kept by entry and only for this
-//! leadership (docs/protocol.md, L4).
+//! Evidence that a node has lost its buckets: the electors' expiry reports, per log entry and for the current
+//! leadership only (docs/protocol.md, L4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +14,13 @@ use crate::time::{BootTime, Span};
 /// Renewals after which an elector that did not answer is asked again (fast: 200 ms).
 const UNANSWERED_RENEWALS: u64 = 8;
 
-/// Reports and open questions.
+/// Received reports and outstanding requests.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Reports {
     leadership: Leadership,
-    /// Per loss and elector, when everything granted before the fence has run out.
+    /// Per loss and elector, when all leases granted before the fence expire.
     expires: BTreeMap<(EntryId, NodeId), BTreeMap<NodeId, BootTime>>,
-    /// When a question is asked again.
+    /// When to retry each request.
     again: BTreeMap<(EntryId, NodeId, NodeId), BootTime>,
 }
 
@@ -31,7 +31,7 @@ impl Reports {
         Self { leadership, expires: BTreeMap::new(), again: BTreeMap::new() }
     }
 
-    /// Takes an elector's report. One that was asked for in another leadership counts for nothing.
+    /// Records an elector's report. Reports requested by another leadership are ignored.
     pub fn take(&mut self, elector: NodeId, ask: Ask, expires_at: BootTime) {
         if ask.leadership == self.leadership {
             let reports = self.expires.entry((ask.entry, ask.node)).or_default();
@@ -93,7 +93,7 @@ impl Reports {
         expired.then_some(Evidence::Expired { node, entry })
     }
 
-    /// The next instant at which a report runs out.
+    /// The next expiry or retry.
     pub(super) fn next(&self, now: BootTime) -> Option<BootTime> {
         let expiries = self.expires.values().flat_map(BTreeMap::values);
         expiries.chain(self.again.values()).copied().filter(|at| *at > now).min()
@@ -101,7 +101,7 @@ impl Reports {
 
     fn is_expired(&self, pending: &Pending, electors: &Electors, now: BootTime) -> bool {
         let Some(reports) = self.expires.get(&(pending.entry, pending.node)) else { return false };
-        // Each lease has a majority behind it, and one of these in it.
+        // Every lease needs a majority, and every majority contains one of the reporting electors.
         electors.blocked(|e| reports.get(&e).is_some_and(|at| *at <= now))
     }
 }

@@ -1,15 +1,15 @@
-//! Voters and electors follow the living, one node at a time.
+//! Adjusts voters and electors to the live nodes, one node at a time.
 //!
-//! Raft's voters V and the electors E never differ by more than one node, so that every majority of the one meets
-//! every majority of the other: a committed fence is then known to some elector of every lease.
+//! Raft's voters V and the electors E never differ by more than one node. Every majority of V then intersects every
+//! majority of E, so at least one elector behind each lease knows a committed fence.
 //!
 //! ```text
 //! a node comes: AddLearner ─ caught up ─▶ SetVoters(V + n) ─▶ Joint ─▶ Seal ─▶ Final(E + n)
 //! a node goes:  Joint ─▶ Seal ─▶ Final(E − n) ─▶ SetVoters(V − n) ─ (if it left) ▶ NodeRemove ─▶ RemoveFromRaft
 //! ```
-//! No set is gone to of which no majority is heard: leases would end and no command could bring it back. A node that
-//! leaves then waits, until those that are silent are heard again or have gone themselves; a change that is under way
-//! is taken back (ElectorsCancel), which is safe at every step before Final.
+//! A change begins only if a majority of the next set responds. Otherwise all leases would expire, and no command could
+//! undo the change. A leaving node therefore waits until unreachable nodes have returned or been removed. An open
+//! change that loses that majority is cancelled (ElectorsCancel), which is safe at every step before Final.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ use crate::time::BootTime;
 
 /// Renewals between two requests to change Raft's membership (fast: 500 ms): it takes a few round trips.
 const RAFT_RENEWALS: u64 = 20;
-/// Renewals for which a leader that hears no majority of the electors leads on (fast: 500 ms).
+/// Renewals after which a leader without contact to a majority of the electors offers to step down (fast: 500 ms).
 const DEAF_RENEWALS: u64 = 20;
 
 impl Controller {
@@ -37,7 +37,7 @@ impl Controller {
         observed: &Observed,
         timing: &Timing,
     ) -> Vec<Effect> {
-        // A state without this leader's first entry may lack what its log holds: a Joint, for one.
+        // Until this leader's first entry is applied, the state may lack entries of its log, such as a Joint.
         if observed.last_applied.by != self.leadership {
             return Vec::new();
         }
@@ -101,10 +101,10 @@ impl View<'_> {
         let (voters, electors) = (&self.observed.voters, &self.state.electors);
         let gone = self.overruled();
         if !gone.is_disjoint(voters) {
-            // This leader has their votes, and nobody hears them any more.
+            // Remove them all at once: this leader votes on their behalf, and their own messages are refused.
             return Some(Effect::SetVoters(voters - &gone));
         }
-        // A Joint may be in flight: the electors must stand still.
+        // The electors must not change at the same time, and a proposal in flight may be a Joint.
         if voters.is_empty() || electors.change.is_some() || self.controller.in_flight {
             return None;
         }
@@ -116,21 +116,21 @@ impl View<'_> {
         let missing = || electors.current.difference(voters).find(ready).map(|id| with(voters, *id));
         let free = *voters == electors.current && voters.len() < VOTERS_MAX;
         let new = || {
-            // Where a single server votes, the one that comes back may go again at once: the witness was there all the time.
+            // With a single voter, add the witness first, because a server that has just returned may fail again.
             let mut new: Vec<&NodeId> = wanted.difference(voters).filter(ready).collect();
             new.sort_by_key(|id| voters.len() == 1 && self.is_server(**id));
             new.into_iter().map(|id| with(voters, *id)).find(|next| free && self.is_covered(next))
         };
-        // Who is about to go may be the one that lets the other one in.
+        // Count nodes that are about to stop, because adding the new voter may need their vote.
         let more = || missing().or_else(new).filter(|next| self.is_heard(next));
         former.or_else(more).map(Effect::SetVoters)
     }
 
-    /// Of two servers each needs the other one, unless a router decides between them: one that votes alone goes on doing so
-    /// until that was rehearsed with both.
+    /// Whether the tie-break, if it is needed, is ready for `voters`. A single voter does not add a second server until
+    /// both have passed the self-test, because until then neither could survive without its peer.
     fn is_covered(&self, voters: &BTreeSet<NodeId>) -> bool {
         let wanted = self.wanted();
-        // A third one follows at once, or one of the two is on its way out.
+        // Two voters are only a transition if a third follows immediately, or if one of them is leaving.
         let passing =
             wanted.iter().filter(|id| self.is_ready(**id)).count() > 2 || !voters.is_subset(&wanted);
         let servers = voters.iter().filter(|id| self.is_server(**id));
@@ -150,29 +150,29 @@ impl View<'_> {
         nodes.filter(|n| n.membership == Membership::Overruled).map(|n| n.id).collect()
     }
 
-    /// Whether a node could vote at once: it has the log, and is heard.
+    /// Whether a node could vote immediately: its log is up to date and it responds.
     fn is_ready(&self, id: NodeId) -> bool {
         self.observed.caught_up.contains(&id) && !self.is_silent(id)
     }
 
-    /// Whether a majority of `set` is heard, and did not say that it goes away.
+    /// Whether a majority of `set` responds and has not announced a stop.
     fn is_viable(&self, set: &BTreeSet<NodeId>) -> bool {
         set.iter().filter(|id| !self.is_silent(**id) && !self.is_away(**id)).count() * 2 > set.len()
     }
 
-    /// The same, counting on those who go away: they wait until they do not vote any more.
+    /// Whether a majority of `set` responds. Stopping nodes count, because they wait until they no longer vote.
     fn is_heard(&self, set: &BTreeSet<NodeId>) -> bool {
         set.iter().filter(|id| !self.is_silent(**id)).count() * 2 > set.len()
     }
 
-    /// A leader that is about to go lets another voter lead first, which then lets it go: what it still serves may take long, or
-    /// be nobody else's, and the others must not need it meanwhile. A witness leads where only it has the log, and no longer: it
-    /// may be a small machine far away.
+    /// A departing leader transfers the leadership first, and its successor removes it. Its drain may be slow or have
+    /// no target, and the others must not depend on it meanwhile. A witness leads only until a server has caught up,
+    /// because it may be a small, distant machine.
     fn hand_over(&self) -> Option<Effect> {
         let me = self.controller.me;
         let own = self.state.nodes.get(&me)?;
         let (goes, restarts) = (!self.state.takes_part(own), self.state.restarting(me).is_some());
-        // Whose clients nobody serves come first.
+        // Finish pending failovers first.
         let mut pending = self.controller.digest.pending.iter();
         let may = (goes || own.role == Role::Witness) && pending.all(|p| self.evidence(p).is_some());
         let heir = || self.heirs().find(|n| n.role == Role::Server && self.is_ready(n.id));
@@ -181,7 +181,7 @@ impl View<'_> {
         next.map(|n| Effect::TransferLeader(n.id))
     }
 
-    /// Other voters that stay and are heard. One that is about to restart would hand it back at once.
+    /// The other voters that respond and are not departing. A restarting node would hand the leadership straight back.
     fn heirs(&self) -> impl Iterator<Item = &Node> {
         let others = self.observed.voters.iter().filter(|id| **id != self.controller.me);
         let nodes = others.filter_map(|id| self.state.nodes.get(id));
@@ -189,8 +189,8 @@ impl View<'_> {
         nodes.filter(move |n| stays(n) && !self.is_silent(n.id))
     }
 
-    /// A leader that hears no majority of the electors cannot tell who lives, though its log may go on: leases travel
-    /// by other ways. Whoever has the log is offered the lead in turn.
+    /// A leader without renewals from a majority of the electors cannot detect failures, even if Raft still works over
+    /// TCP. It offers the leadership to each up-to-date voter in turn.
     fn give_up(&self) -> Option<Effect> {
         let me = self.controller.me;
         let deaf =
@@ -214,7 +214,7 @@ impl View<'_> {
 
     fn next_electors(&self) -> Option<BTreeSet<NodeId>> {
         let (voters, current) = (&self.observed.voters, &self.state.electors.current);
-        // Raft's voters must stand still.
+        // Raft's voters must not change at the same time.
         if voters.is_empty() || self.controller.voters_in_flight {
             return None;
         }
@@ -226,7 +226,7 @@ impl View<'_> {
         if let Some(id) = current.difference(voters).next() {
             return Some(without(current, *id)).filter(viable);
         }
-        // Who comes, comes first.
+        // Add nodes before removing any.
         let ready = |id: &NodeId| self.is_ready(*id);
         if voters != current || (voters.len() < VOTERS_MAX && wanted.difference(voters).any(ready)) {
             return None;
@@ -235,13 +235,13 @@ impl View<'_> {
         leavers.find_map(|id| Some(without(current, *id)).filter(|rest| self.allows(*id, rest)))
     }
 
-    /// Whether `id` may go from among the electors, which `rest` are then.
+    /// Whether `id` may be removed, leaving `rest` as the electors.
     fn allows(&self, id: NodeId, rest: &BTreeSet<NodeId>) -> bool {
         if self.is_away(id) { self.is_heard(rest) } else { self.is_viable(rest) }
     }
 
-    /// An elector goes when it is gone or leaves, when a single server is left, or to make room for a lower id that is
-    /// ready. The leader does not remove itself: it hands over first.
+    /// An elector is removed if it has failed or is departing, if a single server is left, or to make room for a lower
+    /// id that is ready. The leader does not remove itself: it transfers the leadership first.
     fn must_go(&self, id: NodeId, wanted: &BTreeSet<NodeId>) -> bool {
         if wanted.contains(&id) || id == self.controller.me {
             return false;
@@ -253,7 +253,7 @@ impl View<'_> {
         leaves || alone || self.is_gone(id) || self.is_away(id) || (crowded && ready)
     }
 
-    /// A set without a majority that is heard grants no lease.
+    /// Cancels a change whose next set has no live majority, because that set could grant no lease.
     fn take_back(&self, change: &Change) -> Option<Body> {
         let better = !self.is_viable(&change.next) && self.is_viable(&self.state.electors.current);
         better.then_some(Body::ElectorsCancel)
@@ -276,8 +276,8 @@ impl View<'_> {
         evidence.map(Body::ElectorsFinal)
     }
 
-    /// A member that left: it owns nothing, drains nothing, votes no more, and no application serves there, unless it
-    /// cannot say so any more.
+    /// Removes a leaving member once it has no buckets, drains or vote. Its applications must have stopped serving too,
+    /// unless it is unreachable and cannot report that.
     pub(super) fn remove_node(&self) -> Option<Body> {
         let electors = &self.state.electors;
         let free = |id: NodeId| {

@@ -24,24 +24,24 @@ use evidence::Reports;
 use presence::Presence;
 use view::View;
 
-/// How long connections may stay with their previous node where a module says nothing else: most end by themselves
-/// in a minute, few in the next ones, and the rest for no reason that could be waited for.
+/// The default drain timeout. Most connections end within a minute and a few more soon after. The rest may stay open
+/// indefinitely.
 pub const DRAIN: Span = Span::seconds(300);
 
-/// How long the leader waits for what may never come.
+/// The leader's timeouts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Patience {
-    /// Activate waits at most so long for request sockets of the previous owner: a client that has not answered a
-    /// SYN-ACK by then has most likely gone.
+    /// How long Activate waits for request sockets of the previous owner. A client that has not answered a SYN-ACK by
+    /// then has most likely gone.
     pub requests: Span,
-    /// Settle waits at most so long for the previous owner's connections, where the module says nothing else.
+    /// How long Settle waits for the previous owner's connections, unless the module sets its own timeout.
     pub drain: Span,
-    /// A node that is heard and does not follow the epochs is waited for at most so long.
+    /// How long to wait for a node that responds but does not apply new epochs.
     pub lag: Span,
-    /// After the previous owner died, unknown established segments are left unanswered for so long: if only its
-    /// daemon died, its connections go on.
+    /// How long segments of unknown connections stay unanswered after the previous owner has failed. If only its daemon
+    /// died, the connections can then continue.
     pub hold: Span,
-    /// A voter that is silent for so long is replaced or removed.
+    /// How long a voter may be unreachable before it is replaced or removed.
     pub evict: Span,
 }
 
@@ -60,7 +60,7 @@ impl Default for Patience {
 /// Sockets that a previous owner still has.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct DrainState {
-    /// Epoch that its filter worked with before the sockets were counted.
+    /// The epoch that its filter had applied before the sockets were counted.
     pub epoch: Epoch,
     /// Buckets with request sockets (SYN received).
     pub requests: BucketSet,
@@ -68,13 +68,13 @@ pub struct DrainState {
     pub datagrams: BucketSet,
     /// Buckets with any other socket.
     pub established: BucketSet,
-    /// Sockets in all.
+    /// The total number of sockets.
     pub sockets: u64,
     /// When the report arrived.
     pub at: BootTime,
 }
 
-/// What this node sees of the others; instants are of its own clock.
+/// This node's observations of the other nodes. All times are on its own clock.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Observed {
     /// The newest renewal of each node, from the elector of this node.
@@ -86,7 +86,7 @@ pub struct Observed {
     pub learners: BTreeSet<NodeId>,
     /// Learners and voters whose log is close to the leader's.
     pub caught_up: BTreeSet<NodeId>,
-    /// The last entry that is part of the state given with this.
+    /// The last entry applied to the accompanying state.
     pub last_applied: EntryId,
     /// The newest report of each previous owner.
     pub drains: BTreeMap<(NodeId, ModuleName), DrainState>,
@@ -105,7 +105,7 @@ pub enum Input {
         elector: NodeId,
         /// The question.
         ask: Ask,
-        /// Receipt of the answer plus what remained.
+        /// The time at which the answer arrived, plus the remaining time that it reported.
         expires_at: BootTime,
     },
     /// An elector does not hold the fence, or did not answer.
@@ -117,14 +117,14 @@ pub enum Input {
     },
     /// The proposal was applied; the state given with this input shows it.
     ProposalDone,
-    /// The proposal was refused by `apply`, or did not get into the log and never will. One whose fate is unknown is
-    /// still in flight: it ends with the leadership at the latest.
+    /// The proposal was refused by `apply`, or will never reach the log. A proposal with an unknown outcome stays in
+    /// flight, at most until the leadership ends.
     ProposalFailed,
-    /// Raft finished [`Effect::SetVoters`], well or badly.
+    /// [`Effect::SetVoters`] has succeeded or failed.
     VotersDone,
 }
 
-/// What the shell is to do. Every effect may fail; it is asked for again when it is still needed.
+/// An action for the driver. Any effect may fail; the controller repeats it if it is still needed.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Effect {
     /// Append a command; answer with [`Input::ProposalDone`] or [`Input::ProposalFailed`].
@@ -133,30 +133,30 @@ pub enum Effect {
     AskExpiry {
         /// The node.
         elector: NodeId,
-        /// What.
+        /// The request.
         ask: Ask,
     },
-    /// Change the voters of Raft; answer with [`Input::VotersDone`], whatever came of it.
+    /// Change Raft's voters; answer with [`Input::VotersDone`] on success and on failure.
     SetVoters(BTreeSet<NodeId>),
     /// Let a member follow the log.
     AddLearner(NodeId),
-    /// A former member is to be forgotten by Raft.
+    /// Remove a former member from Raft.
     RemoveFromRaft(NodeId),
-    /// This node is about to go: hand the leadership to another voter.
+    /// Transfer the leadership to another voter.
     TransferLeader(NodeId),
-    /// Something worth an event that is not in the log.
+    /// Record an event that is not in the log.
     Notice(Notice),
 }
 
 /// Observations that explain what the leader does next.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Notice {
-    /// Three renewals of a node did not come.
+    /// A node has missed three renewals.
     NodeSilent {
         /// The node.
         node: NodeId,
     },
-    /// A silent node is heard again.
+    /// An unreachable node responds again.
     NodeHeard {
         /// The node.
         node: NodeId,
@@ -166,7 +166,7 @@ pub enum Notice {
         /// The node.
         node: NodeId,
     },
-    /// It has one again.
+    /// A node has a lease again.
     NodeLeased {
         /// The node.
         node: NodeId,
@@ -176,7 +176,7 @@ pub enum Notice {
         /// The node.
         node: NodeId,
     },
-    /// Another one reaches it again.
+    /// Another node reaches its virtual IPs again.
     NodeReached {
         /// The node.
         node: NodeId,
@@ -226,7 +226,7 @@ impl Notice {
     }
 }
 
-/// What an epoch comes to; worked out once.
+/// Data derived from the state, computed once per epoch.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 struct Digest {
     epoch: Epoch,
@@ -243,26 +243,26 @@ pub struct Controller {
     presence: Presence,
     reports: Reports,
     in_flight: bool,
-    /// After a failed proposal: not before.
+    /// The earliest time for a retry after a failed proposal.
     retry_at: BootTime,
     /// When each open epoch was first seen; timers count from it.
     first_seen: BTreeMap<Epoch, BootTime>,
-    /// Since when a majority of the electors has told that it grants ordinary leases again, per planned restart that is
-    /// over, by the entry that began it.
+    /// Per finished restart, keyed by its Begin entry: since when a majority of the electors grants normal leases
+    /// again.
     ordinary_since: BTreeMap<EntryId, BootTime>,
     digest: Digest,
-    /// Last Settle of only a part of what one change moved.
+    /// When buckets of a change were last settled while others were still draining.
     settled_part: BootTime,
     /// When buckets of a change were activated while others still waited.
     activated_part: BootTime,
-    /// What the last plan that changed nothing was made from.
+    /// The inputs of the last plan that changed nothing.
     at_rest: Option<changes::PlanKey>,
     /// Last request for a change of Raft's membership.
     raft_asked: Option<BootTime>,
     voters_in_flight: bool,
-    /// No majority of the electors is heard since.
+    /// Since when no majority of the electors responds.
     deaf_since: Option<BootTime>,
-    /// The node to which a leader that hears no others last wanted to hand over.
+    /// The node that was last offered the leadership.
     offered: Option<NodeId>,
     next: BootTime,
 }
@@ -274,7 +274,7 @@ impl Controller {
         Self::with_patience(me, leadership, now, Patience::default())
     }
 
-    /// The same with other limits.
+    /// A controller with custom timeouts.
     #[must_use]
     pub fn with_patience(me: NodeId, leadership: Leadership, now: BootTime, patience: Patience) -> Self {
         Self {
@@ -299,8 +299,8 @@ impl Controller {
         }
     }
 
-    /// This node's elector has worked without a break since `since`: a node that has been silent since before this
-    /// leadership need not miss three more renewals, which makes the failover of the leader faster.
+    /// Declares that this node's elector has run continuously since `since`. Renewals missed before this leadership
+    /// then count, which speeds up a leader failover.
     #[must_use]
     pub fn having_listened_since(mut self, since: BootTime) -> Self {
         self.presence.listened_since(since);
@@ -384,7 +384,7 @@ impl Controller {
         }
     }
 
-    /// Electors are asked about nodes that are silent, and about nodes that should have lost their buckets long ago.
+    /// Requests expiry reports for nodes that are unreachable, or overdue in releasing their buckets.
     fn ask(
         &mut self,
         now: BootTime,

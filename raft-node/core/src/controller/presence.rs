@@ -1,4 +1,4 @@
-//! Which nodes are there: silence, leases, lag, and damping of those that come and go.
+//! The leader's failure detector: missed renewals, missing leases, lag, reachability and flap damping.
 
 use std::collections::BTreeMap;
 
@@ -10,57 +10,56 @@ use crate::reach::{self, Reach, Reachability};
 use crate::state::ClusterState;
 use crate::time::{BootTime, Span};
 
-/// Renewals for which a node must be there before it gets buckets (fast: 500 ms). Instants are rounded up to
-/// multiples of it, so that nodes that come together are served by one change.
+/// Renewals for which a node must be healthy before it gets buckets (fast: 500 ms). The end of the wait is rounded up
+/// to a multiple of this, so that nodes that join together cause one change.
 const DAMPING_RENEWALS: u64 = 20;
-/// A node that keeps going away waits up to 2^6 = 64 times as long (fast: 32 s).
+/// A flapping node waits up to 2^6 = 64 times as long (fast: 32 s).
 const FLAPS_MAX: u32 = 6;
-/// After so many damping times without a silence a node's past is forgotten.
+/// Damping periods without a failure after which a node's flap count is reset.
 const FORGIVEN_AFTER: u64 = 128;
 /// Renewals within which a node must catch up with an epoch (fast: 250 ms) to count as current.
 const LAG_RENEWALS: u64 = 10;
 
-/// Renewals for which a node may be without a lease (fast: 150 ms). Twice those of a silence: a majority that is heard
-/// may have stopped granting, and is missed only after a silence.
+/// Renewals for which a node may be without a lease (fast: 150 ms). This is twice the failure timeout, because the
+/// cause may be a failure of the electors, which takes one timeout to detect.
 const UNLEASED_RENEWALS: u64 = 2 * timing::SILENT_RENEWALS;
 
-/// Renewals after which one that reached another server a moment ago would have said that it does not any more, also when it was
-/// delayed meanwhile (fast: 250 ms).
+/// Renewals within which a server reports that it no longer reaches another, even if it is delayed (fast: 250 ms).
 const NOTICED_RENEWALS: u64 = 10;
-/// The same for one without carrier, which says so at once: the others need three requests, and a renewal each (fast: 125 ms).
+/// The same after a loss of carrier, which is reported at once. Others need three probes and a renewal (fast: 125 ms).
 const DOWN_RENEWALS: u64 = 5;
 
 /// What the leader believes about each node.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) struct Presence {
     started: BootTime,
-    /// Before this nothing was observed: the leadership was not there, or this process was not running.
+    /// The start of continuous observation. Before it, this node did not lead or this process was paused.
     awake_since: BootTime,
     last: BootTime,
-    /// Whether there was a look before.
+    /// Whether `update` has run before.
     looked: bool,
     nodes: BTreeMap<NodeId, Seen>,
-    /// Whom those reach that are heard.
+    /// The reachability reports of the nodes that respond.
     said: BTreeMap<NodeId, Reach>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 struct Seen {
     silent_since: Option<BootTime>,
-    /// It is heard, and says that it holds no lease, since.
+    /// Since when its renewals report that it has no lease.
     unleased_since: Option<BootTime>,
-    /// That has been told.
+    /// The missing lease has been reported.
     idle: bool,
     /// Whether clients reach it, and since when.
     reach: (Reachability, BootTime),
-    /// It was told that they do not.
+    /// It has been reported as unreachable for clients.
     unreached: bool,
-    /// They did once.
+    /// It has been reachable at least once.
     proven: bool,
     /// The epoch it has to reach next, and since when.
     target: (Epoch, BootTime),
     current: bool,
-    /// There and current since.
+    /// Since when it is healthy and up to date.
     since: BootTime,
     eligible_at: BootTime,
     flaps: u32,
@@ -83,7 +82,7 @@ impl Presence {
         self.awake_since = self.awake_since.min(since);
     }
 
-    /// Looks at what was heard. Nodes are called silent only for a time in which this leader was listening.
+    /// Processes the latest renewals. Missed renewals count only for the time in which this leader was running.
     pub(super) fn update(
         &mut self,
         now: BootTime,
@@ -101,8 +100,8 @@ impl Presence {
         for id in state.nodes.keys() {
             notices.extend(self.listen(*id, now, state, observed, timing));
         }
-        // Without a majority nobody can hold a lease, and that says nothing about anybody. An elector whose daemon is
-        // being restarted grants nothing.
+        // Without a majority no node can hold a lease, so a missing lease is not the node's fault. An elector grants
+        // nothing while its daemon restarts.
         let granted = state.electors.majority(|e| !self.is_silent(e) && state.restarting(e).is_none());
         let (damping, patience) = (self.damping(timing), unleased(timing));
         let heard = observed.reach.iter().filter(|(id, _)| !self.is_silent(**id));
@@ -114,14 +113,14 @@ impl Presence {
             } else if !seen.idle {
                 seen.unleased_since = None;
             }
-            // One that is silent has another trouble.
+            // A node that does not renew is already reported as failed.
             let reach = if seen.silent_since.is_some() {
                 Reachability::Unknown
             } else {
                 reach::judge(*id, &self.said)
             };
             notices.extend(seen.watch_reach(*id, now, reach));
-            // One that said it would go is not punished for it.
+            // An announced departure does not count as a flap.
             let unannounced = state.nodes[id].membership == Membership::Member;
             let serves = seen.is_there();
             match (served.get(id).copied().unwrap_or(serves), serves) {
@@ -149,7 +148,7 @@ impl Presence {
         let missed = now.since(self.last_heard(id, observed)) >= silence(state, id, timing);
         let heard = observed.heard.get(&id);
         let damping = self.damping(timing);
-        // Who appears later has just joined.
+        // A node that appears after the first update has just joined.
         let joined = self.looked && heard.is_none();
         let seen = self.nodes.entry(id);
         let seen = seen.or_insert_with(|| Seen::new(now, state.epoch, owns(state, id), joined));
@@ -178,13 +177,13 @@ impl Presence {
         self.nodes.get(&id).map_or(Reachability::Unknown, |s| s.reach.0)
     }
 
-    /// Whether anybody ever reached `id` while this leader looked.
+    /// Whether any node has reached `id` during this leadership.
     pub(super) fn is_proven(&self, id: NodeId) -> bool {
         self.nodes.get(&id).is_some_and(|s| s.proven)
     }
 
-    /// Whether clients of `lost`, which nobody reaches, would reach `id`. Where no third one can say so, `lost` itself has to:
-    /// it answers nobody, or its own network is down, and it had the time to notice what else is lost.
+    /// Whether the clients of the unreachable node `lost` would reach `id`. Without a report from a third node, that of
+    /// `lost` decides: it reaches `id`, or its own network is down. There must have been time to notice a wider outage.
     pub(super) fn is_better(&self, id: NodeId, lost: NodeId, now: BootTime, timing: &Timing) -> bool {
         let since = self.nodes.get(&lost).map_or(now, |s| s.reach.1);
         let waited = |renewals| now.since(since) >= Span(timing.renewal.0 * renewals);
@@ -218,7 +217,7 @@ impl Presence {
         self.is_current(id) && self.nodes.get(&id).is_some_and(|s| now >= s.eligible_at)
     }
 
-    /// When the next node that is there will become silent or eligible, if nothing is heard.
+    /// The next time at which the status of a node changes if no renewal arrives.
     pub(super) fn next(&self, now: BootTime, observed: &Observed, timing: &Timing) -> Option<BootTime> {
         let there = self.nodes.iter().filter(|(_, s)| s.silent_since.is_none());
         let silences = there.clone().map(|(id, _)| self.last_heard(*id, observed) + timing.silence());
@@ -232,8 +231,8 @@ impl Presence {
     }
 }
 
-/// How long `id` must say nothing to count as silent. One whose daemon is being restarted is expected to say nothing,
-/// and its filter goes on, for as long as its lease.
+/// The failure timeout of `id`. During a planned restart it is the length of the longer lease, because the daemon sends
+/// nothing while its filter keeps serving.
 fn silence(state: &ClusterState, id: NodeId, timing: &Timing) -> Span {
     state.restarting(id).map_or(timing.silence(), |restart| restart.lease.max(timing.silence()))
 }
@@ -242,7 +241,7 @@ fn unleased(timing: &Timing) -> Span {
     Span(timing.renewal.0 * UNLEASED_RENEWALS)
 }
 
-/// How long nodes wait that come.
+/// How long a new or returning node waits for buckets.
 #[derive(Clone, Copy)]
 struct Damping {
     started: BootTime,
@@ -250,8 +249,8 @@ struct Damping {
 }
 
 impl Seen {
-    /// A node that already owns buckets was let in before; it is not made to wait again by a change of leader. One
-    /// that just joined is not missed before it was heard.
+    /// A node that already owns buckets is not damped again after a leader change. A node that has just joined is not
+    /// reported as failed before its first renewal.
     fn new(now: BootTime, epoch: Epoch, owner: bool, joined: bool) -> Self {
         let eligible_at = if owner { now } else { BootTime(u64::MAX) };
         Self {
@@ -286,7 +285,7 @@ impl Seen {
         let unreached = match reach {
             Reachability::Unreached => true,
             Reachability::Reached => false,
-            // It is silent, for one: nothing is known of its network, and what was told still holds.
+            // Nothing is known about its network, for example because it is down. The last notice still holds.
             Reachability::Unknown | Reachability::Unproven => return None,
         };
         if std::mem::replace(&mut self.unreached, unreached) == unreached {
@@ -303,7 +302,7 @@ impl Seen {
         Some(if silent { Notice::NodeSilent { node } } else { Notice::NodeHeard { node } })
     }
 
-    /// A node without a lease serves nobody, however well it is heard.
+    /// A node without a lease serves no clients, even if its renewals arrive.
     fn watch_lease(&mut self, node: NodeId, now: BootTime, leased: bool, patience: Span) -> Option<Notice> {
         let without = !leased && self.silent_since.is_none();
         self.unleased_since = without.then(|| self.unleased_since.unwrap_or(now));

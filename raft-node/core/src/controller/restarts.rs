@@ -1,4 +1,4 @@
-//! Planned restarts that do not end by themselves, and what is left of those that did.
+//! Ends planned restarts that have timed out, and forgets finished ones when their leases have expired.
 
 use super::view::View;
 use super::{Controller, Observed};
@@ -10,16 +10,16 @@ use crate::state::ClusterState;
 use crate::time::BootTime;
 
 impl View<'_> {
-    /// A node whose daemon did not come back within its lease: nobody expects it any more.
+    /// Ends the restart of a node whose daemon did not return within its lease.
     pub(super) fn end_restart(&self) -> Option<Body> {
         let open = self.state.restarts.iter().filter(|(_, restart)| restart.over.is_none());
         let lost = open.into_iter().find(|(node, _)| self.is_silent(**node));
         lost.map(|(node, restart)| Body::RestartEnd { node: *node, begun: restart.entry })
     }
 
-    /// A restart whose longer leases are surely over: every node has told that it works with the epoch by which it
-    /// has an ordinary one; or a majority of the electors has, and the longest lease has run out since. No majority
-    /// without one of those has granted a longer one later. That a node lags, or is not heard, says nothing.
+    /// Forgets a restart whose longer leases have certainly ended. Either every node has reported the epoch of its end,
+    /// or a majority of the electors has and the longest lease has expired since. Every later lease needs one of those
+    /// electors, so it has the normal length. A node that lags or is unreachable may still hold a longer lease.
     pub(super) fn forget_restart(&self) -> Option<Body> {
         let over = self.state.restarts.iter().filter_map(|(node, r)| Some((node, r, r.over?)));
         let mut told = over.filter(|(_, restart, over)| {
@@ -36,7 +36,7 @@ impl View<'_> {
 }
 
 impl Controller {
-    /// Notes since when a majority of the electors has told that it grants ordinary leases again.
+    /// Records since when a majority of the electors grants normal leases again.
     pub(super) fn follow_restarts(&mut self, now: BootTime, state: &ClusterState, observed: &Observed) {
         let over = state.restarts.values().filter_map(|r| Some((r.entry, r.over?)));
         let told = |elector: NodeId, epoch| observed.heard.get(&elector).is_some_and(|h| h.applied >= epoch);

@@ -1,4 +1,4 @@
-//! What the leader's decisions are made from: one look at state and observations.
+//! A read-only view of the state and the observations, from which the leader decides.
 
 use std::collections::BTreeMap;
 
@@ -55,8 +55,8 @@ impl<'a> View<'a> {
         self.serves(node) && module.readiness(node) != Readiness::Closed && !self.is_cut_off(module, node)
     }
 
-    /// Whether clients of `module` do not reach `node`, and another one could serve them. Where all have lost the same thing,
-    /// such as the switch, each keeps its clients.
+    /// Whether clients of `module` cannot reach `node`, but could be served by another node. If all nodes are affected,
+    /// as by a switch failure, each keeps its clients.
     pub(super) fn is_cut_off(&self, module: &Module, node: NodeId) -> bool {
         let presence = &self.controller.presence;
         let better = |n: &Node| {
@@ -69,8 +69,8 @@ impl<'a> View<'a> {
         presence.reachability(node) == Reachability::Unreached && self.state.nodes.values().any(better)
     }
 
-    /// Whether clients would not reach `node`, as far as others can tell: it gets no first ones. One that nobody has ever
-    /// reached may only ignore pings: that counts where others are reached.
+    /// Whether probes suggest that clients cannot reach `node`, so that it must not get its first buckets. A node that
+    /// was never reached may just ignore pings, so that counts only if other nodes have been reached.
     fn is_doubtful(&self, node: NodeId) -> bool {
         let presence = &self.controller.presence;
         match presence.reachability(node) {
@@ -89,8 +89,8 @@ impl<'a> View<'a> {
         self.state.electors.majority(|e| !self.is_silent(e))
     }
 
-    /// Nodes that may have buckets of `module` by plan, with their weights: members that serve, reach its clients, and
-    /// are either let in or own some of it; an owner may lag for a while, for taking its buckets would end its lease.
+    /// The nodes that a plan may give buckets of `module`, with their weights: serving, reachable members that are past
+    /// damping or already own some. An owner may lag for a while, because taking its buckets would end its lease.
     pub(super) fn weights(&self, module: &Module, groups: &[Group]) -> BTreeMap<NodeId, Weight> {
         let presence = &self.controller.presence;
         self.servers(module, |id| {
@@ -98,8 +98,8 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Nodes that may take over what a dead one leaves: those that follow the epochs and are let in or own some of the
-    /// module. Where there is none, damping is forgotten, then lag too: any server is better than none.
+    /// The nodes that may take over from a failed one: those that are up to date, and past damping or already owners.
+    /// If there are none, damping is ignored, and then lag too, because any server is better than none.
     pub(super) fn rescuers(&self, module: &Module, groups: &[Group]) -> BTreeMap<NodeId, Weight> {
         let presence = &self.controller.presence;
         let first = |id| self.is_let_in(id) || (presence.is_current(id) && owns(groups, id));
@@ -116,8 +116,8 @@ impl<'a> View<'a> {
         self.state.nodes.values().filter(may).map(|n| (n.id, module.weight(n.id))).collect()
     }
 
-    /// Lag alone ends nothing at once: the node gets as long as the previous owner's requests, and one whose daemon is
-    /// being restarted as long as that takes.
+    /// Whether `node` is healthy except for a tolerable lag: up to the timeout for request sockets, or for the duration
+    /// of a planned restart.
     pub(super) fn only_lags(&self, node: NodeId) -> bool {
         let stays = self.state.nodes.get(&node).is_some_and(|n| self.state.takes_part(n));
         let lags_for = self.controller.presence.lags_for(node, self.now);
@@ -130,22 +130,22 @@ impl<'a> View<'a> {
         self.observed.heard.get(&node).is_some_and(|h| h.applied >= epoch)
     }
 
-    /// Whether the last lease of `node` is over: W after the last renewal that any elector can have granted, and this one
-    /// hears what the others hear.
+    /// Whether W has passed since the last renewal of `node`, so that its lease has expired. This assumes that the
+    /// other electors receive the same renewals as this one.
     pub(super) fn has_lapsed(&self, node: NodeId) -> bool {
         let heard = self.controller.presence.last_heard(node, self.observed);
         self.now.since(heard) > timing::wait(self.state.longest_lease(node))
     }
 
-    /// Whether every node that may hold a lease reported `epoch`. One that is heard but does not follow is not waited for
-    /// longer than connections are: fences keep it from harm, and the others must go on.
+    /// Whether every node that may hold a lease has reported `epoch`. A node that responds but lags is skipped after a
+    /// timeout, because fences keep it safe and the others must make progress.
     pub(super) fn all_reported(&self, epoch: Epoch) -> bool {
         let stuck = |id| self.controller.presence.lags_for(id, self.now) >= self.controller.patience.lag;
         let nodes = self.state.nodes.keys();
         nodes.copied().all(|id| self.reported(id, epoch) || self.has_lapsed(id) || stuck(id))
     }
 
-    /// Since when the leader has known an epoch.
+    /// How long the leader has known an epoch.
     pub(super) fn known_for(&self, epoch: Epoch) -> Span {
         self.controller.first_seen.get(&epoch).map_or(Span::ZERO, |at| self.now.since(*at))
     }

@@ -1,4 +1,4 @@
-//! The side that grants leases.
+//! The elector: grants leases, enforces fences and reports expiry.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -12,21 +12,21 @@ use crate::time::{BootTime, Span};
 /// Runs of one daemon that are remembered as superseded. Datagrams live for milliseconds, restarts take longer.
 const SUPERSEDED: usize = 4;
 
-/// Grants leases and reports when they have run out (docs/protocol.md, L1, L2, L4). One thread owns it, so that a check, its
-/// stamp and its answer are one step that no report can come between.
+/// Grants leases and reports their expiry (docs/protocol.md, L1, L2, L4). One thread owns it, so no report can come
+/// between checking, recording and answering a renewal.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Elector {
     me: NodeId,
     generation: Generation,
     timing: Timing,
-    /// Planned restarts of the applied state: whom more is granted than the profile says.
+    /// The planned restarts in the applied state, which allow longer leases than the profile.
     restarts: Restarts,
     nodes: BTreeMap<NodeId, Known>,
-    /// Until then anybody, known or not, may hold a lease that this elector granted before it was restarted.
+    /// Until this time any node, known or not, may hold a lease that this elector granted before it restarted.
     inherited: BootTime,
     /// The same for longer ones, per planned restart that may have allowed them.
     inherited_longer: Vec<(NodeId, Restart, BootTime)>,
-    /// Before the state has come to this entry of the log, no longer lease is granted.
+    /// Longer leases are granted only after this log index has been applied.
     settled: u64,
     /// Fences of entries that are in the durable log and not applied, by index.
     log: BTreeMap<u64, (EntryId, Vec<(NodeId, Epoch)>)>,
@@ -43,7 +43,7 @@ struct Known {
     superseded: VecDeque<Incarnation>,
     /// Newest renewal of this incarnation that was granted.
     granted: Option<Seq>,
-    /// When everything granted so far has run out on the slowest clock.
+    /// When all leases granted so far have expired on the slowest clock.
     busy_until: BootTime,
     #[cfg(feature = "planted")]
     passed: bool,
@@ -60,7 +60,7 @@ pub struct AppliedFences {
     pub open: BTreeSet<(EntryId, NodeId)>,
 }
 
-/// When a node was last heard, and with what.
+/// The newest renewal received from a node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Heard {
     /// Receipt of its newest renewal, granted or not.
@@ -82,12 +82,12 @@ impl Heard {
     }
 }
 
-/// A leader's question: how long until what was granted to `node` before the fence of `entry` has run out?
+/// A leader's request: when do the leases expire that `node` got before the fence of `entry`?
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ask {
     /// The Move (or Seal).
     pub entry: EntryId,
-    /// Who lost buckets by it.
+    /// The node that it fences.
     pub node: NodeId,
     /// The leadership that asks; it alone may use the answer.
     pub leadership: Leadership,
@@ -96,7 +96,7 @@ pub struct Ask {
 /// Answer to an [`Ask`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Expiry {
-    /// It has run out so long after the receipt of this answer.
+    /// The leases expire this long after the answer is received.
     Remaining(Span),
     /// This elector does not hold the fence of exactly that entry: it may still grant.
     NotFenced,
@@ -123,10 +123,10 @@ pub enum Refused {
 }
 
 impl Elector {
-    /// An elector that has just started: its predecessor may have granted a lease of length `bound` to anybody the
-    /// moment before, and longer ones in the course of planned restarts. Both are what the own state *and log* allow
-    /// ([`crate::state::ClusterState::lease_bound`], [`crate::command::Command::lease`], [`Inherited::follow`]).
-    /// Fences of unapplied entries follow by [`Elector::appended`], before the first renewal.
+    /// Starts an elector. Its previous run may just have granted any node a lease of length `bound`, and longer leases
+    /// for planned restarts. Derive both from the local state *and log* ([`crate::state::ClusterState::lease_bound`],
+    /// [`crate::command::Command::lease`], [`Inherited::follow`]). Pass the fences of unapplied entries to
+    /// [`Elector::appended`] before the first renewal.
     #[must_use]
     pub fn start(
         me: NodeId,
@@ -159,7 +159,7 @@ impl Elector {
         elector
     }
 
-    /// Grants in `generation` only, from now on. What was granted before stays out.
+    /// Grants only in `generation` from now on. Earlier grants remain outstanding.
     pub fn set_generation(&mut self, generation: Generation) {
         self.generation = generation;
     }
@@ -169,14 +169,14 @@ impl Elector {
         self.timing = timing;
     }
 
-    /// Takes the planned restarts of the applied state. Where one is forgotten, nobody holds a lease any more that is
-    /// longer than `bound` ([`crate::state::ClusterState::lease_bound`]) or than what the others allow: whoever could
-    /// has said so, and what was granted for longer has been cut off.
+    /// Updates the planned restarts from the applied state. When a restart is forgotten, its longer leases have been
+    /// shortened or have expired. No lease then exceeds `bound` ([`crate::state::ClusterState::lease_bound`]), or what
+    /// the remaining restarts allow.
     pub fn set_restarts(&mut self, restarts: Restarts, bound: Span, now: BootTime) {
         let before = core::mem::replace(&mut self.restarts, restarts);
         let (restarts, index) = (&self.restarts, self.applied.index);
-        // What only the log knows may still have to be applied; and what it knows may be a Begin that was refused,
-        // because another one was open: as long as the state names any restart of the node, none is forgotten.
+        // A restart from the log may not be applied yet, or may have been refused because another was open. So none
+        // counts as forgotten while the state has any restart of that node.
         let forgotten = |node: &NodeId, r: &Restart| {
             let named =
                 restarts.get(node).is_some_and(|now| now.entry == r.entry || !planted!(RefusedRestart));
@@ -194,7 +194,7 @@ impl Elector {
         }
     }
 
-    /// What is granted to a node that asks for a lease of this length.
+    /// The length of the lease to grant for `renewal`.
     fn length(&self, renewal: &Renewal) -> Span {
         let ordinary = self.timing.lease;
         let allowed = restart::allowed(&self.restarts, renewal.node).filter(|_| self.is_settled());
@@ -234,8 +234,8 @@ impl Elector {
         })
     }
 
-    /// `entry` is durable in the own log, with these fences ([`crate::command::Command::fences`]). Call it before
-    /// the entry is acknowledged to the leader.
+    /// Records the fences ([`crate::command::Command::fences`]) of an entry that is durable in the local log. Call it
+    /// before the entry is acknowledged to the leader.
     pub fn appended(&mut self, entry: EntryId, fences: &[(NodeId, Epoch)]) {
         if entry.index > self.applied.index && !fences.is_empty() {
             self.log.insert(entry.index, (entry, fences.to_vec()));
@@ -243,15 +243,15 @@ impl Elector {
         }
     }
 
-    /// The own log was cut behind index `after`.
+    /// The local log was truncated after index `after`.
     pub fn truncated(&mut self, after: u64) {
         self.log.retain(|index, _| *index <= after);
         self.recompute();
     }
 
-    /// The own state reached `applied` ([`crate::state::ClusterState::applied_fences`]), by an entry or a snapshot.
-    /// From then on the state speaks for the log up to there, which may be purged. An older state than one that was
-    /// told before says nothing: the fences behind it would be in neither.
+    /// The local state has reached `applied` ([`crate::state::ClusterState::applied_fences`]), by an entry or a
+    /// snapshot. Its fences replace those of the log up to that index, which may now be purged. An older state is
+    /// ignored, because the fences between the two states would be lost.
     pub fn applied(&mut self, applied: AppliedFences) {
         if applied.index < self.applied.index {
             return;
@@ -285,7 +285,7 @@ impl Elector {
         self.nodes.get(&renewal.node).is_none_or(|known| known.compare(renewal) == Ok(Ordering::Greater))
     }
 
-    /// Everybody that was heard since the start.
+    /// The newest renewal of every node since this elector started.
     #[must_use]
     pub fn all_heard(&self) -> BTreeMap<NodeId, Heard> {
         self.nodes.iter().map(|(n, k)| (*n, k.heard)).collect()
@@ -335,7 +335,7 @@ impl Known {
         }
     }
 
-    /// Whether `renewal` is newer than the newest one that was heard: any of a later run is.
+    /// Compares `renewal` with the newest one received. Any renewal of a later run is newer.
     fn compare(&self, renewal: &Renewal) -> Result<Ordering, Refused> {
         if self.superseded.contains(&renewal.incarnation) {
             return Err(Refused::Superseded);
@@ -344,7 +344,7 @@ impl Known {
         Ok(if same_run { renewal.seq.cmp(&self.seq) } else { Ordering::Greater })
     }
 
-    /// A copy of the newest renewal (another network brought it too) is heard, but is no new sign of life.
+    /// A duplicate of the newest renewal, from another network, is accepted but is not a new sign of life.
     fn hear(&mut self, renewal: &Renewal, now: BootTime) -> Result<(), Refused> {
         match self.compare(renewal)? {
             Ordering::Less => return Err(Refused::Outdated),
@@ -380,7 +380,7 @@ impl Known {
         passed || (before && planted!(CheckApartFromStamp))
     }
 
-    /// A copy of a renewal that was granted already extends nothing: its lease counts from the same sending.
+    /// A duplicate of a granted renewal extends nothing, because its lease counts from the same send time.
     fn stamp(&mut self, seq: Seq, until: BootTime) {
         if self.granted < Some(seq) {
             self.granted = Some(seq);

@@ -1,4 +1,4 @@
-//! The side that holds a lease.
+//! The holder: renews this node's lease and computes its deadline.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,9 +12,9 @@ const REMEMBERED: usize = 64;
 
 /// Renews the lease of one node and knows its deadline (docs/protocol.md, L3).
 ///
-/// The deadline is closed (0) at start: a rebooted node accepts nothing before a majority granted. Only
-/// [`Holder::set_electors`] and [`Holder::set_lease`] shorten it: otherwise time does, in the filter. A run that takes
-/// up what its predecessor left in the filter goes on with that deadline ([`Holder::inherit`]).
+/// The deadline starts at 0, so a rebooted node accepts nothing until a majority has granted a lease. Only
+/// [`Holder::set_electors`] and [`Holder::set_lease`] move it back; the filter enforces its expiry. A restarted daemon
+/// adopts the deadline that it finds in the filter ([`Holder::inherit`]).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Holder {
     me: NodeId,
@@ -25,7 +25,7 @@ pub struct Holder {
     /// Length of the leases that it asks for: the profile's, or a longer one (L8).
     lease: Span,
     applied: Epoch,
-    /// Of the newest renewal that was sent.
+    /// The number of the last renewal sent.
     seq: Seq,
     sent: VecDeque<(Seq, BootTime)>,
     /// Per elector the end of the newest lease it granted.
@@ -61,7 +61,7 @@ impl Holder {
         }
     }
 
-    /// When [`Holder::renew`] is due; in the past: at once.
+    /// When [`Holder::renew`] is due. A time in the past means immediately.
     #[must_use]
     pub fn next_renewal(&self) -> BootTime {
         self.next
@@ -73,7 +73,7 @@ impl Holder {
         self.deadline
     }
 
-    /// Whom to send renewals to.
+    /// The recipients of renewals.
     #[must_use]
     pub fn electors(&self) -> &Electors {
         &self.electors
@@ -85,7 +85,7 @@ impl Holder {
         self.applied
     }
 
-    /// The renewal to send now. `now` must be read before the sending: the lease is counted from it.
+    /// The renewal to send. Read `now` before sending, because the lease counts from it.
     pub fn renew(&mut self, now: BootTime) -> Renewal {
         self.seq = Seq(self.seq.0 + 1);
         if self.sent.len() == REMEMBERED {
@@ -104,13 +104,13 @@ impl Holder {
         }
     }
 
-    /// Takes an answer received at `now`; the deadline if it grew. Answers to another node, run, generation or to
-    /// a renewal that is too old to matter are dropped.
+    /// Processes a grant received at `now`, and returns the deadline if it was extended. Ignores grants for another
+    /// node, run or generation, and for renewals that are too old to matter.
     pub fn granted(&mut self, grant: &Grant, now: BootTime) -> Option<BootTime> {
         let sent = self.sent_at(grant)?;
         let from = if planted!(LeaseFromAnswer) { now } else { sent };
         let end = self.granted.entry(grant.elector).or_default();
-        // An elector may still answer what was asked when more was asked for.
+        // The grant may answer an earlier request for a longer lease.
         *end = (*end).max(from + grant.lease.min(self.lease));
         let reached = self.reached();
         (reached > self.deadline).then(|| {
@@ -119,7 +119,7 @@ impl Holder {
         })
     }
 
-    /// Asks in `generation` from now on. Answers of another one that are still on the way are dropped.
+    /// Renews in `generation` from now on. Grants of another generation that are still in flight will be ignored.
     pub fn set_generation(&mut self, generation: Generation) {
         if generation != self.generation {
             self.generation = generation;
@@ -127,8 +127,8 @@ impl Holder {
         }
     }
 
-    /// Takes the electors of a newly applied epoch; the deadline, recomputed and never later than it was. Publish it
-    /// *before* [`Holder::applied`] reports that epoch (L7).
+    /// Sets the electors of a newly applied epoch, and returns the recomputed deadline, which is never later than
+    /// before. Publish it *before* [`Holder::applied`] reports that epoch (L7).
     pub fn set_electors(&mut self, electors: Electors) -> BootTime {
         if electors != self.electors {
             let all = electors.all();
@@ -139,8 +139,8 @@ impl Holder {
         self.deadline
     }
 
-    /// Takes the timing of a newly applied profile, and the length of the leases to ask for. The deadline, never later
-    /// than a lease of that length from `now`. Publish it *before* [`Holder::applied`] reports the epoch that brings it.
+    /// Sets the timing of a newly applied profile and the lease length to request. Returns the deadline, capped at that
+    /// length from `now`. Publish it *before* [`Holder::applied`] reports the epoch of this change.
     pub fn set_lease(&mut self, timing: Timing, lease: Span, now: BootTime) -> BootTime {
         if (self.timing, self.lease) != (timing, lease) {
             self.next = BootTime(0);
@@ -151,9 +151,9 @@ impl Holder {
         self.deadline
     }
 
-    /// The filter of this node goes by a lease until `deadline`, of which an earlier run of the daemon was the holder;
-    /// 0 when there is none. The deadline from now on: no later than a lease of the length that is asked for. In a
-    /// change of electors it counts for nothing: that a majority of both sets granted it is not known.
+    /// Adopts the `deadline` that an earlier run of the daemon left in the filter (0 for none). Returns the new
+    /// deadline, capped at the requested lease length. During an elector change nothing is adopted, because majorities
+    /// of both sets may not have granted that lease.
     pub fn inherit(&mut self, deadline: BootTime, now: BootTime) -> BootTime {
         if self.electors.change.is_none() {
             self.deadline = self.deadline.max(deadline);
@@ -168,7 +168,7 @@ impl Holder {
         self.deadline = self.deadline.min(latest);
     }
 
-    /// The filter works with `epoch` (after its grace period): a renewal that says so is due at once.
+    /// The filter has applied `epoch` and its grace period has ended. A renewal that reports it is due immediately.
     ///
     /// # Panics
     /// When `epoch` is below the one reported before: epochs only grow.

@@ -1,7 +1,7 @@
 //! Leases: a node's right to accept, granted by a majority of electors (docs/protocol.md, L1–L8).
 //!
-//! [`holder::Holder`] runs on every node, [`elector::Elector`] on every node that may grant. Both belong to the
-//! real-time thread; both are plain machines that are told the time.
+//! [`holder::Holder`] runs on every node, [`elector::Elector`] on every node that may grant. Both are pure state
+//! machines that take the time as an argument, and both belong to the real-time thread.
 
 pub mod elector;
 pub mod holder;
@@ -14,21 +14,21 @@ pub use elector::{AppliedFences, Ask, Elector, Expiry, Heard, Refused};
 pub use holder::Holder;
 pub use timing::Timing;
 
-/// A node asks to go on accepting.
+/// A node's request to extend its lease.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Renewal {
     /// The sender's view of the generation.
     pub generation: Generation,
-    /// Who asks.
+    /// The sender.
     pub node: NodeId,
     /// Which run of its daemon.
     pub incarnation: Incarnation,
     /// Number within that run.
     pub seq: Seq,
-    /// Epoch its filter works with, after the flip and its grace period.
+    /// The epoch of its filter, reported after the slot switch and its grace period.
     pub applied: Epoch,
-    /// Whether it held a lease when it sent this. One that asks without ever holding any does not serve: no answer
-    /// reaches it, or too few electors do.
+    /// Whether the sender held a lease. A node can renew and still not serve, if grants do not reach it or too few
+    /// electors answer.
     pub leased: bool,
     /// Length of the lease that it asks for.
     pub lease: Span,
@@ -39,9 +39,9 @@ pub struct Renewal {
 pub struct Grant {
     /// The elector's view of the generation.
     pub generation: Generation,
-    /// Who grants.
+    /// The granting elector.
     pub elector: NodeId,
-    /// To whom.
+    /// The node that gets the lease.
     pub node: NodeId,
     /// The run of the renewal that is answered.
     pub incarnation: Incarnation,

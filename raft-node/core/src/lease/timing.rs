@@ -1,4 +1,4 @@
-//! Lengths of time, and the one inequality that leases rest on.
+//! The timing profiles, and how long to wait for a lease to expire.
 
 use crate::model::Profile;
 use crate::time::Span;
@@ -7,7 +7,7 @@ use crate::time::Span;
 pub const RATE_ERROR_PERCENT: u64 = 10;
 /// ε: scheduling and rounding that the rate error does not cover.
 pub const EPSILON: Span = Span::millis(5);
-/// Renewals without an answer after which a node counts as silent.
+/// Missed renewals after which a node counts as unreachable.
 pub const SILENT_RENEWALS: u64 = 3;
 
 /// Timing of a profile (docs/protocol.md).
@@ -40,15 +40,15 @@ impl Timing {
         }
     }
 
-    /// How long a node must say nothing to count as silent.
+    /// The time without a renewal after which a node counts as unreachable.
     #[must_use]
     pub const fn silence(&self) -> Span {
         Span(self.renewal.0 * SILENT_RENEWALS)
     }
 }
 
-/// W(L) = ⌈L·(100+ρ)/(100−ρ)⌉ + ε, rounded up to a millisecond: when so much has passed on the fastest clock
-/// since a grant, a lease of length `lease` has run out on the slowest.
+/// W(L) = ⌈L·(100+ρ)/(100−ρ)⌉ + ε, rounded up to a millisecond. When W has passed on the fastest clock since a grant, a
+/// lease of length `lease` has expired on the slowest.
 #[must_use]
 pub fn wait(lease: Span) -> Span {
     if planted!(WaitEqualsLease) {
