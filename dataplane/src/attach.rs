@@ -1,4 +1,4 @@
-//! Loads the filter, pins it with its maps, attaches it to interfaces and takes it up again after a restart.
+//! Loads the filter, pins it with its maps, attaches it to interfaces, and adopts it again after a restart.
 //!
 //! ```text
 //!              lock the pin directory
@@ -16,8 +16,8 @@
 //!                        |
 //!       pin fresh maps, ask every interface
 //! ```
-//! The caller has put the guard in force before ([`crate::guard::Guard::take_up`]): it keeps the virtual IPs closed
-//! while nothing is attached. Afterwards it gives the guard the proofs ([`Filter::proofs`]).
+//! The caller must install the guard first ([`crate::guard::Guard::take_up`]), because it protects the virtual IPs
+//! while no filter is attached. Afterwards the caller passes the proofs to the guard ([`Filter::proofs`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -129,7 +129,7 @@ pub struct Filter {
     pins: PinDir,
 }
 
-/// The program of this build as the kernel has verified it, attached to nothing, with maps that nobody else sees.
+/// This build's program, verified by the kernel but not attached, with private maps.
 pub struct Loaded(Object);
 
 impl Loaded {
@@ -205,8 +205,8 @@ fn clear(pins: PinDir) -> io::Result<()> {
 }
 
 impl Filter {
-    /// Takes up what is pinned, or loads and attaches anew (diagram above). Interfaces are those of the network
-    /// namespace of the calling thread.
+    /// Adopts the pinned filter, or loads and attaches a new one (diagram above). Interfaces are those of the calling
+    /// thread's network namespace.
     ///
     /// # Errors
     /// [`AttachError`]. A link that was in force before is still in force, at worst under a closed table.
@@ -282,8 +282,8 @@ impl Filter {
         self.object.program_id()
     }
 
-    /// Asks every interface, in its own network namespace and whatever thread calls, whether the filter is in force
-    /// there. Empty when all is well. Pins are not asked: they say nothing about an interface that was made anew.
+    /// Checks that the filter is attached to every interface, in that interface's namespace, from any thread. Returns
+    /// the problems found. It does not check pins, because a pin survives when its interface is recreated.
     #[must_use]
     pub fn verify(&self) -> Vec<Finding> {
         // A panic while the socket was held leaves at worst an unread answer, which fails the next question.

@@ -1,5 +1,5 @@
-//! The calls of bpf(2) that aya has no form for: a program that was written by hand, attached and fed with frames, and
-//! detaching a link at once.
+//! bpf(2) calls that aya lacks: loading, attaching and test-running a program of raw instructions, and detaching a link
+//! immediately.
 
 use std::ffi::CString;
 use std::io;

@@ -1,8 +1,8 @@
 //! The bpf file system that keeps pins alive beyond the daemon, and the lock that makes the daemon the only writer.
 //!
-//! It must be the *host's*: a mount namespace of one's own (a container, `PrivateMounts=`, `ip netns exec`) may show
-//! a bpffs that dies with the process, and the filter then fails open. That cannot be told from inside in general;
-//! the guard (see [`crate::guard`]) is what keeps such a node closed.
+//! It must be the *host's* bpffs. A private mount namespace (a container, `PrivateMounts=`, `ip netns exec`) may have
+//! one that disappears with the process, and the filter then fails open. In general this cannot be detected from
+//! inside, so the guard ([`crate::guard`]) protects such a node.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -55,7 +55,7 @@ pub fn left_behind(path: &Path) -> io::Result<bool> {
 
 /// The pin directory, locked against every other writer until it is dropped or the process ends.
 ///
-/// The lock lies on the directory itself (bpffs allows `flock` on directories), so whoever sees the pins sees it.
+/// The lock is an `flock` on the directory itself, so every process that sees the pins also sees the lock.
 #[derive(Debug)]
 pub(crate) struct PinDir {
     path: PathBuf,

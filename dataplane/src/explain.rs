@@ -1,4 +1,4 @@
-//! Asking the loaded program what it would do with a frame.
+//! Asks the loaded program what it would do with a frame.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! The grace period after a flip: returns when no run of the program that began before can still be in flight.
+//! The grace period after a slot switch: waits until all earlier runs of the XDP program have ended.
 //!
 //! A softirq runs to its end before a task runs on that CPU, so a thread that has visited every CPU knows that
 //! every earlier run has ended. That takes 0.1 ms from a real-time thread, against 6–18 ms for `membarrier`

@@ -1,11 +1,11 @@
 //! The guard: a static nftables table that drops what did not pass the filter.
 //!
-//! On accept the program overwrites the source MAC of the frame with a random one, the proof of passage. The table
-//! accepts traffic for a virtual IP only from `lo` or with (interface, proof). It needs no process, no pin and no
-//! device, so the virtual IP stays closed when the filter is lost. It is written positively, because `!=` on the
-//! source MAC never matches on interfaces without Ethernet header. Answers to this node's own probes ([`PROBE_ID`]) come from an
-//! address that it has, too: its kernel would drop each as a martian, and may log it. Priority −450 is before defragmentation and
-//! connection tracking.
+//! On accept, the program overwrites the frame's source MAC with a random one, the proof of passage. The table accepts
+//! traffic for a virtual IP only from `lo` or with (interface, proof). It needs no process, pin or device, so the
+//! virtual IP stays closed when the filter is lost. The rules match positively, because `!=` on the source MAC never
+//! matches on interfaces without an Ethernet header. The table also handles replies to this node's probes
+//! ([`PROBE_ID`]): their source address is local, so the kernel would drop them as martians and might log each one.
+//! Priority −450 is before defragmentation and connection tracking.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

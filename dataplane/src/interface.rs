@@ -1,4 +1,4 @@
-//! Asking the kernel about an interface: rtnetlink for what is attached, ethtool for the driver.
+//! Interface queries: rtnetlink for the attached program, ethtool for the driver.
 
 use std::ffi::CString;
 use std::io;
@@ -33,7 +33,7 @@ pub(crate) enum Bound {
     Elsewhere,
 }
 
-/// A question socket; it belongs to the network namespace it was opened in, whoever uses it.
+/// A socket for queries. It stays in the network namespace in which it was opened, on any thread.
 pub(crate) struct Netlink(Socket);
 
 impl Netlink {

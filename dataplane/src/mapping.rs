@@ -45,7 +45,7 @@ impl Mapping {
         unsafe { AtomicU64::from_ptr(word.as_ptr()) }
     }
 
-    /// Copies `image` without its first `skip` bytes to `offset`. Nobody else may read or write there meanwhile.
+    /// Copies `image` without its first `skip` bytes to `offset`. The caller needs exclusive access to that range.
     pub(crate) fn write_after(&mut self, offset: usize, image: &Slot, skip: usize) {
         let rest = size_of::<Slot>().checked_sub(skip).expect("less than a slot is skipped");
         let target = self.at::<u8>(offset, rest);

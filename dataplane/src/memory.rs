@@ -1,5 +1,5 @@
-//! The filter's memory of flows whose sockets are not on this node ([`farm_common::memory`]), through its pins: the list
-//! of services whose flows are remembered, and the flows.
+//! Access to the pinned maps for flows without a local socket ([`farm_common::memory`]): the tracked services, and
+//! their flows.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,4 +1,4 @@
-//! Network namespaces, entered by setns(CLONE_NEWNET) on a thread of their own and by nothing else.
+//! Enters network namespaces, only by setns(CLONE_NEWNET) on a dedicated thread.
 //!
 //! `ip netns exec` and `unshare` with a mount namespace give the process a bpffs of its own: whatever it pins dies
 //! with it and the filter fails open.

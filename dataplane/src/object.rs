@@ -62,7 +62,7 @@ impl Object {
         Self::load(directory, &MAPS)
     }
 
-    /// Loads the program with maps that nobody else sees.
+    /// Loads the program with private maps.
     pub(crate) fn load_unpinned() -> Result<Self, AttachError> {
         Self::load(Path::new(""), &[])
     }
@@ -84,7 +84,7 @@ impl Object {
         Ok(Self { ebpf, id })
     }
 
-    /// Pins the maps in `directory`, the one with the identity last: what a crash leaves incomplete belongs to nobody.
+    /// Pins the maps in `directory`. The identity is last, so that pins which a crash leaves incomplete have no owner.
     pub(crate) fn pin(&self, directory: &Path) -> Result<(), AttachError> {
         for name in MAPS {
             let map = self.ebpf.map(name).ok_or_else(|| missing(name))?;
@@ -137,7 +137,7 @@ impl Object {
         TableWriter::map(self.array_fd(MAP_TABLE)?, self.array_fd(MAP_WORD)?)
     }
 
-    /// Stores deadline 0 in both slots, whoever has the writer.
+    /// Stores deadline 0 in both slots, bypassing the writer.
     pub(crate) fn close_table(&self) -> io::Result<()> {
         let info = self.array(MAP_TABLE)?.info().map_err(io::Error::other)?;
         close_foreign(self.array_fd(MAP_TABLE)?, info.max_entries() as usize, info.value_size() as usize)

@@ -1,4 +1,4 @@
-//! The two table slots and the word, through the mapped memory of the pinned maps.
+//! Writes the two table slots, and the word that selects one, through the mapped memory of the pinned maps.
 
 use std::io;
 use std::marker::PhantomData;
@@ -20,7 +20,7 @@ const SLOTS: usize = 2;
 enum Spare {
     /// A program run may still read it.
     Dirty,
-    /// Nobody reads it.
+    /// It has no readers.
     Clean,
 }
 
@@ -59,7 +59,7 @@ impl TableWriter {
         self.table.atomic(slot * size_of::<Slot>())
     }
 
-    /// Writes all of `image` but its deadline into a slot that is not in force and that nobody reads.
+    /// Writes all of `image` except its deadline into a slot that is inactive and has no readers.
     fn write_spare(&mut self, slot: usize, image: &Slot) {
         self.deadline_of(slot).store(0, Ordering::Release);
         self.table.write_after(slot * size_of::<Slot>() + size_of::<u64>(), image, size_of::<u64>());

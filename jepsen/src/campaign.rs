@@ -1,4 +1,4 @@
-//! Many seeds at once.
+//! Runs the simulation with many seeds.
 
 use std::rc::Rc;
 use std::sync::Mutex;

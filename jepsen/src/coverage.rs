@@ -1,4 +1,4 @@
-//! Which situations a simulation came into. A suite that never met one of them has not tested it.
+//! Records the situations that a simulation has reached, so that untested ones are visible.
 
 use core::fmt;
 use std::collections::BTreeMap;

@@ -1,10 +1,8 @@
-//! Chaos: one vocabulary of faults ([`nemesis`]), one set of properties ([`invariant`]), and the worlds in which the
-//! one meets the other.
+//! Chaos testing: faults ([`nemesis`]), invariants ([`invariant`]), and the environments that run them.
 //!
-//! [`world::sim`] is a simulation of a whole cluster in one thread and in virtual time. It runs the machines of
-//! `farm-core` as they are shipped, around an abstract replicated log and a fake filter that asks `farm-common`. A
-//! [`schedule::Schedule`] is drawn from a seed and holds everything that will go wrong, so that a run can be
-//! repeated, byte for byte, from its seed.
+//! [`world::sim`] simulates a whole cluster in one thread and in virtual time. It runs the production state machines of
+//! `farm-core` with an abstract replicated log and a fake filter that calls `farm-common`. A [`schedule::Schedule`]
+//! holds all faults and is generated from a seed, so every run is exactly reproducible.
 #![forbid(unsafe_code)]
 
 pub mod campaign;

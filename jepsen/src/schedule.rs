@@ -1,4 +1,4 @@
-//! Everything that will happen to a cluster from outside, drawn from a seed.
+//! The faults and commands of one run, generated from a seed.
 
 use core::fmt;
 
@@ -229,7 +229,7 @@ impl Draw {
         let (at, victim, down) = (self.instant(), self.machine(), self.down());
         let dies = at + Span::millis(self.rng.u64(10..300));
         let over = dies + down + Span::millis(self.rng.u64(10..300));
-        // Whoever finds another restart open asks again and again; most of those are refused.
+        // A request is retried while another restart is open. Most of the retries are refused.
         let again = at + Span::millis(self.rng.u64(1..400));
         let other = if self.rng.bool() { victim } else { self.machine() };
         [

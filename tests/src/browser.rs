@@ -1,5 +1,4 @@
-//! A real browser without a screen on one of the lab's machines, driven as W3C WebDriver says
-//! (<https://www.w3.org/TR/webdriver2/>).
+//! A headless browser on a lab machine, driven by W3C WebDriver (<https://www.w3.org/TR/webdriver2/>).
 
 use std::process::{Child, Command, Stdio};
 
@@ -47,7 +46,7 @@ impl<'a> Browser<'a> {
     /// Goes to a page.
     ///
     /// # Errors
-    /// Nobody answers there.
+    /// The server does not answer.
     pub fn open(&self, url: &str) -> Result<()> {
         self.ask("POST", &format!("{}/url", self.session), &json!({ "url": url })).map(drop)
     }

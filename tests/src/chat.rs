@@ -1,4 +1,4 @@
-//! UDP with a socket per client, as DTLS and QUIC servers have it: who holds a client, and whether it stays there.
+//! UDP with one socket per client, as in DTLS and QUIC servers. Checks that each client stays on its node.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -121,7 +121,7 @@ impl Chat {
     /// The first datagram from address and port `client` on `from` to `service`, and who answers.
     ///
     /// # Errors
-    /// Nobody does.
+    /// No server answers.
     pub fn open(lab: &Lab, from: Place, client: SocketAddr, service: SocketAddr) -> Result<Self> {
         Self::of_length(lab, from, client, service, size_of::<u64>())
     }
@@ -129,7 +129,7 @@ impl Chat {
     /// The same with questions of `length` bytes.
     ///
     /// # Errors
-    /// Nobody answers.
+    /// No server answers.
     pub fn of_length(
         lab: &Lab,
         from: Place,
@@ -148,7 +148,7 @@ impl Chat {
     /// A datagram there and back.
     ///
     /// # Errors
-    /// It is lost, answered twice, or answered by somebody else.
+    /// It is lost, answered twice, or answered by another node.
     pub fn round(&mut self) -> Result<()> {
         self.next += 1;
         let node = self.ask(self.next)?;

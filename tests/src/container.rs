@@ -76,7 +76,7 @@ impl Engines {
 impl Drop for Engines {
     fn drop(&mut self) {
         for node in &self.nodes {
-            // Nobody is left to be told.
+            // There is no caller to report an error to.
             let _ = shell::run(self.on(*node).args(["rm", "--force", "--all"]));
             let _ = shell::run(self.on(*node).args(["rmi", "--force", "--all"]));
         }

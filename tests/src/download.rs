@@ -27,7 +27,7 @@ pub(crate) fn send(mut stream: TcpStream, node: Place) {
 /// Gets everything from `service`, from address and port `client` on `from`; who sent it.
 ///
 /// # Errors
-/// Nobody answers, something is missing, or other data comes.
+/// No server answers, or the data is incomplete or wrong.
 pub fn fetch(lab: &Lab, from: Place, client: SocketAddr, service: SocketAddr) -> Result<Place> {
     let (mut stream, node) = connect(lab, from, client, service)?;
     let mut got = Vec::with_capacity(LENGTH);

@@ -1,4 +1,4 @@
-//! A farm of real daemons in a lab of its own, and what it says of itself.
+//! A farm of real daemons in its own lab, and queries of its status.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -166,7 +166,7 @@ impl Farm {
     /// Who leads.
     ///
     /// # Errors
-    /// Nobody does.
+    /// There is no leader.
     pub fn leader(&self) -> Result<Place> {
         let known = |status: &Status| status.leader().is_some();
         let status = self.await_status(Place::Node(1), "a leader", LIMIT, known)?;
@@ -341,7 +341,7 @@ impl Farm {
     /// The MAC that `vip` has in flood mode, as those on the link have learnt it.
     ///
     /// # Errors
-    /// Nobody has.
+    /// The address has not been resolved.
     pub fn learnt_mac(&self, vip: IpAddr) -> Result<Mac> {
         let vip = vip.to_string();
         let show = ["neigh", "show", &vip, "dev", "eth0"];
@@ -357,13 +357,12 @@ impl Farm {
     /// The virtual hardware address of `vip`: in flood mode [`Farm::learnt_mac`], else there is none.
     ///
     /// # Errors
-    /// Nobody has learnt it.
+    /// The address has not been resolved.
     pub fn virtual_mac(&self, vip: IpAddr) -> Result<Option<Mac>> {
         (self.spec().mode == Mode::Flood).then(|| self.learnt_mac(vip)).transpose()
     }
 
-    /// Everything from `from` for [`WEB`] enters at `node` from now on, as if that had answered the question for the
-    /// address; until somebody announces itself.
+    /// Sends all traffic from `from` for [`WEB`] to `node`, as if it had answered ARP, until the next announcement.
     ///
     /// # Errors
     /// The client's entry cannot be set.
@@ -373,8 +372,8 @@ impl Farm {
         self.namespace(from).ip(&entry)
     }
 
-    /// From now on the client sends what is for [`WEB`] to the hardware address that it has learnt, also while nobody
-    /// answers for it: in flood mode that reaches all nodes.
+    /// Pins the client's ARP entry for [`WEB`], so that it keeps sending while no node answers ARP. In flood mode these
+    /// frames reach all nodes.
     ///
     /// # Errors
     /// It has not learnt where that is, or its entry cannot be set.

@@ -1,4 +1,4 @@
-//! What may happen to a server, and what must hold through it.
+//! Server faults, and the invariants that must hold during them.
 
 use std::net::IpAddr;
 
@@ -22,7 +22,7 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// The same where the others go on without the node: it comes back by joining anew, for a moment without a filter.
+    /// The same fault, but the others take over without the node. It rejoins, and briefly has no filter.
     #[must_use]
     pub const fn overruled(self) -> Self {
         Self { keeps_filter: false, ..self }
@@ -82,7 +82,7 @@ pub fn survive_on(farm: &Farm, vip: IpAddr, victim: Place, from: Place, fault: &
     load.await_answers_of(&survivors)?;
     load.await_everybody()?;
     survivors.iter().for_each(|survivor| load.expect_change(victim, *survivor, at));
-    // In directed mode nobody sends a dead node anything.
+    // In directed mode a failed node receives no traffic.
     if fault.hears_clients && farm.spec().mode == Mode::Flood {
         load.expect_closed(victim, farm.closed_since(silent))?;
     }

@@ -1,5 +1,5 @@
-//! What the end-to-end tests share: a farm in a lab, load under the eyes of the witness, connections whose data is
-//! checked.
+//! Shared code of the end-to-end tests: a farm in a lab, load with a packet observer, and connections with verified
+//! data.
 #![forbid(unsafe_code)]
 
 pub mod browser;

@@ -1,4 +1,4 @@
-//! Load on a farm under the eyes of the witness, and the case that is made of what was seen.
+//! Generates load on a farm, and collects the packet observer's captures for checking.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -56,7 +56,7 @@ impl Seen {
         judge(&self.testimony, &self.case)
     }
 
-    /// The attempts that nobody answered, but for those at the very end, whose answers may still be on their way.
+    /// The unanswered attempts, except the last ones, whose answers may still be in flight.
     #[must_use]
     pub fn unanswered(&self) -> Vec<Syn> {
         let accepted = acceptances(&self.testimony.sightings, &self.case.vips);
@@ -67,8 +67,8 @@ impl Seen {
 }
 
 impl Seen {
-    /// Resets in the connections to `service`, whoever sent them; but not by one who had closed its end: its kernel answers
-    /// so when the last acknowledgement comes twice.
+    /// Resets in either direction on connections to `service`. Those from a side that had already closed do not count,
+    /// because its kernel answers a duplicate last ACK with a reset.
     #[must_use]
     pub fn resets(&self, service: SocketAddr) -> Vec<Sighting> {
         let on_cables = |s: &&Sighting| s.side == Side::Cable && s.heading == Heading::Leaving;
@@ -195,7 +195,7 @@ impl<'a> Load<'a> {
         self.unfiltered.push(Window { node, from: since, until: BootTime::now() });
     }
 
-    /// As [`Load::expect_no_filter`], and nobody puts it back before the load ends.
+    /// Like [`Load::expect_no_filter`], but the filter does not return before the load ends.
     pub fn expect_filter_gone(&mut self, node: Place, since: BootTime) {
         self.unfiltered.push(Window { node, from: since, until: BootTime(u64::MAX) });
     }
@@ -236,7 +236,7 @@ impl<'a> Load<'a> {
         Ok(Seen { testimony, sent, case })
     }
 
-    /// The client to whom a node says that its connection is open.
+    /// The client whose connection a node accepts with this frame.
     fn opens(&self, sighting: &Sighting) -> Option<SocketAddr> {
         let Content::Tcp(segment) = sighting.frame.content else { return None };
         let leaves_a_node = sighting.side == Side::Cable

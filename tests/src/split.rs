@@ -1,5 +1,5 @@
-//! One way to split a cluster, under load and the eyes of the witness: who must serve meanwhile, and that all of it is
-//! as before when it is over.
+//! Runs one partition under load with the packet observer. Checks which nodes serve during it, and that the cluster
+//! fully recovers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,8 +15,8 @@ use crate::load::{Load, Seen};
 
 /// File that [`Split::run`] notes its row in, if the environment names one.
 const RECORD: &str = "FARM_RECORD_SPLITS";
-/// Rounds of attempts of clients for which nobody must serve, some three seconds in all: who wrongly thinks that it may
-/// serve alone has first to start, to be elected, and to wait until leases have run out.
+/// Rounds of attempts that must stay unanswered, about three seconds in total. A node that wrongly takes over needs
+/// time to start, to be elected, and to wait for leases to expire.
 const NOBODY_FOR: usize = 8;
 
 /// What happens to a farm, or ends.
@@ -27,7 +27,7 @@ type Action<'a> = &'a dyn Fn(&Farm) -> Result<()>;
 pub enum Expected {
     /// Nothing changes.
     Undisturbed,
-    /// Everybody again: what happens is over by itself.
+    /// All servers again, because the fault ends by itself.
     Everybody,
     /// These and no others.
     These(Vec<Place>),
@@ -51,12 +51,12 @@ pub struct Split<'a> {
     pub strike: Action<'a>,
     /// Ends it.
     pub mend: Action<'a>,
-    /// Does whoever no longer serves lose touch with every majority? Then it is closed within a lease; else as soon as
-    /// others have what it had.
+    /// Whether the nodes that stop serving lose quorum. If so, they must stop within one lease; otherwise as soon as
+    /// others have their buckets.
     pub lapses: bool,
-    /// Whom clients' frames do not reach meanwhile.
+    /// The nodes that clients cannot reach during the fault.
     pub deaf: Vec<Place>,
-    /// Who may be without a filter for a moment: whoever is overruled joins anew, whoever has no power has none at all.
+    /// The nodes that may briefly have no filter, because they rejoin or are powered off.
     pub bare: Vec<Place>,
 }
 
@@ -74,7 +74,7 @@ impl Split<'_> {
         let mut load = Load::start(farm, Place::Client)?;
         load.await_answers_of(&all)?;
         if self.expected == Expected::Nobody {
-            // Nobody answers for the address either, for longer than the client remembers where it is.
+            // No node answers ARP either, for longer than the client's cache entry lasts.
             farm.keep_learnt_mac()?;
         }
         let epoch = farm.status(all[0])?.epoch;
@@ -104,7 +104,8 @@ impl Split<'_> {
         Ok(serving)
     }
 
-    /// Who serves, as soon as it is who should; everybody else has accepted nothing since it had to close.
+    /// Waits until the expected nodes serve, and returns them. The others must have accepted nothing after their
+    /// deadline.
     fn await_outcome(
         &self,
         farm: &Farm,
@@ -155,7 +156,7 @@ fn await_whole(farm: &Farm, servers: &[Place], teller: Place) -> Result<Status> 
     })
 }
 
-/// From `at` until one of `serving` let a client in whom somebody else had served.
+/// The time from `at` until one of `serving` accepted a client of another node.
 fn taken_over(seen: &Seen, serving: &[Place], at: BootTime) -> Option<u64> {
     let opened = acceptances(&seen.testimony.sightings, &seen.case.vips);
     let opened = opened.into_iter().filter(|a| matches!(a.kind, Kind::Opened(_)));

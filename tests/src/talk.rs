@@ -214,7 +214,7 @@ impl Talk {
     /// Connects to `service` from address and port `client` on `from`.
     ///
     /// # Errors
-    /// Nobody answers.
+    /// No server answers.
     pub fn open(lab: &Lab, from: Place, client: SocketAddr, service: SocketAddr) -> Result<Self> {
         let (stream, node) = connect(lab, from, client, service)?;
         stream.set_nodelay(true)?;
@@ -224,7 +224,7 @@ impl Talk {
     /// Connects `count` clients on the link, each from an address and port of its own; every node holds some of them.
     ///
     /// # Errors
-    /// Nobody answers one, or a node holds none.
+    /// A connection is not answered, or a node gets none.
     pub fn open_many(lab: &Lab, service: SocketAddr, count: u16) -> Result<Vec<Self>> {
         let crowd: Vec<IpAddr> = Place::Client.crowd(Family::of(service.ip())).collect();
         let clients =

@@ -54,7 +54,7 @@ impl Transfer {
     /// From address and port `client` on `from` to one of [`crate::talk::Servers::mirrors`].
     ///
     /// # Errors
-    /// Nobody answers, or its segments are not of at least `segment` bytes.
+    /// No server answers, or its segments are smaller than `segment` bytes.
     pub fn start(
         lab: &Lab,
         from: Place,

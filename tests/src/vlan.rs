@@ -42,7 +42,7 @@ impl VlanInterface {
             "link add name {device} type veth peer name {inner}\nlink set dev {device} address {mac}\n\
              link set dev {inner} up\nlink set dev {device} up\naddr add {address} dev {device}\n"
         ))?;
-        // Nobody but the cable would fill checksums in.
+        // Turn checksum offload off, because nothing on this path would compute the checksums.
         shell::run(namespace.command("ethtool")?.args(["-K", &device, "tx", "off"]))?;
         let pair = || Ok((Wire::open("eth0", Some(id))?, Wire::open(&inner, None)?));
         let (outside, inside) = namespace.run(pair)?;

@@ -1,4 +1,4 @@
-//! What a node says over HTTP, as a load balancer asks it: with one request and a short patience.
+//! Queries a node over HTTP as a load balancer does: one request with a short timeout.
 
 use std::net::IpAddr;
 
@@ -26,7 +26,7 @@ pub struct Answer {
 /// Asks `ip`, as `from` reaches it, for `path`.
 ///
 /// # Errors
-/// Nobody answers within seconds.
+/// There is no answer within a few seconds.
 pub fn ask(lab: &Lab, from: Place, ip: IpAddr, path: &str) -> Result<Answer> {
     let host = match ip {
         IpAddr::V4(ip) => ip.to_string(),

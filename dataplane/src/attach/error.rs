@@ -1,4 +1,4 @@
-//! Why the filter could not be put in force.
+//! Errors of loading and attaching the filter.
 
 use std::io;
 

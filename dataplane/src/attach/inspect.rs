@@ -1,5 +1,4 @@
-//! What is on an interface, asked without the lock of the pins and without changing anything: for whoever only looks,
-//! also while a daemon runs.
+//! Read-only inspection of an interface. It does not lock the pins, so it works while a daemon runs.
 
 use std::io;
 use std::path::Path;
@@ -13,7 +12,7 @@ use crate::interface::{Bound, Interface, Netlink, driver};
 /// An interface as the filter meets it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Inspected {
-    /// As `ethtool -i` names it; empty where nobody tells.
+    /// The name that `ethtool -i` shows; empty if unknown.
     pub driver: String,
     /// Whether the filter is, or would be, run by the driver.
     pub native: bool,

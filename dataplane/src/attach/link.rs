@@ -105,8 +105,8 @@ fn replace(program: &mut Xdp, link: PinnedLink, interface: &Interface) -> Result
 
 fn attach(pins: &PinDir, program: &mut Xdp, interface: &Interface, mode: XdpMode) -> Result<(), AttachError> {
     let (link, word) = attach_in(program, interface, modes(interface, mode))?;
-    // Where the kernel has no link for XDP aya attaches by netlink: that dies with nobody and cannot be pinned.
-    // The conversion refuses it, and dropping it detaches.
+    // On a kernel without XDP links, aya attaches by netlink. Such an attachment has no owner and cannot be pinned. The
+    // conversion rejects it, and dropping it detaches the program.
     let link = FdLink::try_from(link).map_err(|error| failed(interface, word, unusable(error)))?;
     let name = pin_name(interface.ifindex);
     // The descriptor may be closed from here on: the pin holds the link.

@@ -1,4 +1,4 @@
-//! Pinned maps: whether they are ours, and what is written into them once.
+//! Pinned maps: checks their owner, and writes their one-time settings.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -28,7 +28,7 @@ pub(super) fn adopt(pins: &PinDir, identity: &Identity) -> Result<bool, AttachEr
     Ok(false)
 }
 
-/// The identity in the pins. It is pinned last, so pins that a crash left incomplete belong to nobody.
+/// The identity in the pins. It is pinned last, so pins that a crash left incomplete have no owner.
 fn read_identity(pins: &PinDir) -> Option<Identity> {
     let map = MapData::from_pin(pins.pin(MAP_IDENTITY)).and_then(Map::from_map_data).ok()?;
     let array = Array::<_, Raw<Identity>>::try_from(map).ok()?;

@@ -1,4 +1,4 @@
-//! What an interface says about the filter.
+//! Checks whether the filter is attached to an interface.
 
 use std::io;
 

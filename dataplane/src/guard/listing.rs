@@ -20,7 +20,7 @@ pub(super) fn compare(listing: &Value, rules: &Rules) -> GuardState {
     }
 }
 
-/// What the table protects and accepts, whoever put it there; elements that Farm would not write are left out.
+/// What the installed table protects and accepts. Elements that Farm would not write are left out.
 pub(super) fn rules(listing: &Value) -> Rules {
     let vips = ["v4", "v6"].into_iter().flat_map(|set| elements(listing, set));
     Rules {
@@ -121,8 +121,8 @@ fn one_set(listing: &Value, name: &str, kind: &Value, expected: BTreeSet<String>
     (found != expected).then(|| format!("set {name} holds {found:?} instead of {expected:?}"))
 }
 
-/// An element as text; one of a concatenation as `a . b`. Anything else (a range, a time-out) stays JSON, which is
-/// never equal to what was installed.
+/// An element as text; a concatenation becomes `a . b`. Anything else (a range, a timeout) stays JSON, which never
+/// equals an element that Farm installed.
 fn element(element: &Value) -> String {
     let parts =
         element["concat"].as_array().map(|parts| parts.iter().filter_map(Value::as_str).collect::<Vec<_>>());

@@ -1,7 +1,7 @@
 //! P1: at any instant at most one node accepts new flows of a bucket.
 //!
-//! Between two changes of filters, tables and deadlines stand still, so that the nodes which accept can only become
-//! fewer, as clocks reach their deadlines. Judging right after each change therefore judges every instant.
+//! Between two changes of filters, tables and deadlines are constant, so the set of accepting nodes can only shrink as
+//! leases expire. A check right after each change therefore covers every instant.
 
 use std::collections::BTreeMap;
 

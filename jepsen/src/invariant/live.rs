@@ -3,7 +3,7 @@
 use crate::invariant::View;
 use crate::world::sim::walk::walk;
 
-/// Buckets whose new flows nobody accepts.
+/// Buckets whose new flows no node accepts.
 #[must_use]
 pub fn unserved(views: &[View<'_>]) -> Vec<usize> {
     let cells = views.iter().map(|(f, _)| f.in_force().cells.len()).max().unwrap_or(0);

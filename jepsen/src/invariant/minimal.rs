@@ -1,5 +1,5 @@
-//! P4: what moves, moves for a reason: a Prepare never gives to a node what it takes from the same, and a Move without
-//! a Prepare takes nothing from a node that no fault has touched for long.
+//! P4: no needless moves. A Prepare never both gives buckets to a node and takes buckets from it. A Move without a
+//! Prepare takes nothing from a node that has had no recent fault.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! What must hold, one file a property. Each judge keeps what it has to remember and is told what happens; it knows
-//! real time and every node at once, which no node does.
+//! The invariants, one per file. Each checker receives the events and keeps its own state. Unlike a node, it sees real
+//! time and all nodes at once.
 
 mod agreement;
 mod bound;

@@ -1,4 +1,4 @@
-//! Explicit-state models: every reachable state of something small, around the code that is shipped.
+//! Explicit-state model checking of the production code in small configurations.
 
 pub mod protocol;
 pub mod two;

@@ -2,10 +2,10 @@
 //! [`farm_core::arbiter::Arbiter`]; around them are clocks that run at different rates, messages that are lost, wait as long
 //! as they like and overtake one another, nodes that stand still, crash and restart, and a router whose table has one place.
 //!
-//! Time is ticks; a clock counts nine, ten or eleven units in each. Of each kind of message one is under way per sender: a
-//! later one takes its place, which is a loss. A lease is what the peer's answer grants, counted from the sending; a
-//! survivor opens the other one's buckets when that has run out on the slowest clock. What is left out: the log (there is
-//! one survivor or none), more than one router, and what happens after a survivor is there: its peer is refused everywhere.
+//! Time advances in ticks of nine, ten or eleven clock units. Each sender has one message of each kind in flight; a
+//! later one replaces it, which models loss. The peer's answer grants a lease, counted from the send time. A survivor
+//! activates its peer's buckets when that lease has expired on the slowest clock. Not modelled: the log (there is one
+//! survivor or none), several routers, and the time after a takeover, when the peer is refused everywhere.
 
 use std::fmt::{self, Write as _};
 
@@ -48,11 +48,11 @@ pub struct Config {
 pub enum Met {
     /// Both claim at once.
     BothClaim,
-    /// The lock is lost during a contest.
+    /// The lock is lost during a tie-break.
     LockLost,
     /// The decision is taken back.
     TakenBack,
-    /// The peer is heard during a contest.
+    /// A message from the peer arrives during a tie-break.
     PeerHeard,
     /// One goes on alone.
     Alone,

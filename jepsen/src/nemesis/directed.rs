@@ -1,7 +1,7 @@
-//! Schedules written by hand: each leads to the edge of one rule, along the shortest trace that breaks the cluster
-//! without it. A seed only shifts instants by some milliseconds.
+//! Fixed schedules. Each tests one rule, with the shortest trace that fails without it. The seed only shifts times by a
+//! few milliseconds.
 //!
-//! In all of them machine 0 leads, and the machine numbers are those of the story.
+//! Machine 0 is always the leader. The numbers in the descriptions are machine numbers.
 
 use farm_core::planted::Bug;
 use farm_core::time::Span;
@@ -86,8 +86,8 @@ fn reboot_behind_a_move(seed: u64) -> Schedule {
         .at(1_600, Fault::Reboot(Target::Machine(1), Span::millis(20)))
 }
 
-/// 1 holds a longer lease for its restart and is cut off; those who granted it are restarted, and its restart is called
-/// over. Where somebody asks for it `twice`, the second time it is refused.
+/// 1 holds a longer lease for its restart and is isolated. Its electors restart, and its own restart is declared over.
+/// With `twice`, the restart is requested a second time and refused.
 fn longer_lease_forgotten(seed: u64, shift: &mut Shift, twice: bool) -> Schedule {
     let mut schedule =
         Schedule::quiet(seed, 3, Span::millis(4_000)).at(1_000, Fault::BeginRestart(Target::Machine(1)));
@@ -103,8 +103,8 @@ fn longer_lease_forgotten(seed: u64, shift: &mut Shift, twice: bool) -> Schedule
         .at(dies + 400, Fault::EndRestart(Target::Machine(1)))
 }
 
-/// 1 serves everybody, and does not get to know that its restart is over. 2 does, restarts from a state of before, and
-/// is to take over from 1, which is cut off.
+/// 1 serves all clients and does not learn that its restart is over. 2 learns it, restarts from an older state, and
+/// must take over from 1, which is isolated.
 fn longer_lease_by_an_old_state(seed: u64, shift: &mut Shift) -> Schedule {
     let schedule = Schedule::quiet(seed, 3, Span::millis(6_000))
         .at(1_000, Fault::Weight(LEADER, 0))

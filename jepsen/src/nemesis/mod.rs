@@ -1,4 +1,4 @@
-//! What may go wrong: one vocabulary for every world.
+//! The faults that can be injected, shared by all environments.
 
 use core::fmt;
 
@@ -34,7 +34,7 @@ impl Traffic {
     pub const GRANTS: &'static [Self] = &[Self::Grants];
 }
 
-/// Whom a fault strikes; machines are numbered from 0.
+/// The target of a fault. Machines are numbered from 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Target {
     /// This machine.
@@ -110,13 +110,13 @@ pub enum Fault {
     Transfer(Target),
     /// The node writes a snapshot: what it replays from after a restart.
     Snapshot(Target),
-    /// Somebody changes a weight.
+    /// An operator changes a weight.
     Weight(Target, u16),
     /// A daemon is about to be restarted: its filter is to go on under a longer lease.
     BeginRestart(Target),
     /// Its restart is over.
     EndRestart(Target),
-    /// Somebody adds or removes a service: an epoch that moves nothing.
+    /// An operator adds or removes a service: an epoch that moves nothing.
     Touch,
     /// A node is told to leave.
     Leave(Target),

@@ -1,3 +1,3 @@
-//! Where faults meet the cluster.
+//! The environments in which a cluster runs under faults.
 
 pub mod sim;

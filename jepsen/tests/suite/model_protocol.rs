@@ -1,4 +1,4 @@
-//! Every reachable state of small clusters keeps the promises, and every rule of leases that is taken away breaks one.
+//! Every reachable state of small clusters keeps the promises, and removing any lease rule breaks one.
 //!
 //! `cargo test -p farm-chaos model_protocol -- --nocapture` prints the tables of docs/model.md. With
 //! `FARM_MODEL_STATES=20000000` before it, searches are cut there and not earlier; each million takes some seconds and

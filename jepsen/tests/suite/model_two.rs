@@ -1,4 +1,4 @@
-//! Of two nodes that have lost each other never both go on, and every rule of the contest that is taken away breaks that.
+//! Two nodes that lose contact never both take over, and each planted bug of the tie-break breaks that.
 //!
 //! `cargo test -p farm-chaos model_two -- --nocapture` prints the table of docs/model.md; `FARM_MODEL_STATES` cuts
 //! later.

@@ -1,4 +1,4 @@
-//! Every way to break the protocol that is known must be noticed.
+//! The simulation must detect every planted bug.
 
 use std::rc::Rc;
 

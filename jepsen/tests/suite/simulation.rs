@@ -1,4 +1,4 @@
-//! Random schedules: nothing may go wrong, and everything must have been tried.
+//! Random schedules must violate no invariant, and must reach every listed situation.
 //!
 //! `FARM_SEEDS=5000 cargo test -p farm-chaos simulation` tries more, `FARM_SEED=17 cargo test -p farm-chaos
 //! replay -- --nocapture` tells one seed's story.

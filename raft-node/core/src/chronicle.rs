@@ -1,10 +1,9 @@
-//! What several nodes have noted, in one order.
+//! Merges the event journals of several nodes into one timeline.
 //!
-//! Clocks differ, but two orders are certain: that of the log, and that in which each node has noted its own. What comes
-//! from the log stands in its order. What only one node has seen stands where that node noted it, between the entries
-//! before and after; among what others have seen meanwhile, by its clock, put right. How wrong a clock is shows where
-//! nodes note the same entry: all apply it within milliseconds. A node that was away applies late what it missed: it says so,
-//! and notes the time at which the entry was proposed.
+//! Clocks differ, but two orders are certain: that of the log, and that of each node's journal. Events from the log
+//! keep the log's order. A local event stays between its neighbouring log entries, and is ordered among other nodes'
+//! events by its corrected time. Clock offsets are estimated from shared entries, which all nodes apply within
+//! milliseconds. A node that catches up marks its entries as late, and records the time at which they were proposed.
 
 use std::collections::BTreeMap;
 
@@ -151,7 +150,7 @@ fn clocks(noted: &[Noted]) -> BTreeMap<NodeId, i64> {
             log.entry(entry).or_insert_with(|| i64::try_from(note.at.0).unwrap_or(i64::MAX));
         }
     }
-    // Whoever has noted most has most in common with the others.
+    // The longest journal shares the most entries with the others.
     let Some((_, reference)) = logs.iter().max_by_key(|(_, log)| log.len()) else { return BTreeMap::new() };
     let against = |log: &BTreeMap<InLog, i64>| {
         let both = log.iter().filter_map(|(entry, at)| Some(at - reference.get(entry)?));

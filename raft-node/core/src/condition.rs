@@ -1,4 +1,4 @@
-//! Everything that is not as it should be: what, since when, why, and what to do.
+//! Conditions that are not green, each with its resource, start time, cause and next step.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Who grants leases, and what counts as their majority.
+//! The set of nodes that grant leases, and its majorities.
 
 use std::collections::BTreeSet;
 
@@ -54,20 +54,20 @@ impl Electors {
         Self { current, change: None }
     }
 
-    /// Everybody who may have to grant: both sets of an open change.
+    /// All electors, of both sets during a change.
     #[must_use]
     pub fn all(&self) -> BTreeSet<NodeId> {
         self.sets().flat_map(|set| set.iter().copied()).collect()
     }
 
-    /// Whether those for whom `counts` holds are a majority (of both sets in a change).
+    /// Whether the electors that satisfy `counts` are a majority (of both sets during a change).
     #[must_use]
     pub fn majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         self.sets().all(|set| set.iter().filter(|n| counts(**n)).count() > set.len() / 2)
     }
 
-    /// Whether those for whom `counts` holds are enough to speak for all: every majority (of both sets in a change) has one
-    /// of them in it. Of an even number half is enough: of two electors the one that is left.
+    /// Whether the electors that satisfy `counts` intersect every majority (of both sets during a change). Half of an
+    /// even number is enough, such as one of two.
     #[must_use]
     pub fn blocked(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         self.sets().all(|set| set.iter().filter(|n| counts(**n)).count() * 2 >= set.len())
@@ -103,9 +103,8 @@ impl ClusterState {
         if let [one] = servers[..] { BTreeSet::from([one]) } else { stay.into_iter().map(|n| n.id).collect() }
     }
 
-    /// Who stands for election first when the leader is lost, so that the others need not draw lots with their time: of the
-    /// `voters` that are `heard` the first server, and a witness only where there is none. Nobody where they are too few to
-    /// elect anybody.
+    /// The node that campaigns first after the leader has failed, without a random timeout: the first server among the
+    /// `voters` that are `heard`, or else a witness. `None` if they have no quorum.
     #[must_use]
     pub fn heir(&self, voters: &BTreeSet<NodeId>, heard: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let there: Vec<NodeId> = voters.iter().copied().filter(|id| heard(*id)).collect();

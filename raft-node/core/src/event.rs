@@ -1,4 +1,4 @@
-//! What happened, in the words that CLI, log, console and mail all show.
+//! Events and their texts, shared by the CLI, the log, the web page and mail.
 
 use crate::id::{EntryId, Epoch, FeatureLevel, NodeId};
 use crate::model::{Mode, ModuleName, Profile, Protocol, VirtualIp, Weight};

@@ -1,4 +1,4 @@
-//! Newtypes for every identity the core handles, so that none can be taken for another.
+//! Newtypes for all ids of the core, so that they cannot be confused.
 
 use core::fmt;
 
@@ -95,7 +95,7 @@ impl Generation {
 /// What lets a server go on without the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Decided {
-    /// It won the contest with the one other voter.
+    /// It won the tie-break against its peer.
     TieBreak,
     /// It started alone, and held the lock for long enough.
     Vigil,

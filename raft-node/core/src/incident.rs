@@ -1,5 +1,5 @@
-//! An incident told in about ten lines: what began it, what followed, what clients felt, how it is now and what to do.
-//! It is made of events and of what caused what, never of log lines.
+//! Summarizes an incident in about ten lines: cause, consequences, impact on clients, current state and next step. The
+//! input is events and their recorded causes, never log lines.
 
 mod clients;
 mod kind;
@@ -196,7 +196,7 @@ fn present(thread: &Thread<'_>) -> String {
     }
 }
 
-/// What else waits for somebody.
+/// Other open problems that need attention.
 fn others(thread: &Thread<'_>, open: &[Open]) -> Option<String> {
     let told = |o: &&Open| {
         let of_it = thread.events.iter().any(|t| thread::matter(t).any(|m| m == o.resource));

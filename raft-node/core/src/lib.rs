@@ -1,8 +1,7 @@
 //! The pure core of Farm.
 //!
-//! Every machine here is a plain value: it is told what happened and the time, and returns what is to be done. It
-//! has no clock, no socket, no file, no thread and no randomness, so that a simulation or a model checker can run
-//! the very code that is shipped.
+//! Every state machine here is a plain value: it takes an input and the time, and returns effects. It uses no clock,
+//! socket, file, thread or randomness, so a simulation or a model checker can run the production code.
 #![forbid(unsafe_code)]
 
 /// Whether a bug of [`planted`] is active; always false, and no code, without the feature.

@@ -1,10 +1,10 @@
-//! How much one cluster may hold: what the filter's table has room for.
+//! Size limits of a cluster. Most follow from the size of the filter's table.
 
 use farm_common::layout;
 
 use crate::time::Span;
 
-/// Members; index 0 of the table names nobody.
+/// Members. Index 0 of the table means "no node".
 pub const NODES: usize = layout::NODES - 1;
 /// Modules, each with a table of its own.
 pub const MODULES: usize = layout::MODULES;

@@ -4,7 +4,7 @@
 //! ```text
 //! opens ─ stays for `after` ─▶ told ─ is gone for `after` ─▶ told that it is over
 //! ```
-//! Between two messages lies `pause`; what came and went meanwhile is in the next one.
+//! Messages are at least `pause` apart. Problems that came and went in between are in the next message.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Sees when a node loses its lease and when nobody serves a module, and for how long: what `why` tells of outages. It only
-//! watches; nothing depends on it.
+//! Records for `farmctl why` when, and for how long, a node has no lease or a module is not served. No decision depends
+//! on it.
 //!
 //! ```text
 //!            lapsed for BRIEF             granted again
@@ -15,7 +15,7 @@ use crate::time::{BootTime, Span};
 
 /// A shorter lapse is counted, but no event: TCP sends again later than that.
 const BRIEF: Span = Span::millis(50);
-/// Between two looks nobody is delayed so long on a machine that runs.
+/// A longer gap between two polls means that the process was frozen.
 const FROZEN: Span = Span::seconds(1);
 
 /// What is worth an event.
@@ -36,16 +36,16 @@ pub enum Change {
         /// How long there was none, where that is known.
         after: Option<Span>,
     },
-    /// Nobody serves a module that was served before.
+    /// A module is no longer served.
     ServiceStopped {
         /// The module.
         module: ModuleName,
     },
-    /// Somebody serves it again.
+    /// The module is served again.
     ServiceResumed {
         /// The module.
         module: ModuleName,
-        /// How long nobody did, where that is known.
+        /// The length of the outage, if known.
         after: Option<Span>,
     },
 }
@@ -141,21 +141,21 @@ impl LeaseWatch {
     }
 }
 
-/// A process that did not run has heard nobody: that says nothing about the others.
+/// A frozen process receives nothing, which does not mean that the other nodes have failed.
 fn cause(frozen: Option<Span>, (missing, too_few): (Vec<String>, bool)) -> Change {
     if frozen.is_none() && too_few { Change::QuorumLost { missing } } else { Change::LeaseLost { frozen } }
 }
 
-/// The modules that nobody serves.
+/// Tracks the modules that are not served.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct ServiceWatch {
     served: BTreeSet<ModuleName>,
-    /// Since when nobody does, where that is known.
+    /// The start of each outage, if known.
     stopped: BTreeMap<ModuleName, Option<BootTime>>,
 }
 
 impl ServiceWatch {
-    /// `stopped`: those that nobody served when an earlier run of the daemon ended.
+    /// `stopped`: the modules that were not served when the previous run of the daemon ended.
     #[must_use]
     pub fn new(stopped: BTreeSet<ModuleName>) -> Self {
         let stopped = stopped.into_iter().map(|module| (module, None)).collect();
@@ -263,7 +263,7 @@ mod tests {
         assert_eq!(watch.look(look(50, 150, 0)), []);
     }
 
-    /// From the first step to the last a client finds somebody, also when the former owner is being stopped.
+    /// Clients are served in every step, even while the previous owner is being stopped.
     #[test]
     fn a_planned_move_is_no_outage_and_the_death_of_an_owner_is_one() {
         let (from, to) = (NodeId(1), NodeId(2));

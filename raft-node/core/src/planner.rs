@@ -1,4 +1,4 @@
-//! Who should own which bucket: largest remainder for the shares, as few moves as possible.
+//! Assigns buckets to nodes: shares by the largest remainder method, with as few moves as possible.
 
 use std::collections::BTreeMap;
 
@@ -37,9 +37,8 @@ pub fn shares(weights: &BTreeMap<NodeId, Weight>, buckets: usize) -> BTreeMap<No
     shares
 }
 
-/// Which buckets go to whom, so that every node has its share: buckets without an owner, of owners without a
-/// weight, and what owners have above their share; nothing else. They are dealt out in turn to the nodes below
-/// their share, by node id. The same input gives the same plan.
+/// The moves that give every node its share. A bucket moves only if it has no owner, or if its owner has no weight or
+/// exceeds its share. Buckets go round-robin, by node id, to the nodes below their share. The plan is deterministic.
 #[must_use]
 pub fn plan(weights: &BTreeMap<NodeId, Weight>, claims: &[Claim]) -> BTreeMap<usize, NodeId> {
     let mut room = shares(weights, claims.len());

@@ -1,5 +1,5 @@
-//! Known ways to break the protocol, planted one at a time. A test suite that does not catch each of them
-//! proves nothing. Compiled only with the feature `planted`.
+//! Deliberate protocol bugs, enabled one at a time to show that the tests detect them. Compiled only with the feature
+//! `planted`.
 
 use core::cell::Cell;
 

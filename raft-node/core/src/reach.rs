@@ -1,6 +1,6 @@
-//! Whether clients reach a node. The nodes ask each other's virtual IPs as a client would, through switch, filter, guard
-//! and route back, and tell with every renewal who answers ([`Reach`]). A node that no other reaches gives up its clients,
-//! if another one can serve them.
+//! Whether clients can reach a node. Nodes probe each other's virtual IPs over the clients' path (switch, filter,
+//! guard, return route), and report the results in every renewal ([`Reach`]). A node that no other node reaches loses
+//! its clients, if another node can serve them.
 //!
 //! ```text
 //!           an answer                        PATIENCE requests without one
@@ -39,25 +39,25 @@ pub struct Reach {
 /// Whether clients reach a node, as the others together see it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Reachability {
-    /// Somebody reaches it.
+    /// At least one node reaches it.
     Reached,
-    /// Nobody asks it: it has no virtual IP, or there is nobody to ask.
+    /// It is not probed: it has no virtual IP, or no other node can probe it.
     Unknown,
-    /// Nobody has ever reached it.
+    /// It has never been reached.
     Unproven,
-    /// Nobody reaches it any more, or its own network is down.
+    /// It is no longer reached, or its own network is down.
     Unreached,
 }
 
-/// Whether clients reach `node`, by what each node said last. One whose own network is down blames everybody, and counts
-/// for nothing; one that says nothing answers no probes.
+/// Whether clients reach `node`, according to the latest reports. Reports of a node whose own network is down are
+/// ignored, because all its probes fail. A node that sends no reports does not answer probes either.
 #[must_use]
 pub fn judge(node: NodeId, said: &BTreeMap<NodeId, Reach>) -> Reachability {
     judge_without(node, node, said)
 }
 
-/// The same, whatever `accused` said. When all lose their switch, the last one to notice still praises the others: by that
-/// nobody is to take its clients.
+/// The same without the report of `accused`. After a switch failure, the last node to notice still reports the others
+/// as reachable, and must not lose its clients for that.
 #[must_use]
 pub fn judge_without(node: NodeId, accused: NodeId, said: &BTreeMap<NodeId, Reach>) -> Reachability {
     match said.get(&node) {
@@ -78,7 +78,7 @@ pub fn judge_without(node: NodeId, accused: NodeId, said: &BTreeMap<NodeId, Reac
     }
 }
 
-/// The requests of one node, by whom they ask and on which of its links.
+/// The probes of one node, by target and link.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Asker<Link> {
     asked: BTreeMap<(NodeId, Link), Asked>,
@@ -137,12 +137,12 @@ impl<Link: Ord + Copy> Asker<Link> {
         }
     }
 
-    /// This node was not running for a while: answers may have been missed, and nobody is blamed for it.
+    /// This node was paused, so missing answers do not count against the other nodes.
     pub fn slept(&mut self) {
         self.asked.values_mut().for_each(|asked| asked.unanswered = 0);
     }
 
-    /// Forgets whom there is nothing to ask any more.
+    /// Forgets the targets that are no longer probed.
     pub fn keep(&mut self, wanted: impl Fn(NodeId, Link) -> bool) {
         self.asked.retain(|(node, link), _| wanted(*node, *link));
     }
@@ -162,7 +162,7 @@ impl<Link: Ord + Copy> Asker<Link> {
             told.insert(node);
         }
         reach.never.retain(|node| !reach.lost.contains(node));
-        // Patience is no praise: when a switch dies, nobody's clients are to go to the one that is given most time.
+        // A node within its grace period is not reported as reached, or a switch failure would move clients to it.
         let answers = |asked: &Asked| asked.has_answered && !asked.rested && asked.unanswered <= PATIENCE;
         reach.reached = self.asked.keys().map(|(node, _)| *node).collect();
         for ((node, _), _) in self.asked.iter().filter(|(_, asked)| !answers(asked)) {

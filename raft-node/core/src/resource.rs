@@ -1,4 +1,4 @@
-//! What a node knows of one thing that it watches for a module: a process, a port, a router.
+//! The state of one resource that a node watches for a module: a process, a port, a router.
 //!
 //! ```text
 //!          good                     `fall` bad ones in a row
@@ -159,7 +159,7 @@ impl Resource {
         }
     }
 
-    /// It is watched no more, or anew: what was known of it is old.
+    /// Discards stale results when watching stops or starts again.
     pub fn forget(&mut self, now: UnixTime) {
         self.against = (Health::Init, 0);
         self.why = String::new();

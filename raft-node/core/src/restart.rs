@@ -1,11 +1,11 @@
-//! Planned restarts of a daemon: its filter goes on under a longer, bounded lease (docs/protocol.md, L8).
+//! Planned restarts of a daemon: its filter keeps serving under a longer, bounded lease (docs/protocol.md, L8).
 //!
 //! ```text
 //!  RestartBegin ──▶ open ── RestartEnd ──▶ over ── RestartForget ──▶ (gone)
 //! ```
-//! While it is *open* electors grant the longer lease to the node, and to everybody where the others alone are no
-//! majority of the electors. Once it is *over* they grant the ordinary one; whoever has applied that has cut its
-//! deadline. The longer lease counts as possibly out until every node that may hold one reported that epoch.
+//! While a restart is *open*, electors grant the longer lease to that node, or to all nodes if the others are not a
+//! majority of the electors. Once it is *over*, they grant normal leases, and each node shortens its deadline when it
+//! applies that epoch. A longer lease may be outstanding until every possible holder has reported that epoch.
 
 use std::collections::BTreeMap;
 

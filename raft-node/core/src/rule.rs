@@ -1,7 +1,6 @@
-//! What follows from how the watched things are: conditions over them, and what is asked of the module when one holds.
+//! Rules: conditions over the states of resources, and the actions that they trigger.
 //!
-//! Total: every condition has a value for every state of the things that it names, and needs no more time than it has
-//! words.
+//! Every condition has a value for every state of its resources, and evaluates in time linear in its length.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What a member says of its store. From it, the others recognise a copy or one that has gone back in time.
+//! What a member reports about its store, so that its peers can detect a copy or a rollback.
 
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;

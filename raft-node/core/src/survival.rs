@@ -1,4 +1,4 @@
-//! What the loss of a node, or of all that stands in one room, would do now. Pure.
+//! Predicts the effect of losing a node or a whole room. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 

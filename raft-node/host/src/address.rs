@@ -29,7 +29,7 @@ const ROUTE_TIMEOUT: Duration = Duration::from_secs(2);
 /// If it is already there, its lifetime is set right; nothing else changes.
 ///
 /// # Errors
-/// [`Error::NoIpv6`]; [`Error::System`], mostly for want of `CAP_NET_ADMIN`.
+/// [`Error::NoIpv6`]; [`Error::System`], usually for lack of `CAP_NET_ADMIN`.
 pub async fn add_virtual(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
     // The kernel answers before it enters the route of an IPv6 address, which a work queue does.
     let new = ip.is_ipv6() && !virtual_present(netlink, ip).await?;
@@ -53,7 +53,7 @@ async fn put_on_loopback(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
     lifetime.ifa_valid = FOREVER;
     message.attributes.push(AddressAttribute::CacheInfo(lifetime));
     match request.execute().await.map_err(|e| Error::rtnetlink(action(), e)) {
-        // For want of a capability the kernel says EPERM.
+        // A missing capability gives EPERM instead.
         Err(e) if ip.is_ipv6() && e.errno() == Some(Errno::EACCES) => {
             Err(Error::NoIpv6 { action: action(), interface: lo.name })
         }
@@ -87,7 +87,7 @@ fn is_local_route(message: &RouteNetlinkMessage, ip: IpAddr) -> bool {
 /// at once: call it at the end of a drain.
 ///
 /// # Errors
-/// [`Error::System`], mostly for want of `CAP_NET_ADMIN`.
+/// [`Error::System`], usually for lack of `CAP_NET_ADMIN`.
 pub async fn remove_virtual(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
     let action = || format!("remove virtual address {ip} from lo");
     let lo = loopback(netlink).await?;
@@ -109,8 +109,8 @@ pub async fn virtual_present(netlink: &Netlink, ip: IpAddr) -> Result<bool, Erro
     Ok(loopback(netlink).await?.addresses.contains(&host_prefix(ip)))
 }
 
-/// The interface, other than `lo`, on which somebody else configured `ip`: ifupdown, netplan,
-/// keepalived. Such an address is not Farm's to serve or to remove.
+/// The interface, other than `lo`, on which another tool (ifupdown, netplan, keepalived) has configured `ip`. Farm must
+/// neither serve nor remove such an address.
 ///
 /// # Errors
 /// [`Error::System`] when a netlink dump is refused.

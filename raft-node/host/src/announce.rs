@@ -1,6 +1,6 @@
 //! Announcements: tell the neighbours which hardware address a virtual IP has now.
 //!
-//! Delivery never depends on them (every node sends frames on to the owner); they shorten the way.
+//! They only shorten the path. Delivery never depends on them, because every node forwards frames to the owner.
 
 use std::io;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use crate::{Error, Mac, packet};
 /// Who is told.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
-    /// Everybody on the link: after the death of a node.
+    /// All hosts on the link, after a node has failed.
     Broadcast,
     /// One requester, by both its addresses: after a planned move.
     Unicast(Mac, IpAddr),
@@ -31,7 +31,7 @@ impl Announcer {
     /// Opens the socket.
     ///
     /// # Errors
-    /// [`Error::System`], mostly for want of `CAP_NET_RAW`.
+    /// [`Error::System`], usually for lack of `CAP_NET_RAW`.
     pub fn open() -> Result<Self, Error> {
         let socket = packet::sender().map_err(|e| Error::system("open a packet socket", e))?;
         Ok(Announcer { socket })

@@ -1,4 +1,4 @@
-//! The log of a module's application: what its scripts and whatever they left running write, line by line.
+//! The application log: the output of a module's scripts and of their child processes, line by line.
 //!
 //! A separate process ([`pump`]) writes it, at the other end of a pipe: an application that survives the daemon needs a
 //! reader for its output. Several processes may write into one directory; a line is one append.

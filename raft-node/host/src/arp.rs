@@ -43,7 +43,7 @@ pub struct ArpPacket {
 }
 
 impl ArpPacket {
-    /// A gratuitous announcement in request form to everybody: sender and target are `ip`.
+    /// A gratuitous broadcast in request form: sender and target are `ip`.
     #[must_use]
     pub fn gratuitous(source: Mac, ip: Ipv4Addr, claimed: Mac) -> Self {
         Self::claim_to(source, ip, claimed, BROADCAST)
@@ -56,7 +56,7 @@ impl ArpPacket {
         Self::request(to, source, (claimed, ip), ip)
     }
 
-    /// A probe (RFC 5227 §2.1.1): sender 0.0.0.0, so that nobody's entries change.
+    /// A probe (RFC 5227 §2.1.1). The sender is 0.0.0.0, so that no ARP cache changes.
     #[must_use]
     pub fn probe(source: Mac, ip: Ipv4Addr) -> Self {
         Self::request(BROADCAST, source, (source, Ipv4Addr::UNSPECIFIED), ip)

@@ -1,5 +1,5 @@
-//! Control groups (v2) for applications: everything that a script starts is in one, can be found again by a daemon that
-//! has just started, and is ended as a whole (Linux, Documentation/admin-guide/cgroup-v2.rst).
+//! Control groups (v2) for applications. A group holds all processes that a script starts, so a restarted daemon can
+//! find them and kill them together (Linux, Documentation/admin-guide/cgroup-v2.rst).
 //!
 //! Only the unified hierarchy is used, wherever it is mounted; it needs no controller for that.
 
@@ -136,8 +136,7 @@ impl Cgroup {
         }
     }
 
-    /// How much of the processor it gets beside others, 1 to 10000 (100: as anybody). `false` where this machine does
-    /// not share out the processor by groups of this hierarchy.
+    /// Sets the CPU weight, 1 to 10000 (default 100). Returns `false` if this hierarchy has no CPU controller.
     ///
     /// # Errors
     /// Of the file system.

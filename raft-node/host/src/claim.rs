@@ -1,4 +1,5 @@
-//! Who says on a link that he has an address: ARP packets by their sender, neighbour advertisements by their target.
+//! Detects hosts that claim an address on a link: as the sender of ARP packets, or the target of neighbour
+//! advertisements.
 
 use std::io;
 use std::net::IpAddr;
@@ -8,7 +9,7 @@ use crate::ndp::NdpPacket;
 use crate::packet::{FRAME_MAX, Tap};
 use crate::{Error, Mac};
 
-/// Somebody has an address, by his own word.
+/// A host's claim to an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Claim {
     /// The address.
@@ -56,8 +57,7 @@ impl Claims {
         }
     }
 
-    /// Asks the link who has `ip`; whoever has it claims it then. `own` is the link's address. Nobody's table of
-    /// neighbours changes.
+    /// Probes the link for `ip`, so that its holder claims it. `own` is the link's address. No neighbour table changes.
     ///
     /// # Errors
     /// [`Error::System`]: the link is down or gone.

@@ -1,4 +1,4 @@
-//! The one error of this crate: which action the kernel refused, why, and what helps.
+//! The error type of this crate: the action that the kernel refused, the cause, and the fix.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! What an interface says of itself: its driver, as `ethtool -i` shows it, and whether it takes VLAN tags off.
+//! ethtool queries: the driver of an interface, and whether it strips VLAN tags.
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 use std::os::fd::{AsRawFd, OwnedFd};

@@ -16,8 +16,8 @@ impl Owner for socket2::Socket {}
 /// Registers `owner` with the runtime of the calling task.
 #[allow(unsafe_code, reason = "tokio cannot know that a type keeps its descriptor")]
 pub(crate) fn of<T: Owner>(owner: T, interest: Interest) -> io::Result<AsyncFd<T>> {
-    // SAFETY: an `Owner` keeps its descriptor open as long as it lives, and nobody in this crate takes one out of the
-    // `AsyncFd` or closes it behind its back.
+    // SAFETY: an `Owner` keeps its descriptor open as long as it lives, and this crate never takes one out of the
+    // `AsyncFd` or closes it separately.
     let registered = unsafe { AsyncFd::register_with_interest(owner, interest) };
     registered.map_err(|error| error.into_parts().1)
 }

@@ -1,7 +1,6 @@
-//! The unicast filter of an interface, as `bridge fdb add MAC dev X self` changes it: the NIC then
-//! receives frames for this address too. It persists without a process; remove it on stop. A lost
-//! entry is an outage of flood mode, never an open door. A card that takes no second address (i40e without SR-IOV)
-//! receives all frames instead: promiscuous mode.
+//! The unicast filter of an interface (`bridge fdb add MAC dev X self`), which makes the NIC receive frames for another
+//! address. An entry outlives the process, so remove it on stop. Losing it interrupts flood mode, but is safe. A card
+//! that supports no second address (i40e without SR-IOV) uses promiscuous mode instead.
 
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::neighbour::{
@@ -40,7 +39,7 @@ pub async fn del_unicast(netlink: &Netlink, ifname: &str, mac: Mac) -> Result<()
     let link = links::by_name(netlink, ifname).await?;
     let deleted = netlink.handle(action)?.neighbours().del(entry(link.ifindex, mac)).execute().await;
     match deleted.map_err(|e| Error::rtnetlink(action(), e)) {
-        // The card had refused it, or somebody has removed it.
+        // The card had refused the entry, or it was already removed.
         Err(e) if matches!(e.errno(), Some(Errno::ENOENT | Errno::EOPNOTSUPP)) => {
             receive_all(netlink, ifname, link.ifindex, false).await
         }

@@ -1,4 +1,4 @@
-//! Small files, written so that a power cut leaves them as they were, or as they were to be.
+//! Atomic replacement of small files: after a power cut they have either the old or the new content.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -13,7 +13,7 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace_by(&path.with_extension("new"), path, bytes)
 }
 
-/// As [`replace`]; until it is whole, it is the file at `fresh` beside it. Nobody else may read it.
+/// Like [`replace`], with `fresh` as the temporary file in the same directory. Only the owner may read it.
 ///
 /// # Errors
 /// As [`replace`].

@@ -1,4 +1,4 @@
-//! Farm's own helper processes: they bear names of modules and units in their command lines, but are no application's.
+//! Farm's own helper processes. Their command lines name modules and units, but they belong to no application.
 
 use crate::script::ENTER;
 

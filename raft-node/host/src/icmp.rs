@@ -1,4 +1,4 @@
-//! What all echoes have in common (RFC 792, RFC 4443 §4).
+//! Shared code for ICMP and ICMPv6 echoes (RFC 792, RFC 4443 §4).
 
 use std::net::{IpAddr, Ipv4Addr};
 

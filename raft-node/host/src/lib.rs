@@ -1,6 +1,5 @@
-//! What Farm does to the machine it runs on. To its network: links, addresses, kernel settings, neighbours, ARP and
-//! neighbour discovery on the wire, and the list of TCP sockets. To its processes: scripts, the groups that they run in,
-//! their logs, and whether they are alive. And what it asks of others and of itself to tell whether all is well: checks.
+//! Farm's access to the host. Network: links, addresses, sysctls, neighbours, ARP, neighbour discovery and socket
+//! lists. Processes: scripts, cgroups, logs and liveness. It also runs health checks.
 //!
 //! Everything acts in the network namespace of the thread that opens the handle ([`Netlink`],
 //! [`Announcer`](announce::Announcer), [`SockDiag`](sockets::SockDiag)) or makes the call. No

@@ -1,4 +1,4 @@
-//! The interfaces of this namespace: what there is, and what changes.
+//! Lists the interfaces of this namespace, and reports changes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -72,9 +72,9 @@ pub struct Configured {
 pub enum Usability {
     /// It can be used.
     Ready,
-    /// The kernel still asks whether somebody else has it (`tentative`).
+    /// Duplicate address detection is still running (`tentative`).
     Tentative,
-    /// Somebody else has it, and the kernel does not use it (`dadfailed`).
+    /// Another host has it, so the kernel does not use it (`dadfailed`).
     Duplicate,
 }
 
@@ -113,7 +113,7 @@ pub enum LinkEvent {
         /// The address with its prefix length.
         address: IpNet,
     },
-    /// The kernel dropped events because they were not read fast enough: look at everything anew.
+    /// The kernel dropped events because they were not read fast enough. Read the whole state again.
     Lost,
 }
 

@@ -63,7 +63,7 @@ pub struct NdpPacket {
 }
 
 impl NdpPacket {
-    /// An unsolicited advertisement to everybody (RFC 4861 §7.2.6): `ip` is at `claimed` now.
+    /// An unsolicited advertisement to all nodes (RFC 4861 §7.2.6): `ip` is at `claimed` now.
     #[must_use]
     pub fn unsolicited(source: Mac, ip: Ipv6Addr, claimed: Mac) -> Self {
         Self::claim_to(source, ip, claimed, (group_mac(ALL_NODES), ALL_NODES))
@@ -83,7 +83,7 @@ impl NdpPacket {
         }
     }
 
-    /// A probe (RFC 4862 §5.4.2): from `::` and without option, so that nobody's entries change.
+    /// A probe (RFC 4862 §5.4.2): from `::` and without options, so that no neighbour cache changes.
     #[must_use]
     pub fn probe(source: Mac, ip: Ipv6Addr) -> Self {
         let group = solicited_node(ip);
@@ -338,7 +338,7 @@ mod tests {
             for length in 0..frame.len() {
                 assert_eq!(NdpPacket::parse(&frame[..length]), None, "the first {length} bytes");
             }
-            // Traffic class and flow label, which nobody looks at, and the Ethernet addresses aside.
+            // Skip the Ethernet addresses, and the traffic class and flow label, which are ignored.
             for at in (12..15).chain(18..frame.len()) {
                 let mut other = frame.clone();
                 other[at] ^= 0x40;

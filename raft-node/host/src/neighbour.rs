@@ -22,8 +22,8 @@ pub struct Neighbour {
     pub mac: Mac,
 }
 
-/// The entry for `ip` on link `ifindex` in the kernel's table, if it holds a hardware address; asks
-/// nobody. Of a link-local address every link may have a holder of its own.
+/// The kernel's entry for `ip` on link `ifindex`, if it has a hardware address. Sends nothing. The link matters,
+/// because a link-local address can have a different holder on each one.
 ///
 /// # Errors
 /// [`Error::System`] when the dump is refused.
@@ -33,9 +33,8 @@ pub async fn lookup(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<Optio
     Ok(entries.iter().find_map(|entry| reachable(entry, ifindex, ip)))
 }
 
-/// The entry for `ip` on link `ifindex`; if there is none, makes the kernel ask on the wire and
-/// waits for the answer. `None` when nobody answers: the kernel gives up after about three
-/// seconds, we after `timeout`.
+/// The entry for `ip` on link `ifindex`. If there is none, makes the kernel resolve it and waits. `None` without an
+/// answer: the kernel gives up after about three seconds, this function after `timeout`.
 ///
 /// # Errors
 /// [`Error::System`]: no `CAP_NET_ADMIN`, the link is gone, or it is down.

@@ -39,8 +39,8 @@ impl Netlink {
         Ok(&self.handle)
     }
 
-    /// All that the kernel answers to a dump. It does one per socket at a time and refuses a second with `EBUSY`
-    /// (`__netlink_dump_start`), so that they take turns here; one that nobody waits for any more is read to its end.
+    /// The complete answer to a dump. Dumps are serialized, because the kernel refuses a second one on the same socket
+    /// with `EBUSY` (`__netlink_dump_start`). A cancelled dump is still read to its end.
     pub(crate) async fn dump<S>(
         &self,
         action: fn() -> String,

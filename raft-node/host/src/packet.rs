@@ -116,7 +116,7 @@ impl Tap {
     /// links would arrive until the bind.
     fn open(socket: Socket, ifindex: u32, ethertype: i32) -> io::Result<Self> {
         bind(&socket, ifindex, ethertype)?;
-        // SAFETY: `Socket` owns its descriptor, and nobody takes it out of the `AsyncFd`.
+        // SAFETY: `Socket` owns its descriptor, and is never taken out of the `AsyncFd`.
         #[allow(unsafe_code)]
         let socket = unsafe { AsyncFd::register(socket) }?;
         Ok(Tap { socket, ifindex })

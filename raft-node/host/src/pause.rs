@@ -1,4 +1,4 @@
-//! A process that stands still for a while, as one on a machine that hangs does.
+//! Freezes this process for a while, to simulate a hanging machine.
 
 use std::io;
 use std::time::Duration;
@@ -7,9 +7,9 @@ use nix::sys::signal::{SigEvent, SigevNotify, Signal, raise};
 use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
 use nix::time::ClockId;
 
-/// Stops every thread of this process, and returns when it goes on. The kernel's own timer ends it (`timer_create(2)`:
-/// `SIGCONT` takes effect when it is sent, whether anybody runs or not), so nothing has to survive meanwhile that could
-/// fail. Anybody may end it sooner with `SIGCONT`.
+/// Stops all threads of this process, and returns when it resumes. A kernel timer sends `SIGCONT` (`timer_create(2)`),
+/// which works although no thread runs, so there is no helper process that could fail. Any other `SIGCONT` ends the
+/// pause early.
 ///
 /// # Errors
 /// The kernel has no timer left; then nothing stopped.

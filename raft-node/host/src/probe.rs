@@ -13,9 +13,8 @@ use crate::{Error, Mac};
 /// `PROBE_NUM` of RFC 5227: a single broadcast frame may be lost.
 const PROBES: u32 = 3;
 
-/// Asks the link of `ifindex`, whose address is `mac`, who has `ip`; the hardware address of the
-/// first host that shows it has it, `None` if nobody does within `timeout`, over which three
-/// probes are spread. No host's table of neighbours changes.
+/// Sends three probes for `ip`, spread over `timeout`, on the link `ifindex` with the address `mac`. Returns the
+/// hardware address of the first host that claims `ip`, if any. No neighbour table changes.
 ///
 /// A host that merely probes for the same address at the same time is no holder: two nodes of a
 /// farm may check the same virtual IP at once.

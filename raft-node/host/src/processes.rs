@@ -1,5 +1,5 @@
-//! Whether the processes of an application run. A death is told by the kernel at once, through a descriptor of the process
-//! (pidfd_open(2)); only what appears is looked for.
+//! Watches the processes of an application. The kernel reports an exit immediately (pidfd_open(2)); only new processes
+//! need a scan.
 
 use std::collections::BTreeSet;
 use std::fs;

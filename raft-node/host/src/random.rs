@@ -1,4 +1,4 @@
-//! What nobody can guess.
+//! Unpredictable random numbers.
 
 use std::io;
 

@@ -1,6 +1,6 @@
-//! Asks another host for an address that this one has too, as a client would: an echo request from this host's own
-//! address to the other one's MAC. The answer comes from an address that is local here, so this host's stack drops it; a
-//! packet socket sees it before, on whichever interface it comes in.
+//! Probes a virtual IP on another host as a client would: an echo request from this host's own address to that host's
+//! MAC. The reply comes from an address that is also local, so the stack drops it. A packet socket receives it first,
+//! on any interface.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
@@ -21,7 +21,7 @@ const ICMPV6: u8 = 58;
 /// Tells one request from all others.
 pub type Nonce = [u8; 16];
 
-/// Whom to ask for what.
+/// The target of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Request {
     /// The link on which the request leaves.
@@ -59,7 +59,7 @@ impl Echoes {
     /// All requests carry this identifier. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// The kernel gives no socket, mostly for want of `CAP_NET_RAW`.
+    /// The socket cannot be opened, usually for lack of `CAP_NET_RAW`.
     pub fn open(id: u16) -> io::Result<Self> {
         Ok(Self { sender: sender()?, v4: Tap::echo_replies(id)?, v6: Tap::echo_replies6(id)?, id })
     }

@@ -1,4 +1,4 @@
-//! Runs one script: in a cgroup from its first instruction, with a limit, its output to whoever was given.
+//! Runs one script in a cgroup from its first instruction, with a timeout and redirected output.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -14,8 +14,8 @@ use tokio::time::timeout;
 
 use crate::processes;
 
-/// Enters the group `$0`, which somebody may have removed while nothing ran in it, sheds what is the daemon's alone (its mask for new files, that the kernel spares it when memory
-/// is short), then becomes the rest: no instruction of the script runs outside.
+/// Joins the cgroup `$0`, and creates it again if it was removed while empty. Resets the daemon's umask and OOM
+/// protection, then executes the script, which thus never runs outside the cgroup.
 pub const ENTER: &str = "[ -d \"$0\" ] || mkdir -p \"$0\"; echo 0 > \"$0\"/cgroup.procs || exit 126; umask 022; \
     { echo 0 > /proc/self/oom_score_adj; } 2>/dev/null; exec \"$@\"";
 /// What the shell says when it could not do either.
@@ -110,8 +110,8 @@ fn outcome(status: ExitStatus) -> Outcome {
 struct Running(Child);
 
 impl Running {
-    /// Ends all of the process group, not the script alone. The script is not waited for before the last signal: as long
-    /// as it is a zombie, the number of the group is nobody else's.
+    /// Ends the whole process group. The script is reaped only after the last signal, because its zombie keeps the
+    /// group id from being reused.
     async fn end(&mut self, cgroup: &Path) {
         self.signal(Signal::SIGTERM);
         if let Some(group) = self.0.id() {
@@ -123,7 +123,7 @@ impl Running {
     }
 
     fn signal(&self, signal: Signal) {
-        // `None` once it was waited for: then its number may be somebody else's.
+        // `None` once it has been reaped, because its pid may then be reused.
         if let Some(pid) = self.0.id() {
             let _ = killpg(Pid::from_raw(pid.cast_signed()), signal);
         }

@@ -1,4 +1,4 @@
-//! Whether a shell or Python understands a script, which it reads and does not run.
+//! Checks the syntax of shell and Python scripts without running them.
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -1,13 +1,12 @@
-//! Kernel settings without which a virtual IP on `lo` breaks its neighbours, and how they were.
+//! Sets and restores the sysctls that keep a virtual IP on `lo` from corrupting the neighbours' ARP caches.
 //!
 //! The kernel takes the maximum of `all` and the device, so both are raised, and never lowered: an
 //! administrator may have chosen more.
 //!
-//! Those about ARP are of IPv4. For IPv6 the kernel does by itself what they ask for: it answers a solicitation
-//! only for an address of the link on which it came in, and names itself in its own only with an
-//! address of the link on which they go out, else with the link-local one. An address on `lo` is
-//! neither (`ndisc_recv_ns` and `ndisc_solicit` of `net/ipv6/ndisc.c`). That ends where somebody
-//! has set `proxy_ndp` and a proxy entry for the virtual IP, which nobody does by chance.
+//! IPv6 needs no counterpart of the ARP settings. The kernel answers a solicitation only for an address of the incoming
+//! link, and sends its own only from an address of the outgoing link, or else the link-local one. An address on `lo` is
+//! neither (`ndisc_recv_ns` and `ndisc_solicit` in `net/ipv6/ndisc.c`). The exception is `proxy_ndp` with a proxy entry
+//! for the virtual IP, which is never configured by accident.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -84,8 +83,7 @@ pub fn in_force(ifname: &str) -> Result<[u32; 2], Error> {
 }
 
 impl Restore {
-    /// Puts back what [`prepare`] changed, the last change first. A value that somebody changed
-    /// since, and the setting of a device that is gone, are left alone.
+    /// Undoes [`prepare`] in reverse order. Skips values that have changed since, and devices that are gone.
     ///
     /// # Errors
     /// [`Error::System`] for the first setting that cannot be written.

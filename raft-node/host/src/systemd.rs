@@ -1,5 +1,5 @@
-//! What Farm asks of systemd, by units that end with the boot: a control group for applications, and that other units are
-//! stopped late enough when the machine goes down.
+//! systemd units that last until the next boot. They provide a cgroup for applications, and delay the stop of other
+//! units at shutdown.
 
 use std::fs::{self, File};
 use std::io;

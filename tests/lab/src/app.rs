@@ -17,7 +17,7 @@ use crate::lab::Lab;
 use crate::names::Place;
 use crate::shell::{self, LIMIT};
 
-/// A client that has no answer within this tries again, where it may be that nobody answers.
+/// The timeout after which a client retries, in cases where no server may answer.
 const PATIENCE: Duration = Duration::from_millis(1_500);
 
 /// A module that needs little; what serves ends when its group is killed.
@@ -57,8 +57,7 @@ pub struct App {
 }
 
 impl App {
-    /// The template for nginx, at `vip` and a port of its own. It says who answers, and no more than that; whoever wants
-    /// checks adds them.
+    /// The nginx template at `vip`, with its own port. It only answers with the node's name; callers add any checks.
     ///
     /// # Errors
     /// As [`App::copy`].
@@ -179,7 +178,7 @@ impl App {
     /// Who answers `count` new connections of the client, each of a port of its own.
     ///
     /// # Errors
-    /// Nobody answers one of them.
+    /// A request is not answered.
     pub fn answers(&self, lab: &Lab, from: Place, count: usize) -> Result<BTreeMap<Place, usize>> {
         self.answers_within(lab, from, count, LIMIT)
     }
@@ -232,7 +231,7 @@ impl App {
         group(lab, &self.name, node)
     }
 
-    /// Stops all of its processes on a node: they live, and answer nobody any more.
+    /// Freezes all its processes on a node: they exist, but do not answer.
     ///
     /// # Errors
     /// Nothing of it runs there.
@@ -257,7 +256,7 @@ fn group(lab: &Lab, module: &str, node: Place) -> Result<Cgroup> {
     Cgroup::existing(&name).with_context(|| name.clone())
 }
 
-/// Kills everything of a module's application on a node, as one dies that nobody stopped.
+/// Kills all processes of a module's application on a node, as in a crash.
 ///
 /// # Errors
 /// Nothing of it runs there.

@@ -1,4 +1,4 @@
-//! What can be said to `farm-lab`.
+//! The command line of `farm-lab`.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! Where the programs of Farm are.
+//! Locates Farm's binaries.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! A server for connections that are checked: it names its node, then sends back what it gets. A process per node,
-//! which dies with it, and whose files are not the clients'.
+//! An echo server that first sends its node's name. Each node has its own process, which dies with the node and shares
+//! no file descriptors with the clients.
 
 use std::net::{Ipv4Addr, SocketAddr};
 

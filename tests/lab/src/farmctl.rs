@@ -1,4 +1,4 @@
-//! The command line of Farm, called as an operator calls it, and what it answers.
+//! Runs `farmctl` as an operator would, and parses its output.
 
 use std::process::Output;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Faults of the network: a cable pulled, a machine unheard with its carrier up, one direction only, a narrow hop; and
-//! jumbo frames, where narrow hops come from.
+//! Network faults: an unplugged cable, packet loss with the carrier up, one-way loss, and a hop with a small MTU. Also
+//! sets up jumbo frames.
 
 use anyhow::Result;
 
@@ -44,7 +44,7 @@ impl Lab {
         self.unblock(&self.with_all_others(place))
     }
 
-    /// Nothing passes between `place` and anybody else, while every carrier stays up.
+    /// Drops all traffic to and from `place`, while every carrier stays up.
     ///
     /// # Errors
     /// The switch refused.
@@ -77,8 +77,7 @@ impl Lab {
         self.change_blocked("delete", pairs)
     }
 
-    /// Packets of more than `mtu` bytes no longer fit into the cable from the router to `remote`: the router tells
-    /// whoever sent them.
+    /// Lowers the MTU between the router and `remote`. The router answers larger packets with an ICMP error.
     ///
     /// # Errors
     /// The router refused.

@@ -1,4 +1,4 @@
-//! A lab: up, down, and what is left of one that crashed.
+//! Creates and removes a lab, and cleans up after one that crashed.
 //!
 //! ```text
 //!            build             keep

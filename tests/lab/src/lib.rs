@@ -1,6 +1,6 @@
-//! Farms in network namespaces: a lab of nodes, a client, a router and a client behind it; a witness who judges
-//! from the wire; a demo. Everything a lab makes is its own: namespaces, pins, processes, files; what it made is
-//! gone when it is taken down, when its owner ends, and when one that crashed is found by the next.
+//! Farms in network namespaces: nodes, a client, a router and a client behind it, with a packet observer and a demo. A
+//! lab owns its namespaces, pins, processes and files. They are removed when the lab is taken down, when its owner
+//! exits, or by the next lab after a crash.
 #![deny(unsafe_code)]
 
 pub mod app;

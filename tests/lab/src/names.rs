@@ -1,4 +1,4 @@
-//! Names and addresses of a lab: who is where.
+//! The names and addresses of a lab's machines.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -92,7 +92,7 @@ impl Lab {
         let home = self.directory(node)?;
         let mut secret = self.secret()?;
         if self.spec.is_witness(node) {
-            // It must be its own: nobody else's file of that mode can be read.
+            // It needs its own copy, because only the owner can read a file with that mode.
             std::fs::copy(&secret, home.join("secret"))?;
             secret = home.join("secret");
         }
@@ -224,11 +224,11 @@ impl Lab {
         let mut child = command.spawn().with_context(|| format!("starting {role:?} on {place}"))?;
         let process = Process::of(i32::try_from(child.id())?)
             .with_context(|| format!("{role:?} on {place} ended at once: {}", tail(log)))?;
-        // Only this thread may wait for the child, and somebody must: else it stays a zombie.
+        // Reap the child, or it stays a zombie. Only this thread may wait for it.
         std::thread::spawn(move || child.wait());
         let noted = self.directory.update(|record| record.processes.push(Started { place, role, process }));
         if noted.is_err() {
-            // The lab went down meanwhile: nobody else would end what is not written down.
+            // The lab was taken down meanwhile, and its cleanup cannot find an unrecorded process.
             process.kill()?;
         }
         noted.map(|()| process)

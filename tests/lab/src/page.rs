@@ -1,5 +1,4 @@
-//! What was measured, in the documents: the blocks between `<!-- NAME:begin -->` and `<!-- NAME:end -->`, made from
-//! the results in `docs` by the code that prints them.
+//! Renders the measurements in `docs` into the documents, between `<!-- NAME:begin -->` and `<!-- NAME:end -->`.
 
 use std::path::{Path, PathBuf};
 

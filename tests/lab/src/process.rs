@@ -1,4 +1,4 @@
-//! Processes by identity: a process id alone may be another process by now, with its start time it is not.
+//! Identifies processes by pid and start time, because a pid alone can be reused.
 #![expect(
     unsafe_code,
     reason = "pidfd_open and pidfd_send_signal have no safe wrapper among our dependencies"
@@ -116,7 +116,7 @@ impl Process {
             Err(Errno::ESRCH) => return Ok(None),
             Err(e) => return Err(e).with_context(|| format!("pidfd_open {}", self.pid)),
         };
-        // SAFETY: the kernel just gave us this descriptor and nobody else has it.
+        // SAFETY: the kernel has just returned this descriptor, so it has no other owner.
         let handle = unsafe { OwnedFd::from_raw_fd(raw) };
         // Compared after opening: from here on the handle stands for the process whose start time was read. A zombie
         // too: its first thread has ended, others may still hold its files.

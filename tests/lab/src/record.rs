@@ -1,4 +1,4 @@
-//! What a lab has made, written down before it is made: so a crash leaves nothing that `down` cannot find.
+//! Records each resource of a lab before it is created, so that `down` finds everything after a crash.
 
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
@@ -156,7 +156,8 @@ impl Directory {
                 Ok(lock) => lock,
                 Err((_, e)) => bail!("locking {}: {e}", path.display()),
             };
-            // Who held it before may have removed the file with the lab: then this lock is nobody else's.
+            // The previous holder may have deleted the file with the lab. A lock on a deleted file excludes no other
+            // process.
             let locked = lock.metadata()?.ino();
             if std::fs::metadata(&path).is_ok_and(|current| current.ino() == locked) {
                 return Ok(lock);

@@ -1,4 +1,4 @@
-//! Other programs, run to their end, with their complaint in the error.
+//! Runs other programs to completion, and includes their error output in failures.
 
 use std::io::Write;
 use std::path::Path;

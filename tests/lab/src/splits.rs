@@ -1,4 +1,4 @@
-//! Ways to lose a server or to split a cluster, and what became of the service each time, as the tests found it.
+//! The recorded outcomes of the tests of partitions and server failures.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -16,7 +16,7 @@ pub struct Row {
     pub case: String,
     /// Who served meanwhile.
     pub outcome: String,
-    /// From what happened to the first acceptance, by somebody else, of a client of who no longer serves.
+    /// From the fault until another server first accepts an affected client.
     pub taken_over_ms: Option<u64>,
     /// From its end until every server has its share again.
     pub whole_ms: u64,

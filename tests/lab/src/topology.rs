@@ -164,8 +164,8 @@ fn add_crowds(spec: &Spec) -> Result<()> {
     })
 }
 
-/// Waits until every interface of `place` has the address for its link that the kernel makes once it has a carrier:
-/// without it nobody can ask for a neighbour on behalf of others.
+/// Waits until every interface of `place` has its link-local address, which the kernel creates once there is a carrier.
+/// Neighbour discovery for forwarded packets needs it.
 fn settle(spec: &Spec, place: Place) -> Result<()> {
     let interfaces: &[&str] = match place {
         Place::Switch => &[],

@@ -1,5 +1,5 @@
-//! Whoever has asked for a virtual IP learns by itself, and from the right one, that another node answers it now: as long
-//! as its frames are sent on it has no reason to ask again.
+//! The new owner notifies each host that has resolved a virtual IP. The host would not ask again, because its frames
+//! are still forwarded.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -186,10 +186,10 @@ fn a_node_whose_mac_changes_stays_reachable_by_ipv6() -> Result<()> {
     readdressed("mac-6", FIRST_VIP6)
 }
 
-/// Locally administered, and nobody's in a lab.
+/// Locally administered, and unused in a lab.
 const OTHER_MAC: [u8; 6] = [2, 0xee, 0, 0, 0, 2];
 
-/// As when a bond fails over: the others send on to the new MAC, and whoever had the old one for the virtual IP is told.
+/// As in a bond failover: the other nodes forward to the new MAC, and hosts that cached the old one are notified.
 fn readdressed(prefix: &str, vip: IpAddr) -> Result<()> {
     let two = Place::Node(2);
     let farm = Farm::on(prefix, Mode::Directed, vip)?;

@@ -1,4 +1,4 @@
-//! What the cluster agreed on is kept, and fresh machines with other addresses have it again.
+//! A backup restores the cluster's settings on new machines with other addresses.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! What applications depend on is looked at: nodes whose application is not well serve nobody, and come back.
+//! Health checks: a node with an unhealthy application serves no clients until it recovers.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -225,7 +225,7 @@ fn a_rule_says_what_checks_alone_cannot() -> Result<()> {
     app.await_served_by(&farm, &ALL)
 }
 
-/// What this is not green says all that somebody needs.
+/// Every condition that is not green must be fully explained.
 fn ensure_explained(status: &Status) -> Result<()> {
     ensure!(!status.conditions.is_empty(), "something is not green");
     for condition in &status.conditions {

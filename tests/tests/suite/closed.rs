@@ -47,7 +47,7 @@ fn closed_in(mode: Mode) -> Result<()> {
     std::fs::remove_dir_all(farm.spec().pin_dir(TWO))?;
     load.expect_closed(TWO, closed)?;
     ensure!(!filtered(&farm, TWO)?, "without pins and daemon there is no filter");
-    // Frames for the virtual MAC are somebody else's to a kernel without the filter, before the guard can count them.
+    // Without the filter, the kernel drops frames for the virtual MAC before the guard can count them.
     ensure!(mode == Mode::Flood || guarded(&farm, TWO)? > 0, "the guard alone closed the node");
     farm.start_farmd(TWO)?;
     farm.await_shared_by(&ALL)?;
@@ -70,7 +70,7 @@ fn a_filter_or_guard_that_is_lost_never_opens_the_node_and_is_put_back() -> Resu
     let farm = Farm::up("lost", Mode::Directed)?;
     let mut load = Load::start(&farm, Place::Client)?;
 
-    // Frozen, so that nobody can put it back.
+    // Freeze the daemon, so that it cannot repair this.
     enter_at(&farm, &load, THREE)?;
     farm.freeze(THREE)?;
     let closed = farm.closed_since(BootTime::now());
@@ -157,8 +157,7 @@ fn detach(farm: &Farm, node: Place) -> Result<()> {
     shell::run(farm.command(node, "bpftool")?.args(["link", "detach", "pinned", pin])).map(drop)
 }
 
-/// What a daemon left behind answers for the node until somebody takes it up: also when nothing is to be served
-/// any more.
+/// The filter of an earlier daemon stays active until a new daemon adopts it, even if no service is left.
 #[test]
 fn a_daemon_takes_up_what_another_left_although_nothing_is_served_any_more() -> Result<()> {
     let farm = Farm::up("inherit", Mode::Directed)?;
@@ -297,7 +296,7 @@ fn end(mut holder: Child) -> Result<()> {
     Ok(())
 }
 
-/// nft is a process of its own, which other rulesets may hold up: nobody waits for it to serve, and it is said.
+/// Other rulesets can block the nft process. The node must keep serving, and report it.
 #[test]
 fn a_node_whose_nft_hangs_goes_on_and_says_so() -> Result<()> {
     let farm = Farm::up("nft", Mode::Directed)?;

@@ -1,4 +1,4 @@
-//! The second walk of ARCHITECTURE.md: one command. Shares change step by step, and nobody who is connected notices.
+//! The second walk of ARCHITECTURE.md: one command. Shares change step by step without disturbing any connection.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -172,7 +172,7 @@ fn open_talk(farm: &Farm, service: Service, client: u16) -> Result<Talk> {
     Ok(talk)
 }
 
-/// Does nobody say anything at all to clients of `service`? SYNs arrived, and none was answered.
+/// Whether SYNs for `service` arrived and none was answered.
 fn farm_refuses(farm: &Farm, service: Service) -> Result<bool> {
     const SYNS: usize = 200;
     let witness = farm_lab::witness::Witness::start(farm, &[FIRST_VIP])?;

@@ -1,4 +1,4 @@
-//! What keeps a farm from working well is named, with what mends it: before the daemon runs, and on all nodes at once.
+//! `doctor` reports problems with their fixes: before the daemon runs, and on all nodes at once.
 
 use std::process::Output;
 

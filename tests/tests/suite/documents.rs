@@ -1,4 +1,4 @@
-//! What the documents tell people to type is typed, in a lab.
+//! Runs the commands of the documentation in a lab.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Nodes are freed of clients while their connections go on: one, two at once, and with somebody dying in the middle.
+//! Draining keeps connections open: one node, two at once, and with a failure during the drain.
 
 use std::net::{IpAddr, SocketAddr};
 use std::process::Child;

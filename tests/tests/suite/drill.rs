@@ -1,4 +1,4 @@
-//! Failures on purpose: measured by a client, over by themselves, and refused where they would do harm.
+//! Drills are measured by a client, end automatically, and are refused if they are unsafe.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::process::{Child, Output, Stdio};
@@ -32,7 +32,7 @@ fn drill(farm: &Farm, from: Place, directory: &TempDir, arguments: &[&str]) -> R
     Ok(command(farm, from, directory, &[&["drill"], arguments].concat())?.output()?)
 }
 
-/// What a rehearsal that passed says in JSON, and its report.
+/// The JSON output and the report of a drill that passed.
 fn passed(output: &Output, directory: &TempDir) -> Result<(Value, String)> {
     ensure!(output.status.success(), "{output:?}");
     let told: Value = serde_json::from_slice(&output.stdout)?;
@@ -60,7 +60,7 @@ fn a_node_stands_still_and_a_client_says_what_it_felt() -> Result<()> {
         report.contains("Result: PASSED\n") && report.contains("Cause: drill: the daemon of node2"),
         "{report}"
     );
-    // Whoever led has told it.
+    // The leader at that time has reported it.
     let silent = ALL.iter().map(|node| events(&farm, *node, "node_silent")).sum::<Result<usize>>()?;
     ensure!(events(&farm, TWO, "drill_over")? == 1 && silent > 0);
     farm.await_owned_by(&ALL)?;

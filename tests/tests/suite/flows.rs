@@ -1,4 +1,4 @@
-//! Flows that no TCP socket of the node shows stay where they are while their bucket moves.
+//! Flows without a local TCP socket stay on their node while their bucket moves.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

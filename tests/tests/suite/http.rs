@@ -1,4 +1,4 @@
-//! HTTP: what load balancers, Prometheus and browsers are told.
+//! The HTTP interface for load balancers, Prometheus and browsers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Lines, Read, Write};

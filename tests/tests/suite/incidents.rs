@@ -38,7 +38,7 @@ struct Incident {
 enum End {
     /// The next step is the remedy.
     Next,
-    /// Somebody has to mend it.
+    /// An operator has to repair it.
     Mend(fn(&Farm) -> Result<()>),
     /// It is over, and told for ten minutes.
     Told,

@@ -1,5 +1,5 @@
-//! Jumbo frames, and frames whose checksums and segments the sender's kernel left to be done later: nothing is lost or
-//! changed on the way to a node, between two of them, or by a change of owners in the middle of it.
+//! Jumbo frames, and frames with checksum and segmentation offload: nothing is lost or changed on the way to a node,
+//! between nodes, or during a change of owners.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What happened to a module, and what its application writes, is told on any node of any node, also as it goes on.
+//! Any node can show and follow the events and the application log of a module on any other node.
 
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr};
@@ -75,7 +75,7 @@ fn what_an_application_writes_is_followed_on_another_node_over_a_restart_of_its_
     app.apply(&farm, ONE)?;
     farm.farmctl(ONE, &["module", "start", "beats", "--wait"])?;
     let applog = ["module", "applog", "beats", "--node", "node2"];
-    // From the first beat on: nobody knows how many there are by now.
+    // Start from the first beat, because their current number is unknown.
     let follower = Follower::of(&farm, ONE, &[&applog[..], &["--last", "10000", "--follow"]].concat())?;
     let mut lines = follower.until("beat 3 ")?;
     let past = farm.farmctl(ONE, &[&applog[..], &["--last", "3"]].concat())?;

@@ -1,4 +1,4 @@
-//! Members come, go and move while clients are served.
+//! Members join, leave and change addresses while clients are served.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Applications under Farm's care: applied, started, dying, hanging, stopped, and found again.
+//! Supervised applications: apply, start, crash, hang, stop, and adoption by a restarted daemon.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -247,7 +247,7 @@ fn the_fourth_death_stops_it_there_and_the_others_carry_on() -> Result<()> {
         "{told:?}"
     );
     app.await_served_by(&farm, &[ONE, ALL[2]])?;
-    // Somebody acts by hand: it may be helped again.
+    // A manual start resets the count of automatic restarts.
     farm.farmctl(ONE, &["module", "start", "shop", "--node", "node2", "--wait"])?;
     app.await_served_by(&farm, &ALL)?;
     ensure!(farm.status(ONE)?.conditions.iter().all(|c| c.code != "application_stopped"), "and all is green");
@@ -440,7 +440,7 @@ fn what_is_applied_during_a_failover_is_in_force_everywhere_afterwards() -> Resu
     let [one, other] = farm.others(leader).try_into().ok().context("three nodes")?;
     app.edit("bin/start_both", |text| text.replace("$FARM_NODE", "$FARM_NODE-anew"))?;
     farm.power_off(leader)?;
-    // Nobody leads yet: it is taken up by who leads next.
+    // There is no leader yet, so the next leader processes the command.
     app.apply(&farm, one)?;
     app.await_served_by(&farm, &[one, other])?;
     farm.farmctl(other, &["module", "restart", "shop", "--wait", "--node", &one.to_string()])?;

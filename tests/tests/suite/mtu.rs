@@ -52,7 +52,7 @@ fn narrow_hop(prefix: &str, mode: Mode) -> Result<()> {
     Ok(())
 }
 
-/// Everybody downloads everything, under the eyes of the witness.
+/// Every client downloads everything while the packet observer runs.
 fn download(farm: &Farm, service: Service, clients: &[SocketAddr]) -> Result<()> {
     let _servers = Servers::downloads(farm, service.at)?;
     let vip = service.at.ip();

@@ -184,7 +184,7 @@ fn a_stranger_with_the_virtual_ip_is_named_as_long_as_it_has_it() -> Result<()> 
     farm.namespace(Place::Router).ip(&format!("addr add {address}"))?;
     let stranger = mac_text(Place::Router.mac(Network::Lan).context("it is on the link")?);
     let named = |s: &Status| s.conditions.iter().any(|c| c.code == "vip_duplicate");
-    // It announces nothing: each server finds it by asking, whoever leads.
+    // It announces nothing, so each server must find it by probing, leader or not.
     for (node, known) in known {
         let told = || Ok(farm.events(node)?.into_iter().skip(known).find(|e| e.kind == "vip_duplicate"));
         let told = shell::await_value(&format!("{node} reports vip_duplicate"), LIMIT, told)?;

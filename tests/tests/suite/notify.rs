@@ -1,4 +1,4 @@
-//! Somebody outside is told: once, by whoever speaks, and after all where it could not be delivered at first.
+//! Notifications are sent once, by the responsible node, and retried if delivery fails.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -31,12 +31,12 @@ impl Mail {
             farm.namespace(Place::Client).run(|| Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT))?))?;
         let mail = Self::default();
         let all = mail.clone();
-        // Ends with the test's process; nobody connects to it once the lab is gone.
+        // The thread ends with the test process. It gets no connections once the lab is gone.
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let mail = all.clone();
                 std::thread::spawn(move || {
-                    // Whoever breaks off has sent nothing.
+                    // An aborted connection delivers no mail.
                     let _ = mail.receive(&stream);
                 });
             }
@@ -135,7 +135,7 @@ fn a_death_is_told_once_with_its_story_and_so_is_the_return() -> Result<()> {
     let told = format!("RED: {victim}");
     let of_it = mail.taken().iter().filter(|mail| mail.contains(&told)).count();
     ensure!(of_it == 1, "{:#?}", mail.taken());
-    // The program of whoever spoke has the same.
+    // The program on the sending node received the same message.
     let mut written = String::new();
     for file in std::fs::read_dir(directory.path())? {
         written += &std::fs::read_to_string(file?.path())?;

@@ -1,4 +1,4 @@
-//! The first walk of ARCHITECTURE.md: one packet. What `explain` names is who answers, seen on the wire.
+//! The first walk of ARCHITECTURE.md: one packet. The node that `explain` names is the one that answers on the wire.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -263,7 +263,7 @@ impl Walk<'_> {
             let Content::Neighbour(said) = s.frame.content else { continue };
             match (s.place, said) {
                 (_, Neighbour { about, .. }) if about != self.vip => {}
-                // The leader looks for duplicates of the address now and then, and asks as nobody (RFC 5227).
+                // The leader periodically probes for duplicates, from the unspecified address (RFC 5227).
                 (_, Neighbour { speech: Speech::Answer, to, .. }) if to.is_unspecified() => {}
                 (Place::Client | Place::Router, Neighbour { speech: Speech::Question, sender, .. }) => {
                     *questions.entry(sender).or_default() += 1;

@@ -1,4 +1,4 @@
-//! The page in a real browser: it shows what happens without being loaded again, and says when it cannot.
+//! The web page in a real browser: it updates without a reload, and shows when it cannot.
 
 use anyhow::{Result, ensure};
 use farm_lab::{Mode, Place};

@@ -1,4 +1,4 @@
-//! Clients are served only where they are reached: the servers ask each other, as a client would.
+//! Only reachable servers get clients. The servers probe each other over the clients' path.
 
 use anyhow::{Result, ensure};
 use farm_lab::app::App;
@@ -89,7 +89,7 @@ fn a_server_that_drops_one_of_two_virtual_ips_gives_up_its_clients() -> Result<(
     app.await_served_by(&farm, &ALL)
 }
 
-/// Whatever all have lost, nobody can do better: each keeps its clients, and people are told.
+/// If a fault affects all nodes, moving clients cannot help: each keeps its own, and Farm reports the fault.
 #[test]
 fn a_dead_switch_moves_nothing() -> Result<()> {
     let farm = farm("reach-switch", Mode::Directed)?;

@@ -1,4 +1,4 @@
-//! No majority is left: people have one server go on alone, and the others join anew by themselves.
+//! Quorum loss: an operator recovers one server, and the others rejoin automatically.
 
 use anyhow::{Result, ensure};
 use farm_lab::witness::BootTime;

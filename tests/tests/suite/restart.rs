@@ -1,4 +1,4 @@
-//! Daemons are restarted while their filters go on: as planned nobody notices, and unplanned nobody is reset.
+//! Filters keep running while daemons restart. A planned restart is invisible, and a crash resets no connection.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

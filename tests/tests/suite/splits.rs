@@ -15,7 +15,7 @@ const TWO: Place = Place::Node(2);
 const PAIR: [Place; 2] = [ONE, TWO];
 const WITNESS: Place = Place::Node(3);
 const ROUTER: Place = Place::Router;
-/// Nobody has it.
+/// An unused address.
 const LOCK: &str = "10.77.0.99";
 /// Steps of a take-over: the last event that the survivor has written down, and the time since, in ms.
 const STEPS: [(&str, u64); 6] = [
@@ -52,7 +52,7 @@ fn apart(groups: &[&[Place]]) -> Vec<(Place, Place)> {
     all().flat_map(|(g, a)| all().filter(move |(h, _)| *h != g).map(move |(_, b)| (a, b))).collect()
 }
 
-/// The router boots again: it knows nobody.
+/// Reboots the router, which empties its neighbour table.
 fn restart_router(lab: &Lab) -> Result<()> {
     lab.cut(ROUTER)?;
     forget(lab)?;
@@ -346,7 +346,7 @@ fn two_servers_that_may_serve_when_they_start_alone() -> Result<()> {
         farm.block(&BETWEEN)?;
         farm.start_nginx(leader)?;
         farm.start_farmd(leader)?;
-        // More than once the time after which it would serve if nobody defended the lock.
+        // Longer than the time after which it would serve if the survivor did not reclaim the lock.
         sleep(Duration::from_secs(12));
         Ok(())
     };
@@ -355,7 +355,7 @@ fn two_servers_that_may_serve_when_they_start_alone() -> Result<()> {
     two.run((case, "the survivor"), survivor, &[leader], &strike, &|farm| farm.unblock(&BETWEEN))
 }
 
-/// Neither has started: that nobody leads each knows only by the silence.
+/// Neither server has just started, so only missing messages show that there is no leader.
 #[test]
 fn two_servers_and_the_router_comes_back_too_late() -> Result<()> {
     let two = Two::with("split-late", &["--start-alone=5s"])?;
@@ -407,7 +407,7 @@ fn two_servers_and_a_survivor_that_was_away() -> Result<()> {
             farm.await_sole_owner(&[leader])?;
             farm.block(&BETWEEN)?;
             come(farm, follower)?;
-            // Twice the time after which it would serve if nobody defended the lock.
+            // Twice the time after which it would serve if its peer did not reclaim the lock.
             sleep(Duration::from_secs(12));
             Ok(())
         };

@@ -1,4 +1,4 @@
-//! The voter set follows the living, and `cluster check` says what the next loss would do.
+//! The voter set adapts to failures, and `cluster check` predicts the effect of the next one.
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::witness::BootTime;
@@ -44,7 +44,7 @@ impl Check {
     }
 }
 
-/// Servers that die one after the other, whoever leads first.
+/// Servers that fail one after the other, always the current leader.
 struct Wake<'a> {
     farm: &'a Farm,
     load: Load<'a>,
@@ -60,7 +60,7 @@ impl<'a> Wake<'a> {
         Ok(Self { farm, load, alive, dead: Vec::new() })
     }
 
-    /// The check says that whoever dies next is not needed, and so it is.
+    /// `cluster check` predicts that the farm survives the next failure, and it does.
     fn lose_the_leader(&mut self) -> Result<()> {
         let Self { farm, load, alive, dead } = self;
         let check = settled(farm, alive[0], Check::is_calm)?;
@@ -141,7 +141,7 @@ fn with_a_router_that_decides_the_last_of_five_serves_alone() -> Result<()> {
     let last = wake.alive[0];
     let order = wake.dead.clone();
     wake.wake(&order)?;
-    // The last step began another generation: all that were not there have joined anew.
+    // The last step began a new generation, so all absent nodes have rejoined.
     order.iter().for_each(|gone| wake.load.expect_no_filter(*gone, begun));
     settled(&farm, last, Check::is_calm)?;
     wake.load.upheld(last).map(drop)

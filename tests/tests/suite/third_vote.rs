@@ -57,7 +57,7 @@ fn servers_that_reach_the_witness_and_not_each_other_never_both_accept() -> Resu
     let at = BootTime::now();
     let between = [(ONE, TWO), (TWO, ONE)];
     farm.block(&between)?;
-    // Whoever leads keeps the cluster: the witness hears both.
+    // The leader stays in charge, because the witness reaches both servers.
     let stays = farm.await_sole_owner(&SERVERS)?;
     load.expect_change(other(stays), stays, at);
     load.await_answers_of(&[stays])?;

@@ -1,4 +1,4 @@
-//! Two servers and a router that decides between them.
+//! Two servers with a router as tie-break.
 
 use std::fs::{read_to_string, write};
 
@@ -14,7 +14,7 @@ const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
 const BOTH: [Place; 2] = [ONE, TWO];
 const ROUTER: &str = "10.77.0.1";
-/// Nobody has it.
+/// An unused address.
 const LOCK: &str = "10.77.0.99";
 const BETWEEN: [(Place, Place); 2] = [(ONE, TWO), (TWO, ONE)];
 
@@ -165,7 +165,7 @@ fn over_a_plain_tie_break_a_survivor_goes_on_and_of_two_survivors_one_joins_anew
 #[test]
 fn who_is_overruled_by_a_server_in_maintenance_serves_again_when_it_is_back() -> Result<()> {
     let farm = up("tie-work", Mode::Directed)?;
-    // Of one module nobody can serve anything when the server is back.
+    // One module has no node that can serve it when the server returns.
     let service = ["--vip", "10.77.0.120", "--protocol", "tcp", "--port", "81", "--criterion", "source-port"];
     let add = ["service", "add", "--module", "idle", "--mode", "directed"];
     farm.farmctl(ONE, &[&add[..], &service].concat())?;
@@ -238,7 +238,7 @@ fn a_server_that_hangs_while_the_tie_break_is_tried_is_overruled_all_the_same() 
         load.expect_change(hangs, stays, at);
         load.expect_closed(hangs, closed)?;
         load.await_everybody()?;
-        // What it had begun of the trial it does now.
+        // It now continues its interrupted self-test.
         farm.thaw(hangs)?;
         trial.wait()?;
         await_pair(&farm)?;
@@ -326,7 +326,7 @@ fn a_daemon_that_restarts_as_planned_is_not_overruled() -> Result<()> {
         farm.farmctl(server, &["node", "restart"])?;
         await_pair(&farm)?;
     }
-    // Another timing needs another rehearsal, which comes by itself.
+    // A new timing profile needs a new self-test, which starts automatically.
     farm.farmctl(ONE, &["cluster", "profile", "virtual"])?;
     await_pair(&farm)?;
     ensure!(farm.names(ONE)? == before, "they are who they were");

@@ -13,7 +13,7 @@ const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
 const THREE: Place = Place::Node(3);
 
-/// Less than a service manager waits, and than a hand-over to nobody takes.
+/// Shorter than a service manager's timeout, and than a handover that has no target.
 const QUICK: Duration = Duration::from_secs(10);
 /// The daemon may keep a core busy for one part in so many of the time.
 const SHARE: u32 = 3;

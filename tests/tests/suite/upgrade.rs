@@ -1,5 +1,4 @@
-//! Two releases in one cluster: members are upgraded one after the other under load, nobody notices, and
-//! what only the newer build knows is used when all have it.
+//! A rolling upgrade under load is invisible to clients. New features are used once all members support them.
 
 use std::path::Path;
 

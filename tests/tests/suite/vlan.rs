@@ -1,5 +1,5 @@
-//! A virtual IP behind VLAN tags: found, shared and announced there, and nobody's business elsewhere. The filter sits on
-//! the interface below; the VLAN's interface is one in user space.
+//! A virtual IP behind VLAN tags is resolved, shared and announced only in its VLAN. The filter is on the parent
+//! interface, and the VLAN interface is emulated in user space.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -77,7 +77,7 @@ fn a_virtual_ip_in_a_vlan_is_served_there_and_only_there() -> Result<()> {
     outlives(&farm, &all)
 }
 
-/// On the same cable, without the tag, nobody has the address.
+/// Untagged frames on the same link get no answer.
 fn untagged_is_not_answered(farm: &Farm) -> Result<()> {
     let router = farm.namespace(Place::Router);
     router.ip(&format!("route add {} dev eth0\n", SERVICE.ip()))?;

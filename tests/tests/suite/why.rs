@@ -1,4 +1,4 @@
-//! What went wrong is told from the events of all nodes, on whichever node one asks.
+//! `farmctl why` explains a failure from the events of all nodes, on any node.
 
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -1,4 +1,4 @@
-//! The steps of a node that goes on without its peer, and what must be true after each.
+//! The steps of a takeover, and the invariants after each step.
 
 use std::collections::BTreeMap;
 
@@ -77,7 +77,7 @@ impl Protocol {
         true
     }
 
-    /// A leader makes way, to be elected anew: the answers that it lacks are its own now.
+    /// A leader steps down to be elected again, because it now answers on its peer's behalf.
     fn act(&mut self, state: &mut State, node: u8) {
         let generation = state.pair.generation(node);
         let survivor = &mut state.nodes[usize::from(node)];
@@ -86,7 +86,7 @@ impl Protocol {
         survivor.holder = self.leases.ask_in(survivor.holder, generation);
     }
 
-    /// Its machine joins anew, as another node.
+    /// The machine rejoins as a different node.
     fn set_aside(&mut self, state: &mut State, node: u8) {
         let (gone, survivor) = (state.nodes[usize::from(node)], state.nodes[usize::from(1 - node)]);
         let longer = gone.len > survivor.len && gone.common(&survivor) < usize::from(gone.len);
@@ -149,7 +149,7 @@ impl Protocol {
         (!said).then_some(command)
     }
 
-    /// Nobody of the generation before can have a lease that the survivor did not grant: it knows when all have run out.
+    /// Every lease of the previous generation must need the survivor's grant, so that it knows when all have expired.
     fn is_needed(&self, state: &State, survivor: u8) -> Result<(), Broken> {
         let me = NodeId(u64::from(survivor) + 1);
         for n in (0..self.config.nodes).filter(|n| *n != survivor) {

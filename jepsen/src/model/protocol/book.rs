@@ -1,4 +1,4 @@
-//! Entries and replicated states by number, and what [`ClusterState::apply`] makes of the one with the other.
+//! Interns log entries and replicated states, and caches the results of [`ClusterState::apply`].
 
 use std::collections::BTreeMap;
 
@@ -147,7 +147,7 @@ impl Book {
         number
     }
 
-    /// Whom the entry fences.
+    /// The nodes that the entry fences.
     #[must_use]
     pub fn fences(&self, record: u16) -> Vec<(NodeId, Epoch)> {
         self.command_of(record).map(Command::fences).unwrap_or_default()

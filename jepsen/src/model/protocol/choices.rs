@@ -1,4 +1,4 @@
-//! What can happen next.
+//! Enumerates the actions that are enabled in a state.
 
 use std::collections::BTreeMap;
 
@@ -91,7 +91,7 @@ impl Protocol {
         }
     }
 
-    /// Smallest majorities only: whoever else votes could do less afterwards, and nothing more.
+    /// Only minimal majorities, because additional votes restrict later behaviour and add none.
     fn elections(&self, state: &State, node: u8, actions: &mut Vec<Action>) {
         if state.term > self.config.terms || self.config.leaders & (1 << node) == 0 {
             return;

@@ -1,8 +1,8 @@
-//! Ticks.
+//! Model time, in ticks.
 //!
-//! One tick lets the clock of every holder advance by a part of a lease, and the clock of every elector and leader by the
-//! same part of the wait for it. That is real time at the worst rates: holders at the slowest, electors and leaders at
-//! the fastest, so that a lease and its wait end with the same tick. What ends earlier ends earlier everywhere.
+//! A tick advances every holder's clock by a fraction of a lease, and the clocks of electors and leaders by the same
+//! fraction of the wait W. These are the worst-case rates, slowest for holders and fastest for the others, so a lease
+//! and its wait end on the same tick. All clocks agree on the order of deadlines.
 
 use farm_core::lease::Timing;
 use farm_core::lease::timing::wait;

@@ -1,11 +1,11 @@
-//! What a search may do, and how far it goes.
+//! The allowed actions and the bounds of a search.
 
 use super::setup::BUCKETS;
 
 /// Something that leaders may want; nodes by position, buckets and sets of nodes as bitmaps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Intent {
-    /// Buckets are taken from whoever has them.
+    /// Takes buckets from their current owners.
     Move(u8, u8),
     /// The same is announced.
     Prepare(u8, u8),
@@ -13,7 +13,7 @@ pub enum Intent {
     Settle(u8),
     /// A Prepare is taken back.
     Cancel(u8),
-    /// An epoch that changes nothing: somebody's command, which waits for no other.
+    /// An epoch that changes nothing: an operator's command, which waits for no other.
     Touch,
     /// The electors change from one set to another.
     Electors(u8, u8),
@@ -40,7 +40,7 @@ pub struct Config {
     pub lease: u8,
     /// Who may lead: a bitmap.
     pub leaders: u8,
-    /// What everybody has applied before the search begins, beyond the state that a restarted daemon starts from.
+    /// Entries that all nodes have applied before the search, beyond the state that a restarted daemon starts from.
     pub history: &'static [Intent],
     /// Entries of the longest log.
     pub log: u8,
@@ -63,8 +63,7 @@ pub struct Config {
     pub intents: &'static [Intent],
     /// Who votes later, one after the other.
     pub voter_changes: &'static [u8],
-    /// Who may try to go on without the other of the first two: a bitmap. Where somebody may, voters change as in Raft's
-    /// joint consensus.
+    /// A bitmap of the first two nodes: which may try to take over. If any may, voters change by joint consensus.
     pub survivors: u8,
     /// The search ends there.
     pub states: usize,

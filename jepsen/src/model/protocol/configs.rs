@@ -151,7 +151,7 @@ pub const ALONE: [(Config, &[Reached]); 7] = [
     ),
 ];
 
-/// Rules that matter twice when somebody goes on alone, and where.
+/// Planted bugs that also break a takeover, and the configurations that show it.
 pub const ALONE_AGAIN: [(Bug, Config); 2] = [
     (Bug::NoGrantReset, OPENS),
     (Bug::EligibleByCommitted, Config { leaders: 0b01, fragile: 0b10, survivors: 0b10, ..THIRD_GRANTS }),

@@ -1,5 +1,5 @@
-//! P1: at most one node accepts new flows of a bucket. A SYN is led through all filters with the decision that the
-//! kernel runs ([`crate::world::sim::walk`]), over every mixture of tables that packets may go by.
+//! P1: at most one node accepts new flows of a bucket. Traces a SYN through all filters with the kernel's decision
+//! function ([`crate::world::sim::walk`]), for every combination of tables that can be in use.
 
 use farm_common::layout::Entry;
 use farm_common::verdict::Mode;

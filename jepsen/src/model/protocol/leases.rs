@@ -1,4 +1,4 @@
-//! Steps of lease machines, each taken once per number and input.
+//! Steps of the lease state machines, cached per machine and input.
 
 use std::collections::{BTreeMap, BTreeSet};
 

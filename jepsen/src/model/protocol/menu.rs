@@ -1,5 +1,5 @@
-//! What leaders propose. They may propose whatever applies, at any time: the gates of the controller only make changes
-//! smoother (P4), and nodes may be suspected wrongly. What needs evidence is bound to it.
+//! The commands that leaders propose: any valid one at any time, because the controller's gates only make changes
+//! smoother (P4), and failure detection can be wrong. Commands that need evidence still wait for it.
 
 use farm_core::assignment::batch_losers;
 use farm_core::command::{Body, Command, Evidence, ModuleBuckets, Transfer};
@@ -86,7 +86,7 @@ fn finish(
 ) -> Option<Vec<Evidence>> {
     let change = state.electors.change.as_ref()?;
     if is_planted(Bug::JointWithoutSeal) {
-        // As the controller does: once everybody has said that it knows of the change.
+        // Like the controller, wait until all nodes have reported the change.
         return state.nodes.keys().all(|n| !followed(*n) || heard(*n, change.joint)).then(Vec::new);
     }
     let seal = change.seal.as_ref()?;

@@ -1,8 +1,7 @@
-//! Going on without the other of two voters (docs/protocol.md), with the log: the first two nodes of a configuration
-//! may do it.
+//! Takeover by one of two voters (docs/protocol.md), including the log. Only the first two nodes may take over.
 //!
-//! The contest is abstract: whoever holds the lock wins, and nobody else does before the winner has answered its peer again.
-//! Why, [`crate::model::two`] shows. What is looked at here is what a decision does to entries, votes and leases.
+//! The tie-break is abstract: the holder of the lock wins, and its peer cannot win until the holder has answered it
+//! again. [`crate::model::two`] checks that. This model checks the effect on entries, votes and leases.
 //!
 //! ```text
 //! Together ─ claims ─▶ Contest ─ wins, is eligible ─▶ Writing ─ durable ─▶ Written ─ holds still ─▶ Alone
@@ -10,7 +9,8 @@
 //!    ├────────────────────┘                                                   ▼
 //!    └─────────────────────────────── taken back ───────────────────────── Undoing
 //! ```
-//! After a restart a node is alone if the record is on its disk. Who hears of a higher generation sets its log aside.
+//! A restarted node resumes its takeover if the record is on disk. A node that learns of a higher generation sets its
+//! log aside.
 
 use core::fmt;
 
@@ -47,11 +47,11 @@ pub enum Stage {
 pub struct Pair {
     /// Each of them.
     pub stages: [Stage; 2],
-    /// How many entries of its log each has confirmed to whoever asked.
+    /// The number of log entries that each node has acknowledged.
     told: [u8; 2],
     /// Who has won the lock and has not answered its peer since.
     pub lock: Option<u8>,
-    /// The longest log that somebody knew to be committed: its commands were acknowledged. By its number.
+    /// The id of the longest log that any node knew to be committed. Its commands were acknowledged.
     pub acknowledged: u16,
 }
 
@@ -72,7 +72,7 @@ impl Pair {
         matches!(self.stage(node), Stage::Alone | Stage::Hasty)
     }
 
-    /// Whether no renewal is answered between the two: whoever hears its peer during a contest has lost.
+    /// Whether renewals between the two stay unanswered. A message from the peer ends a tie-break without a takeover.
     #[must_use]
     pub fn is_silent(&self, node: u8, elector: u8) -> bool {
         let between = node != elector && node < 2 && elector < 2;

@@ -1,9 +1,8 @@
-//! Machines by number.
+//! Interns state machines.
 //!
-//! A machine of the core is a plain value with instants of its own clock and counters in it that only grow. Two of them
-//! that will behave the same from now on get the same number: they are told apart by their *view*, which holds what is
-//! left of their time instead of instants. The first machine of a view stands for all of it, and each step of the core is
-//! taken once per number and input.
+//! A state machine of the core holds absolute times and growing counters. Machines with the same future behaviour get
+//! the same id: they are compared by their *view*, which has remaining times instead of absolute ones. The first
+//! machine with a view represents all of them, and each step is computed once per id and input.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What a search must have come to, or it has proved little.
+//! Situations that a search must reach to be meaningful.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +48,7 @@ pub enum Reached {
     Resumed,
     /// An answer came to a later run of the daemon.
     AnswerToOlderRun,
-    /// Somebody accepted by a table while packets might go by the one before.
+    /// A node accepted with a new table while the previous one could still be in use.
     OpenBeforeGrace,
     /// Other nodes voted.
     VotersChanged,

@@ -1,4 +1,4 @@
-//! The cluster that a search starts with: founded, owned, settled, and known to everybody.
+//! The initial cluster of a search: all buckets are owned and settled, and all nodes have applied that.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ pub fn module() -> ModuleName {
     ModuleName("web".into())
 }
 
-/// The generation of every cluster here, until somebody goes on alone.
+/// The generation before any takeover.
 #[must_use]
 pub fn generation() -> Generation {
     Generation { number: 1, lonely: 0, survivor: NodeId(1), nonce: 5 }
@@ -99,7 +99,7 @@ impl Founded {
         assert!(outcome.is_applied(), "the founding is refused: {:?}", outcome.refusal());
     }
 
-    /// Everybody.
+    /// All nodes.
     #[must_use]
     pub fn nodes(&self) -> BTreeSet<NodeId> {
         self.state.nodes.keys().copied().collect()

@@ -100,9 +100,9 @@ pub enum Action {
     Grace(u8),
     /// An elector tells a leader when what it granted to a node before the fence of an entry runs out.
     Report(u8, u8, u8, u16),
-    /// A daemon starts anew, with its disk and its filter.
+    /// A daemon restarts, and keeps its disk and its filter.
     Restart(u8),
-    /// A machine starts anew, with its disk alone.
+    /// A machine reboots, and keeps only its disk.
     Reboot(u8),
     /// Something about going on without the other of two voters.
     Alone(u8, Part),

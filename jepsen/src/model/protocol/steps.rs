@@ -65,7 +65,7 @@ impl Protocol {
         }
     }
 
-    /// Every node has applied and published the founding; nobody has a lease, and none is out.
+    /// Every node has applied and published the initial state. No lease is held or outstanding.
     pub fn first(&mut self) -> State {
         let nobody = Node {
             log: [NONE; LOG],
@@ -89,7 +89,7 @@ impl Protocol {
         if self.config.history.is_empty() { state } else { self.past(state) }
     }
 
-    /// One leader did what the history says, everybody followed.
+    /// One leader has committed the configured history, and all nodes have applied it.
     fn past(&mut self, state: State) -> State {
         let leader = count(self.config.leaders.trailing_zeros() as usize);
         let votes = self.config.voters & !(1 << leader);
@@ -296,7 +296,7 @@ impl Protocol {
         true
     }
 
-    /// An entry is durable, and its fences hold before anybody hears of that.
+    /// Makes an entry durable. Its fences take effect before it is acknowledged.
     fn put(&mut self, node: &mut Node, record: u16) {
         node.log[usize::from(node.len)] = record;
         node.len += 1;

@@ -1,4 +1,4 @@
-//! Two flat tables: fingerprints of states that were seen, and results that are known.
+//! Two flat hash tables: fingerprints of visited states, and cached results.
 //!
 //! Millions of keys are looked up for every second of search. A tree costs a dozen jumps for each of them, and the
 //! project uses no hash maps of the standard library: their order differs from run to run.
@@ -89,7 +89,7 @@ struct Folding(u64);
 
 impl Hasher for Folding {
     fn finish(&self) -> u64 {
-        // The mark of a free place is nobody's fingerprint.
+        // No fingerprint may equal the marker of a free cell.
         fold(self.0, SEED).min(FREE - 1)
     }
 

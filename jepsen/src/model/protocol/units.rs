@@ -44,7 +44,7 @@ pub struct ElectorUnit {
     pub told: BTreeMap<u64, u16>,
     /// What it was told of the state.
     pub applied: AppliedFences,
-    /// Everybody.
+    /// All nodes.
     pub nodes: Vec<NodeId>,
     /// Whether renewals of an earlier run may still be under way.
     pub late: bool,
@@ -335,7 +335,7 @@ pub struct ReportsUnit {
     pub now: BootTime,
     /// How fast that is.
     pub ticks: Ticks,
-    /// What was reported, and by whom.
+    /// The reports, with their senders.
     pub taken: BTreeSet<(EntryId, NodeId, NodeId)>,
 }
 

@@ -60,7 +60,7 @@ impl Clock {
         Self { since: now, showed: boot, rate }
     }
 
-    /// The machine boots at `now`: its clock begins anew.
+    /// The machine boots at `now`, which resets its clock.
     pub fn reboot(&mut self, now: RealTime) {
         // A machine is not up in no time, and 0 means closed.
         *self = Self::new(now, BootTime(1_000_000_000), self.rate);

@@ -45,7 +45,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Whom an elector must not grant below which epoch once it holds this.
+    /// The fences that an elector enforces once it has this entry.
     #[must_use]
     pub fn fences(&self) -> Vec<(NodeId, Epoch)> {
         match &self.payload {
@@ -78,7 +78,7 @@ impl Entry {
 pub struct Stored {
     /// Newest term.
     pub term: u64,
-    /// Whom it voted for in it.
+    /// Its vote in that term.
     pub vote: Option<NodeId>,
     /// The log; entry `i` has index `i + 1`.
     pub log: Vec<Rc<Entry>>,

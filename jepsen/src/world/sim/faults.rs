@@ -1,4 +1,4 @@
-//! What faults do to this world, and how they end.
+//! Injects faults into the simulation, and ends them.
 
 use farm_core::command::{Body, Command};
 use farm_core::lease::Timing;
@@ -257,7 +257,7 @@ impl World {
         }
     }
 
-    /// Somebody gives a command to whoever leads.
+    /// Sends an operator's command to the current leader.
     fn command(&mut self, body: Body) {
         if let Some(leader) = self.leader() {
             self.driver_work(leader, DriverWork::Command(Payload::Command(Command::any(body))));

@@ -1,4 +1,4 @@
-//! A fake filter: two slots, a deadline in each, one word that flips them. It is the machine's, not the daemon's.
+//! A fake filter: two slots with a deadline each, and a word that selects one. It outlives the daemon.
 
 use farm_common::layout::Entry;
 use farm_common::verdict::Mode;

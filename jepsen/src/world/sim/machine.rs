@@ -155,7 +155,7 @@ pub enum DriverWork {
     Fenced(EntryId),
     /// Something for the controller.
     Input(Input),
-    /// Somebody's command.
+    /// An operator's command.
     Command(Payload),
 }
 

@@ -86,7 +86,7 @@ pub struct World {
     judges: Judges,
     coverage: Coverage,
     violation: Option<Violation>,
-    /// A fault that concerns everybody struck last at.
+    /// The time of the last fault that affected all nodes.
     disturbed: RealTime,
     ports: Vec<u16>,
     faults: usize,

@@ -1,4 +1,4 @@
-//! What will happen, in order. Events of the same instant happen in the order in which they were put in.
+//! The event queue. Events with the same time keep their insertion order.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

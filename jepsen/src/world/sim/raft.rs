@@ -127,9 +127,9 @@ pub struct Raft {
     heartbeat_at: BootTime,
     /// To be sent.
     pub out: Vec<(NodeId, RaftMessage)>,
-    /// Where the log was cut last, until somebody takes it.
+    /// The index of the last truncation, until it is consumed.
     pub cut: Option<u64>,
-    /// Whether a fence was cut off, until somebody takes it.
+    /// Whether a fence was truncated, until this is consumed.
     pub cut_fence: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Who accepts a new flow: a SYN is led through the filters as a switch would.
+//! Traces a SYN through the filters to find the nodes that accept a new flow.
 
 use farm_common::decide::{Given, Question, decide};
 use farm_common::flow::{Address, Flow, Kind, protocol};

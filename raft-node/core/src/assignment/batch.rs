@@ -1,4 +1,4 @@
-//! One entry's step over many buckets of many modules: all of them or none.
+//! Applies the step of one log entry atomically to many buckets of many modules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -100,7 +100,7 @@ impl Batch {
     }
 }
 
-/// Everybody who loses buckets by a Move of `transfers`; ascending. Unknown modules and buckets count for nobody.
+/// The nodes that lose buckets by a Move of `transfers`, in ascending order. Unknown modules and buckets are ignored.
 #[must_use]
 pub fn batch_losers(modules: &Modules, transfers: &[Transfer]) -> BTreeSet<NodeId> {
     let of = |t: &Transfer| -> BTreeSet<NodeId> {

@@ -1,4 +1,4 @@
-//! Buckets of a module that are in the same state, taken together.
+//! Groups the buckets of a module by state.
 
 use std::collections::BTreeMap;
 

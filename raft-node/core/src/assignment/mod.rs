@@ -98,9 +98,9 @@ impl BucketState {
     ///    │                                            └─────────────────────────┘
     /// Stable{nobody} ── Move(C) ──▶ Stable{C}
     /// ```
-    /// *Nobody* is only what a new module starts with: no table ever named an owner for the bucket, so nobody can
-    /// hold it and there is nothing to wait for. (What an earlier module left behind is barred elsewhere: a removed
-    /// service cannot come back before its nodes are evidenced, [`crate::state::Retired`].)
+    /// Only a new module has buckets without an owner. No table has ever assigned them, so there is nothing to wait
+    /// for. A removed service cannot be added again until there is evidence for all its previous owners
+    /// ([`crate::state::Retired`]).
     ///
     /// *Pending set*: a Move adds the node that loses the bucket, with its own entry, keeps the rest and drops the new
     /// owner. Activate needs evidence for all of it.

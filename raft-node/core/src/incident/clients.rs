@@ -1,4 +1,5 @@
-//! What clients noticed, by when no node accepted them. If no event says so, the text says that, and not that all was well.
+//! The impact on clients, derived from the times at which no node accepted them. If the events do not show it, the text
+//! says so instead of claiming that there was none.
 
 use std::collections::BTreeSet;
 

@@ -1,13 +1,13 @@
-//! What each kind of event is to an incident.
+//! The role of each kind of event in an incident.
 
 /// How a thing that happened stands to an incident.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) enum Part {
     /// Something broke: it begins one. Of two that come together the one with the smaller number is the cause.
     Fault(u8),
-    /// Somebody asked for it: it begins one where nothing broke.
+    /// An operator's request. It starts an incident if nothing has failed.
     Asked,
-    /// Somebody changed something: worth a line where something breaks soon afterwards.
+    /// A change of settings. It is shown if a failure follows soon.
     Changed,
     /// It follows.
     Follows,

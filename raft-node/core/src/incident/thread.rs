@@ -1,5 +1,5 @@
-//! Which events make one incident: those of the same resource, and those with a recorded cause among them. That two things
-//! happened at the same time, or were seen by the same node, joins nothing.
+//! Groups events into an incident by their resource and their recorded causes. The same time, or the same reporting
+//! node, is not enough.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ const FOLLOWING: [&str; 4] = ["change_open", "electors_changing", "service_retir
 pub(super) struct Thread<'t> {
     /// What began it: an event, or a state that no event tells of.
     pub root: Told,
-    /// What somebody asked for or changed just before.
+    /// The request or change just before the incident.
     pub lead: Option<&'t Told>,
     /// All of it in order.
     pub events: Vec<&'t Told>,
@@ -106,7 +106,7 @@ impl<'t> Journal<'t> {
             let here = open.place.is_empty() || anywhere || place(t) == open.place;
             let apart = t.at.0.abs_diff(open.since.0);
             let lasts = self.ends[at].is_none() && (apart <= QUIET || !ends(&t.kind).is_empty());
-            // The state says which cable or which way it is, the event only that nobody reaches the node.
+            // The condition names the cable or path; the event only says that the node is unreachable.
             let tells_why = begins(t) && t.kind != "node_unreached";
             tells_why && here && lasts && apart <= REACH && matter(t).any(|m| m == open.resource)
         };
@@ -204,7 +204,8 @@ impl<'t> Journal<'t> {
         }
     }
 
-    /// Whether an event is about these resources. That a node without a lease sees nobody serve a module is about the node.
+    /// Whether an event is about these resources. If a node without a lease reports a module as unserved, the event is
+    /// about that node.
     fn belongs(&self, t: &Told, resources: &BTreeSet<&str>) -> bool {
         let cause = self.by_id.get(t.cause.as_str()).filter(|_| t.kind == "service_stopped");
         let of = |t: &Told| matter(t).any(|m| resources.contains(m));
@@ -358,7 +359,7 @@ pub(super) fn begins(told: &Told) -> bool {
     matches!(part(&told.kind), Part::Fault(_) | Part::Asked)
 }
 
-/// Names of what an event is about. Buckets and electors are everybody's.
+/// The resources that an event is about. Buckets and electors belong to no single resource.
 pub(super) fn matter(told: &Told) -> impl Iterator<Item = &str> {
     told.resource.split(',').filter(|name| !["buckets", "electors"].contains(name))
 }
@@ -369,7 +370,7 @@ pub(super) fn place(told: &Told) -> &str {
         "node_silent" | "node_heard" | "node_idle" | "node_leased" | "node_unreached" | "node_reached" => {
             &told.resource
         }
-        // Whoever notes these has only seen them.
+        // The reporting node has only observed these.
         "service_stopped" | "service_resumed" | "vip_duplicate" => "",
         _ if told.id.starts_with("log-") => told.also.first().map_or("", String::as_str),
         _ => &told.node,

@@ -1,11 +1,11 @@
-//! How often a module is helped before it is given up on a node.
+//! The limit on automatic restarts of a module on one node.
 
 use crate::time::{Span, UnixTime};
 
 /// Automatic actions that are taken before the next one stops the module.
 pub const MAX: u32 = 3;
-/// Beyond the limit it is tried again where nobody else serves: after a second, then two, four and so on, so many times;
-/// from then on always after the longest of these pauses, which is about a minute.
+/// Beyond the limit, Farm retries if no other node serves. The delay starts at one second and doubles this many times,
+/// to about a minute.
 const DOUBLINGS: u32 = 6;
 /// How long they are remembered.
 pub const INTERVAL: Span = Span::seconds(24 * 60 * 60);
@@ -30,7 +30,7 @@ impl Default for Limit {
     }
 }
 
-/// The automatic actions of a module on a node since somebody last acted by hand.
+/// The automatic restarts of a module on a node since the last manual action.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Loops {
     /// When the first was taken.
@@ -83,7 +83,7 @@ impl Loops {
         Some(Span::seconds(1 << (beyond - 1).min(DOUBLINGS)))
     }
 
-    /// Somebody acted by hand.
+    /// Resets the count after a manual action.
     pub fn reset(&mut self) {
         *self = Self::default();
     }

@@ -1,4 +1,4 @@
-//! The life of a module on one node: which script runs when, when its traffic is open, and what comes of failures.
+//! The lifecycle of a module on one node: the order of scripts, when it accepts clients, and how it reacts to failures.
 //!
 //! ```text
 //!         start            nothing blocks           start_both, checks
@@ -21,10 +21,10 @@
 //! | UP → WAIT | traffic closes; `stop_both`, `transition`, `stop_both force`; everything left is killed |
 //! | WAIT → STOP | `poststop`, `transition` |
 //!
-//! A request that comes while scripts run waits for the script that runs now, not for the whole way; whoever waits for
-//! checks or pauses ([`Life::is_asked`]), or drains although somebody is in haste ([`Life::is_hurried`]), ends that at once.
-//! Where something cannot even be killed, nothing is started: it ends in STOP. What was given up there is tried again as long
-//! as no other node serves ([`Life::retries_after`]).
+//! A request waits for the running script, not for the whole sequence. It immediately ends a pause or a wait for checks
+//! ([`Life::is_asked`]), and a request without drain ends a drain ([`Life::is_hurried`]). If a process cannot be
+//! killed, nothing is started and the module ends in STOP. After the restart limit, Farm keeps retrying while no other
+//! node serves ([`Life::retries_after`]).
 
 mod loops;
 mod steps;
@@ -38,7 +38,7 @@ pub use steps::{Action, Place, Run, Script, Step};
 /// How a place is meant.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Status {
-    /// Nothing happens until somebody or something changes that: red.
+    /// Nothing happens without a request or an external change: red.
     NotReady,
     /// On the way: orange.
     Transient,
@@ -106,7 +106,7 @@ pub enum Ended {
 /// What happens to a module.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Input {
-    /// Somebody asks for something.
+    /// A request, and its origin.
     Ask(Request, By),
     /// The step that was to be done is done; a script's end.
     Done(Ended),
@@ -135,7 +135,7 @@ pub enum Cause {
     Asked(Request, By),
     /// One automatic action too many.
     TooOften,
-    /// It was given up, and nobody else serves.
+    /// Farm has given up on it here, and no other node serves the module.
     Alone,
     /// A script failed.
     Failed(Script),
@@ -143,7 +143,7 @@ pub enum Cause {
     Left,
 }
 
-/// The machine. Pure: whoever drives it does [`Life::step`] and says when it is done.
+/// The pure state machine. Its driver executes [`Life::step`] and reports the result.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Life {
     state: State,
@@ -245,13 +245,13 @@ impl Life {
         self.step
     }
 
-    /// Whether somebody asks for something while a step is being done: waiting for checks, or pausing, is in vain.
+    /// Whether a request arrived during the current step, so that a pause or a wait for checks should end.
     #[must_use]
     pub fn is_asked(&self) -> bool {
         self.pending.is_some()
     }
 
-    /// Whether somebody does not wait for connections that are open.
+    /// Whether a request skips the drain.
     #[must_use]
     pub fn is_hurried(&self) -> bool {
         self.pending.is_some_and(|pending| pending.by == By::Haste)
@@ -334,7 +334,7 @@ impl Life {
         if request == Request::Wait && matches!(self.heading, Heading::Stop | Heading::Back) {
             return;
         }
-        // One action is taken, whoever else asks for one meanwhile.
+        // Only one automatic action is taken, even if more are requested meanwhile.
         let taken = self.pending.is_some_and(|before| before.by == By::Automatism);
         let counts = by == By::Automatism && request != Request::Stop && !taken;
         let wanted = if counts && self.loops.count(self.limit, now) {
@@ -381,7 +381,7 @@ impl Life {
         }
     }
 
-    /// Goes on until somebody has to do something.
+    /// Advances until the next step or input is needed.
     fn settle(&mut self) {
         while self.step.is_none() {
             if let Some(pending) = self.pending.take() {
@@ -397,7 +397,7 @@ impl Life {
                         return;
                     }
                 },
-                // Nobody new from now on, however long it takes until nobody is there.
+                // Stop accepting new clients now, however long the drain takes.
                 Some(step @ Step::Close { .. }) => self.step = std::mem::take(&mut self.open).then_some(step),
                 Some(step @ (Step::Run(_) | Step::Open | Step::Kill | Step::Check | Step::Pause)) => {
                     self.step = Some(step);

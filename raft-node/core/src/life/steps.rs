@@ -1,4 +1,4 @@
-//! The ways between the places of a module's life, as steps.
+//! The sequences of steps between the states of a module's lifecycle.
 
 use std::collections::VecDeque;
 

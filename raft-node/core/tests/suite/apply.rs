@@ -518,7 +518,7 @@ fn a_removed_service_comes_back_only_when_its_nodes_know() {
     log.step(Body::Move { losers: vec![], transfers: vec![transfer(2, &[0, 1, 2, 3])] }).unwrap();
     log.any(Body::ServiceRemove { module: name("web"), service: service(80) }).unwrap();
     assert_eq!(log.any(add("web", service(80), Mode::Directed)), Err("service_retiring"));
-    // Another port of an address that nobody carries any more: the address is what two nodes might answer for.
+    // Another port of a retired address is refused too, because two nodes might answer for the address.
     assert_eq!(log.any(add("mail", service(25), Mode::Directed)), Err("service_retiring"));
     log.step(Body::Move { losers: vec![NodeId(2)], transfers: vec![] }).unwrap();
     let fenced_at = log.state.epoch;
@@ -725,7 +725,7 @@ fn maintenance_begins_and_ends() {
     assert_eq!(log.any(on(2, lines)), Err("bad_reason"));
     log.any(on(2, maintenance(Some(5_000)))).unwrap();
     assert!(!log.state.takes_part(&log.state.nodes[&NodeId(2)]));
-    // Somebody gave it longer before the first end came.
+    // The maintenance is extended before its original end.
     log.any(on(2, maintenance(Some(9_000)))).unwrap();
     assert_eq!(log.any(off(2, Some(5_000))), Err("no_maintenance"));
     log.any(on(1, maintenance(None))).unwrap();

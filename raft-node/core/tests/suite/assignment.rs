@@ -101,7 +101,7 @@ fn check(state: &BucketState) {
 }
 
 proptest! {
-    /// Whatever the steps, nobody who may still accept is forgotten, and the shape of the state holds.
+    /// For any steps, every node that may still accept stays pending, and the state stays well-formed.
     #[test]
     fn every_loss_stays_pending_until_it_is_evidenced(steps in prop::collection::vec(any_step(), 1..40)) {
         let mut state = BucketState::UNOWNED;

@@ -1,4 +1,4 @@
-//! What keeps a failure from being rehearsed.
+//! When a drill is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -32,7 +32,7 @@ fn option(words: &[&str], name: &str) -> u64 {
     words.iter().find_map(|w| w.strip_prefix(name)).map_or(0, |n| n.parse().unwrap())
 }
 
-/// `n2/7.1`: node 2 restarts by entry 7 of term 1; `all` where everybody gets longer leases, `over` where it is over.
+/// `n2/7.1`: node 2 restarts by entry 7 of term 1. `all`: all nodes get longer leases. `over`: the restart has ended.
 fn restarts(words: &[&str]) -> Restarts {
     let one = |word: &&str| {
         let (node, begun) = word.split_once('/')?;

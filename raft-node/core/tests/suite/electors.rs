@@ -1,4 +1,4 @@
-//! Who votes, and who stands for election.
+//! The choice of voters, and of the leader's successor.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ fn the_first_server_that_is_heard_stands_for_election_and_a_witness_only_for_wan
     assert_eq!(heir(&[2, 3, 4], &[3, 4]), Some(3));
     // Who does not vote cannot be elected, however well it is heard.
     assert_eq!(heir(&[2, 3, 4], &[1, 3, 4]), Some(3));
-    // Too few to elect anybody.
+    // No quorum.
     assert_eq!(heir(&[1, 2, 3], &[2]), None);
     assert_eq!(heir(&[1, 2], &[2]), None);
     assert_eq!(heir(&[4], &[4]), Some(4));

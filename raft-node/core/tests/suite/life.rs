@@ -1,4 +1,4 @@
-//! The life of a module, exhaustively: every state that any sequence of inputs reaches.
+//! An exhaustive search of the module lifecycle: every state that any sequence of inputs reaches.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! The leader's logic, with real leases, a real state and everything that goes wrong around it.
+//! The controller under faults, with real leases and a real state.
 
 use farm_core::command::Body;
 use farm_core::id::NodeId;
@@ -187,7 +187,7 @@ fn inflict(world: &mut World, fault: &Fault) {
         Fault::Freeze(n) if known(n) => world.servers.get_mut(&NodeId(*n)).unwrap().runs = false,
         Fault::Thaw(n) if known(n) => world.servers.get_mut(&NodeId(*n)).unwrap().runs = true,
         Fault::Busy(n, busy) if known(n) => world.servers.get_mut(&NodeId(*n)).unwrap().busy = *busy,
-        // The last daemon that knows it leads stays, so that there is somebody to ask.
+        // Never restart the leader here, because the test needs one to query.
         Fault::Restart(n) if known(n) && world.leader() != NodeId(*n) => world.restart(NodeId(*n)),
         Fault::Reboot(n) if known(n) && world.leader() != NodeId(*n) => world.reboot(NodeId(*n)),
         Fault::Elect(n) if known(n) => drop(world.elect(NodeId(*n))),
@@ -296,6 +296,6 @@ fn what_is_not_green_says_so_with_its_cause() {
     world.run(5);
     assert_eq!(codes(&world, &[(3, silent)]), ["node_silent", "node_maintenance"]);
     world.run(5_000);
-    // Nobody misses it once it has no clients.
+    // Once it has no clients, its absence is not reported.
     assert_eq!(codes(&world, &[(3, silent)]), ["node_maintenance"]);
 }

@@ -1,4 +1,4 @@
-//! A cluster that is founded anew from what was kept of another one.
+//! Creating a cluster from a backup.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Conditions and rules over watched things.
+//! Conditions and rules over resources.
 
 use farm_core::life::{Gate, Request};
 use farm_core::resource::Health;

@@ -1,4 +1,4 @@
-//! Whether the clients of a module are served, and what helps where they are not.
+//! Whether a module is served, and the suggested fix if it is not.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Data-driven transcripts: a file holds commands (`> …`), each followed by what the machine answered.
 //!
-//! `FARM_REWRITE=1 cargo test -p farm-core` writes the answers anew; the diff is then reviewed like code.
+//! `FARM_REWRITE=1 cargo test -p farm-core` regenerates the answers. Review the diff like code.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;

@@ -23,7 +23,7 @@ use farm_core::state::ClusterState;
 use farm_core::time::{BootTime, Span, UnixTime};
 
 const MS: Span = Span::millis(1);
-/// A leader that nobody heard for so long is replaced.
+/// A leader that is unreachable for this long is replaced.
 const ELECTION: Span = Span::millis(200);
 
 type Entry = Rc<(EntryId, Command)>;
@@ -51,7 +51,7 @@ pub struct Server {
     pub deaf: bool,
     /// Whether leases that are granted to it get lost.
     pub ungranted: bool,
-    /// Whether it hears nobody's renewals but its own, though the log goes on.
+    /// Whether it receives only its own renewals, while Raft still works.
     pub unaware: bool,
     /// Whether its service cable is out, though the cluster network is well.
     pub unplugged: bool,
@@ -252,14 +252,14 @@ impl Server {
         self.deadline > now && acceptor == Some(self.id)
     }
 
-    /// To whom it bounces new flows, marked.
+    /// The node to which it bounces new flows.
     fn bounces(&self, bucket: usize, now: BootTime) -> Option<NodeId> {
         let entry = self.entry_for(bucket)?;
         let bounces = matches!(entry.phase, Phase::Move | Phase::Activate) && entry.previous == Some(self.id);
         entry.current.filter(|_| bounces && self.deadline > now)
     }
 
-    /// From whom it takes marked new flows.
+    /// The node from which it accepts bounced new flows.
     fn takes_from(&self, bucket: usize, now: BootTime) -> Option<NodeId> {
         let entry = self.entry_for(bucket)?;
         let takes = matches!(entry.phase, Phase::Prepare | Phase::Move | Phase::Activate);
@@ -644,7 +644,7 @@ impl World {
         if same < server.log.len() && same < log.len() {
             server.truncate(same);
         }
-        // What stands behind it may be of a leader that nobody followed: only what was sent is known to be the same.
+        // Later entries may come from a deposed leader. Only the entries that were sent are known to match.
         let len = log.len();
         log.into_iter().skip(server.log.len().max(same)).for_each(|e| server.push(e));
         server.commit = server.commit.max(commit.min(len));

@@ -34,7 +34,7 @@ fn a_virtual_address_is_never_a_source() {
     let lab = Lab::new();
     run(async {
         let netlink = Netlink::open().unwrap();
-        // Somebody left it with an ordinary lifetime: set right.
+        // An existing address with a normal lifetime is corrected.
         lab.node.ip(&format!("address add {VIP}/32 dev lo"));
         for vip in [IpAddr::from(VIP), VIP6.into()] {
             address::add_virtual(&netlink, vip).await.unwrap();

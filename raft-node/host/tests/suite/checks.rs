@@ -1,4 +1,4 @@
-//! Checks against servers that behave as they like.
+//! Health checks against misbehaving servers.
 
 mod http;
 mod link;
@@ -80,7 +80,7 @@ fn a_port_that_is_closed_refuses_at_once() {
 #[test]
 fn who_says_nothing_is_waited_for_until_the_limit() {
     let lab = Lab::new();
-    // Frames to it go to nobody.
+    // No host receives frames for this address.
     lab.node.ip(&format!("neighbour add 192.0.2.50 lladdr 02:00:00:00:00:50 dev {CABLE}"));
     run(async {
         let silent = bad("no answer from 192.0.2.50:80 within 300ms");
@@ -90,7 +90,7 @@ fn who_says_nothing_is_waited_for_until_the_limit() {
     });
 }
 
-/// The kernel gives the connection the very port that it is to reach, which is free: nobody serves.
+/// No server listens, and the kernel picks the free target port as the source port.
 #[test]
 fn a_connection_that_meets_itself_is_none_and_does_not_hold_the_port() {
     let _lab = Lab::new();
@@ -133,7 +133,7 @@ fn a_name_that_nobody_knows_is_bad() {
     });
 }
 
-/// Who is asked for nothing is to have nobody connected, either.
+/// A cancelled check must not leave its connection open.
 #[test]
 fn a_check_that_nobody_waits_for_ends_its_connection() {
     let _lab = Lab::new();

@@ -105,7 +105,7 @@ impl Lab {
         peer.ip(&format!("link set {CABLE} address 02:00:00:00:00:02"));
         for (namespace, address) in [(&node, NODE_IP), (&peer, PEER_IP)] {
             namespace.enter();
-            // Nobody else is on the cable: its link-local addresses need no second of probing.
+            // The link has no other hosts, so skip the second that duplicate address detection takes.
             setting(&format!("ipv6/conf/{CABLE}/accept_dad"), "0");
             namespace.ip(&format!("address add {address}/24 dev {CABLE}"));
             namespace.ip(&format!("link set {CABLE} up"));

@@ -1,4 +1,4 @@
-//! A process that stands still, as its parent sees it.
+//! A frozen process, as its parent sees it.
 
 use std::io::Read;
 use std::process::{Command, Stdio};
@@ -16,7 +16,7 @@ const STANDS: &str = "FARM_TEST_STANDS_STILL";
 fn a_process_stands_still_and_goes_on_by_itself() {
     if std::env::var_os(STANDS).is_some() {
         stand_still(Duration::from_millis(300)).unwrap();
-        // Of one that has ended nobody is told any more that it went on.
+        // Stay alive, because the parent is not told that a process resumed once it has exited.
         std::io::stdin().read_to_end(&mut Vec::new()).unwrap();
         return;
     }

@@ -1,4 +1,4 @@
-//! Deaths and appearances of processes.
+//! Detection of processes that start and exit.
 
 use std::time::Duration;
 

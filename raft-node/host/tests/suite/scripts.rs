@@ -1,4 +1,4 @@
-//! Scripts that behave as they like, the groups they run in, and the log of what they say.
+//! Misbehaving scripts, their cgroups, and the log of their output.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -73,8 +73,8 @@ impl Drop for Place {
     }
 }
 
-/// What comes of `run`. It starts its program at once, but nobody looks at its limit before `begun`: until then this keeps
-/// the only thread of the test.
+/// The result of `run`. The program starts immediately, but cannot time out before `begun`, because this function
+/// blocks the test's only thread until then.
 pub async fn limited_from<T>(begun: impl Fn() -> bool, run: impl Future<Output = T>) -> T {
     let waited = async {
         let since = Instant::now();

@@ -1,5 +1,5 @@
-//! The node's own kernel never names a virtual IPv6 address in neighbour discovery: neither as the address that it
-//! asks with or asks for, nor as one that it answers for. Who does is another: the filter, the announcer.
+//! The node's kernel never names a virtual IPv6 address in neighbour discovery, as source, target or answer. Only the
+//! filter and the announcer do.
 
 use std::net::{Ipv6Addr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::namespace::{CABLE, Lab, NODE_IP6, NODE_MAC, PEER_IP6, PEER_MAC, VIP6,
 use crate::tap::Tap;
 
 const PORT: u16 = 8080;
-/// Of UDP; nobody listens.
+/// A UDP port without a listener.
 const DISCARD: u16 = 9;
 
 #[test]

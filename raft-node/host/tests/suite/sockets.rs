@@ -184,7 +184,7 @@ fn half_open_handshake_is_seen(lab: &Lab, vip: IpAddr) {
         IpAddr::V6(_) => (libc::ETH_P_IPV6, PEER_IP6.into(), NODE_IP6.into()),
     };
     lab.peer.ip(&format!("neigh replace {gateway} lladdr 02:00:00:00:00:01 dev {CABLE} nud permanent"));
-    // Replies go to a hardware address that nobody has: the handshake cannot go on.
+    // Replies go to an unused hardware address, so the handshake cannot complete.
     lab.node.ip(&format!("neigh replace {peer} lladdr 02:00:00:00:00:99 dev {CABLE} nud permanent"));
     let frames = lab.in_peer(|| Frames::open(ethertype));
     let client = lab.in_peer(|| connect_without_waiting((vip, PORT).into()));

@@ -1,4 +1,4 @@
-//! What is seen on the wire.
+//! Packet capture for the tests.
 
 use std::io::{ErrorKind, Read};
 
@@ -24,7 +24,7 @@ impl Frames {
         loop {
             match (&self.0).read(&mut frame) {
                 Ok(length) => return frame[..length].to_vec(),
-                // A process that was stopped and goes on: a socket with a time-out is not read again by itself.
+                // After SIGSTOP and SIGCONT, a read on a socket with a timeout is not restarted automatically.
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => panic!("no such frame came: {error}"),
             }

@@ -1,4 +1,4 @@
-//! The clusters whose failovers are measured: three servers, and two with something that decides between them.
+//! The clusters whose failovers are measured: three servers, and two with a witness or a tie-break.
 
 use anyhow::{Context, Result, ensure};
 
@@ -8,7 +8,7 @@ use crate::lab::{Lab, Mode, Spec};
 use crate::names::{LabName, Place};
 use crate::{Status, WEB_MODULE};
 
-/// An address of the lab's link that nobody has.
+/// An unused address on the lab's link.
 const LOCK: &str = "10.77.0.99";
 
 /// Who decides when a server is lost.

@@ -190,7 +190,7 @@ fn point_at(lab: &Lab, from: Place, entry: Place) -> Result<()> {
     lab.namespace(resolver(from)).ip(&batch)
 }
 
-/// The node that the ARP entry of `from` names; `None` in flood mode, where it names nobody.
+/// The node in the ARP entry of `from`; `None` in flood mode, where the entry has the virtual MAC.
 fn entry(lab: &Lab, from: Place) -> Result<Option<Place>> {
     if lab.spec().mode == Mode::Flood {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! The faults that are measured: whom they hit, how they begin and how they are mended.
+//! The measured faults: their targets, their injection and their repair.
 
 use anyhow::Result;
 

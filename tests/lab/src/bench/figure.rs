@@ -160,7 +160,7 @@ impl Figure {
         Some(self.without_value == 0 && self.value.is_some_and(|value| budget.met(&value)))
     }
 
-    /// A measurement that failed: a figure all the same, so that it is missed by nobody.
+    /// A failed measurement. It is still reported as a figure, so that it is not overlooked.
     pub(super) fn failed(group: Group, why: &anyhow::Error) -> Self {
         let complaints = vec![format!("{why:#}")];
         Self { complaints, ..Self::of(group, "failed", "the measurement failed", "", &[None]) }

@@ -161,6 +161,6 @@ fn open_pin(pin: &Path) -> Result<OwnedFd> {
     let opened =
         unsafe { libc::syscall(libc::SYS_bpf, BPF_OBJ_GET, &raw const attributes, size_of::<Attributes>()) };
     let raw = i32::try_from(Errno::result(opened)?)?;
-    // SAFETY: the kernel just gave us this descriptor and nobody else has it.
+    // SAFETY: the kernel has just returned this descriptor, so it has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(raw) })
 }

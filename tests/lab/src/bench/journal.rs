@@ -1,4 +1,4 @@
-//! What the daemons noted: `farmctl events`.
+//! The daemons' events, from `farmctl events`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! Lease margins with every core busy: does a lease lapse, or is a node given up, that is only slow?
+//! Lease margins with all cores busy: whether a lease expires, or a slow node is declared failed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -29,7 +29,7 @@ pub(super) fn outage(outcomes: &[Outcome]) -> Option<Duration> {
     (!lost).then_some(longest)
 }
 
-/// Time from `fault` until somebody else than `victim` opened a connection of one of `clients`.
+/// The time from `fault` until a node other than `victim` accepted a connection of one of `clients`.
 pub(super) fn taken_over(
     accepted: &[Acceptance],
     clients: &BTreeSet<SocketAddr>,

@@ -1,4 +1,4 @@
-//! What this machine can serve, the client included: the demo judges the farm, so it asks for less than that.
+//! Measures the capacity of this machine, client included. The demo stays below it, so that it measures only Farm.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

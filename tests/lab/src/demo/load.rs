@@ -147,7 +147,7 @@ struct Notes {
     absences: Mutex<Vec<Absence>>,
 }
 
-/// A panic of another holder leaves a whole list behind: pushing is all anybody does.
+/// Ignores poisoning: holders only push, so a panic leaves the list intact.
 fn lock<T>(notes: &Mutex<Vec<T>>) -> MutexGuard<'_, Vec<T>> {
     notes.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -165,7 +165,7 @@ mod tests {
         (0..count).map(one).collect()
     }
 
-    /// The same, every second one failing after the time-out.
+    /// The same, but every second request times out.
     fn half_failing(from_ms: u64, count: u64) -> Vec<Request> {
         let mut requests = answered(from_ms, count, &[TWO]);
         for r in requests.iter_mut().step_by(2) {

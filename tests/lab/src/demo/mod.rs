@@ -73,8 +73,8 @@ struct Step<'a> {
     text: String,
     /// Who must answer afterwards, each its share.
     live: &'a [Place],
-    /// Who is asked whether the shares have settled before the clients' clock starts: somebody who was there all the
-    /// time, for a node that comes back knows only the past. `None`: the clock starts at once.
+    /// The node to ask whether the shares have settled before the measurement starts. It must have been up all the
+    /// time, because a returning node has a stale state. `None`: start immediately.
     settled_for: Option<Place>,
 }
 

@@ -1,5 +1,5 @@
-//! The live picture: who answers, who owns what, what is happening. On a terminal it is redrawn in place; elsewhere
-//! it is one line per second.
+//! The live display of answers, shares and events. A terminal is redrawn in place; other output gets one line per
+//! second.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! The faults of the demo: what happens to whom, and how it is mended.
+//! The faults of the demo, with their targets and repairs.
 
 use anyhow::Result;
 
@@ -22,7 +22,7 @@ impl Scene {
     /// In the order of the demo.
     pub(super) const ALL: [Self; 4] = [Self::Cut, Self::Freeze, Self::LeaderDies, Self::Kill];
 
-    /// Whom it hits: the leader only where that is the point.
+    /// The target. It is the leader only if the scene is about the leader.
     pub(super) fn victim(self, nodes: &[Place], leader: Place) -> Place {
         let mut followers = nodes.iter().copied().filter(|node| *node != leader);
         match self {

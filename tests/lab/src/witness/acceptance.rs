@@ -1,4 +1,4 @@
-//! From frames to acceptances: which node let what in, by its answers.
+//! Derives from the captured replies which node accepted which flow.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -16,7 +16,7 @@ pub struct Acceptance {
     pub at: BootTime,
     /// Who answered.
     pub node: Place,
-    /// To whom (port 0 for ICMP).
+    /// The client (port 0 for ICMP).
     pub client: SocketAddr,
     /// For which service (port 0 for ICMP).
     pub service: SocketAddr,
@@ -54,8 +54,8 @@ impl Kind {
 
 /// The acceptances among `sightings`, which are in order of time: answers that left a node's cable.
 ///
-/// A kernel that lost the client's next segment repeats its answer for a minute: one to an attempt that nobody saw is
-/// from before, and proves nothing.
+/// A kernel retransmits its reply for a minute if the client's next segment is lost. A reply without a captured request
+/// is therefore older than the capture, and proves nothing.
 #[must_use]
 pub fn acceptances(sightings: &[Sighting], vips: &[IpAddr]) -> Vec<Acceptance> {
     let attempts: BTreeSet<_> = sightings.iter().filter_map(attempt).collect();

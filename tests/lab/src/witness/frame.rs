@@ -1,4 +1,4 @@
-//! Frames as the witness reads them: only what is judged. Not the parser of the filter: a second opinion.
+//! The packet observer's frame parser. It reads only what is checked, and is deliberately independent of the filter's.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};

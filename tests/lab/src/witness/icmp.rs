@@ -1,4 +1,4 @@
-//! ICMP and ICMPv6, in one vocabulary.
+//! One representation for ICMP and ICMPv6.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -37,7 +37,7 @@ pub enum Message {
 pub struct Quoted {
     /// Who sent it, and is now told.
     pub source: SocketAddr,
-    /// Whom it did not reach.
+    /// The destination that it did not reach.
     pub destination: SocketAddr,
 }
 

@@ -1,4 +1,4 @@
-//! The judgement: a pure function of what was seen.
+//! Checks the promises, as a pure function of the captured frames.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -37,8 +37,7 @@ pub struct Case {
     pub epochs: Option<(Criterion, Vec<BootTime>)>,
     /// The virtual hardware address of flood mode.
     pub virtual_mac: Option<Mac>,
-    /// By hardware address of who has asked for a virtual IP: who answers it, and may tell it so, and when. To those who
-    /// are not here anybody may.
+    /// Per requester MAC, which node may answer and notify it, and when. Any node may notify an unlisted requester.
     pub answerers: BTreeMap<Mac, Vec<Window>>,
 }
 
@@ -289,7 +288,7 @@ fn two_speakers(accepted: &[Acceptance]) -> Vec<Violation> {
                         found.push(Violation::TwoSpeakers(*first, *a))
                     }
                     Some(_) => {}
-                    // Opened before anybody looked.
+                    // Opened before the capture began.
                     None => known.push((acknowledged, *a)),
                 }
             }
@@ -349,9 +348,9 @@ fn announced_by_another(sighting: &Sighting, case: &Case) -> Option<Violation> {
     (leaves_a_node && announces && !answers).then_some(Violation::AnnouncedByAnother(node, at, to))
 }
 
-/// Right are: the answer to one who asked (with the node's own or the virtual hardware address), the announcement, a
-/// client's question that is sent on, and the probe whether somebody has the address already (RFC 5227 §2.1.1, RFC 4862
-/// §5.4.2: it has no sender, so nobody learns from it).
+/// Allowed are: a reply to a requester (with the node's own or the virtual MAC), an announcement, a forwarded request
+/// of a client, and a duplicate address probe (RFC 5227 §2.1.1, RFC 4862 §5.4.2), which has no sender address and so
+/// changes no cache.
 fn is_right(said: &Neighbour, node: Place, own: Mac, case: &Case) -> bool {
     let is_vip = |ip: IpAddr| case.vips.contains(&ip);
     let here = said.hardware.is_some_and(|mac| mac == own || Some(mac) == case.virtual_mac);
@@ -681,7 +680,7 @@ mod tests {
         Case { vips: vec![VIP, VIP6], virtual_mac: Some(VIRTUAL_MAC), ..case() }
     }
 
-    /// Virtual IP, client, the node itself, and nobody.
+    /// The virtual IP, the client, the node itself, and the unspecified address.
     fn names() -> [[IpAddr; 4]; 2] {
         [
             [VIP, CLIENT.ip(), ONE.address().into(), Ipv4Addr::UNSPECIFIED.into()],

@@ -1,6 +1,6 @@
-//! The witness: judges from the wire who accepted what. What a node's filter or daemon says about itself is not
-//! asked; a SYN-ACK, RST, echo reply or UDP answer with the virtual IP as source that leaves a node's cable is an
-//! acceptance that nobody can argue away. What a tap behind the filter saw is judged besides. All namespaces share one clock, so acceptances are totally ordered.
+//! The packet observer: determines from the wire which node accepted what, without trusting filter or daemon. A
+//! SYN-ACK, RST, echo reply or UDP reply that leaves a node from the virtual IP proves an acceptance. Frames captured
+//! behind the filter are checked too. All namespaces share one clock, so acceptances are totally ordered.
 
 mod acceptance;
 mod bytes;

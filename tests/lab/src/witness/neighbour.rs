@@ -1,4 +1,4 @@
-//! Who is where on a link, asked and told: ARP (RFC 826) and neighbour discovery (RFC 4861), in one vocabulary.
+//! One representation for ARP (RFC 826) and neighbour discovery (RFC 4861).
 
 use std::net::IpAddr;
 
@@ -15,13 +15,13 @@ pub struct Neighbour {
     pub sender: IpAddr,
     /// The address whose place is asked for or told.
     pub about: IpAddr,
-    /// To whom: in a question of ARP, and in its announcement, that is `about`.
+    /// The recipient. In an ARP request or announcement it equals `about`.
     pub to: IpAddr,
     /// The hardware address that it teaches: in a question that of the sender, else that of `about`.
     pub hardware: Option<Mac>,
 }
 
-/// What somebody says about an address.
+/// The kind of message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Speech {
     /// Who has it?

@@ -112,7 +112,7 @@ impl SynStream {
     }
 }
 
-/// What a client sees while nobody says where the service is, or its cable is out: an attempt without answer.
+/// An unresolved service address or an unplugged cable counts as an unanswered attempt.
 fn unreachable(e: &std::io::Error) -> bool {
     let errno = e.raw_os_error().map(Errno::from_raw);
     matches!(errno, Some(Errno::EHOSTUNREACH | Errno::ENETUNREACH | Errno::ENETDOWN | Errno::ENOBUFS))

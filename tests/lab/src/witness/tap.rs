@@ -131,7 +131,7 @@ impl Witness {
     ) -> Result<Sighting> {
         let mut checked = 0;
         shell::await_value(what, limit, || {
-            // Whoever writes them down is not to wait for a look at each.
+            // Copy them, so that the capture thread does not wait while they are checked.
             let new = lock(&self.seen)[checked..].to_vec();
             checked += new.len();
             Ok(new.into_iter().find(&wanted))
@@ -151,7 +151,7 @@ impl Witness {
     }
 }
 
-/// A panic of another holder leaves a whole list behind: pushing is all anybody does.
+/// Ignores poisoning: holders only push, so a panic leaves the list intact.
 fn lock(seen: &Mutex<Vec<Sighting>>) -> MutexGuard<'_, Vec<Sighting>> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! The clock of the witness.
+//! The clock of the packet observer.
 
 use std::fmt;
 use std::ops::{Add, Sub};

@@ -156,7 +156,7 @@ struct Owner {
 impl Owner {
     /// `farm-lab up --foreground`, served and looked at.
     fn up(farm: &Kept) -> Result<Self> {
-        // Whoever runs this in the background has a shell that makes its children ignore Ctrl-C.
+        // A shell makes background jobs ignore Ctrl-C, and the test may run as one.
         let mut command = Command::new("env");
         command.args(["--default-signal=INT", env!("CARGO_BIN_EXE_farm-lab")]);
         command.args(["up", "--foreground", "--profile", "standard", "--name", farm.0.as_str()]);
@@ -193,7 +193,7 @@ impl Owner {
         self.child.wait().map(drop).context("the owner")
     }
 
-    /// Waits until whoever cleans up has ended; nothing that was there is left.
+    /// Waits for the cleanup process to exit, and checks that nothing is left.
     fn left_nothing(&self, farm: &Kept) -> Result<()> {
         /// After the lab is gone only the guardian's exit is left.
         const LIMIT: Duration = Duration::from_secs(20);

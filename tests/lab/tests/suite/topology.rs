@@ -55,7 +55,7 @@ fn traces(name: &LabName) -> Result<Vec<String>> {
     Ok(found)
 }
 
-/// Whoever runs this in the background has a shell that makes its children ignore Ctrl-C.
+/// A shell makes background jobs ignore Ctrl-C, and the test may run as one.
 fn farm_lab_program() -> Command {
     let mut command = Command::new("env");
     command.args(["--default-signal=INT", env!("CARGO_BIN_EXE_farm-lab")]);

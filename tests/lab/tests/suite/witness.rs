@@ -1,4 +1,4 @@
-//! The witness against plain Linux machines that break every promise: what it must catch, it catches.
+//! The packet observer must detect every violation by plain Linux machines that break the promises.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

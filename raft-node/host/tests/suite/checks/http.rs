@@ -1,4 +1,4 @@
-//! Servers that speak HTTP as they like.
+//! HTTP checks against misbehaving servers.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -50,7 +50,7 @@ fn anonymous(port: u16, finding: Finding) -> Finding {
     }
 }
 
-/// A server that goes on writing `piece` after `head`, each after `pause`, as long as somebody reads.
+/// A server that sends `head`, and then `piece` after every `pause` while the client reads.
 async fn endless(head: &'static [u8], piece: &'static [u8], pause: Duration, limit: Duration) -> Finding {
     let (port, server) = serve(async move |mut client: TcpStream| {
         request(&mut client).await;

@@ -1,4 +1,4 @@
-//! Echoes, and what is none.
+//! Ping checks, with valid and invalid replies.
 
 use std::io::Read;
 use std::net::{IpAddr, SocketAddr};
@@ -70,7 +70,7 @@ fn who_is_not_there_does_not() {
     }
 }
 
-/// No route; and a neighbour that nobody is, as the kernel itself finds out and tells with an ICMP error.
+/// A missing route, and a missing neighbour that the kernel reports with an ICMP error.
 #[test]
 fn who_cannot_be_reached_is_told_before_the_limit() {
     let _lab = Lab::dual();

@@ -1,4 +1,4 @@
-//! Programs that check as they like.
+//! Check programs that misbehave.
 
 use std::path::PathBuf;
 use std::time::Duration;

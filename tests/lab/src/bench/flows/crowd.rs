@@ -47,7 +47,7 @@ pub(super) struct Crowd {
 }
 
 impl Crowd {
-    /// Starts opening `flows` flows; one that ends is opened anew.
+    /// Starts opening `flows` flows, and reopens any that ends.
     pub(super) fn start(lab: &Lab, flows: usize) -> Result<Self> {
         let shared: Arc<Mutex<Shared>> = Arc::default();
         let (stop, stopped) = oneshot::channel();
@@ -103,7 +103,7 @@ async fn run(flows: usize, shared: Arc<Mutex<Shared>>, stopped: oneshot::Receive
         pace.tick().await;
         tokio::spawn(flow(next.clone(), Arc::clone(&shared)));
     }
-    // An error says that nobody is left who could stop it.
+    // An error means that the sender was dropped.
     let _ = stopped.await;
 }
 

@@ -46,9 +46,9 @@ const NODES: u8 = 4;
 /// How long a step is watched after it is done: every flow asks, and gives up if it is not answered.
 const WATCHED: Duration = Duration::from_millis(5_500);
 const _: () = assert!(WATCHED.as_millis() > PAUSE.as_millis() + PATIENCE.as_millis());
-/// Where the nodes' servers listen: for the flows, and for new connections that end at once. After an orderly end a
-/// kernel may repeat its last ACK, and the other one, whose socket is gone, answers with a RST that harms nobody: so
-/// resets are counted on the flows' port only; a new connection that gets one counts as refused.
+/// The servers' ports for long-lived flows and for short connections. After a clean close a kernel may repeat its last
+/// ACK, and the peer answers with a harmless RST. Resets are therefore counted only on the flows' port. A new
+/// connection that is reset counts as refused.
 const PORT: u16 = 7007;
 const TRIED_PORT: u16 = 7008;
 /// Files of the clients' process: one end of every flow, new connections, and what else the bench has open.

@@ -1,4 +1,4 @@
-//! The changes, in order. One more is one more variant.
+//! The changes, in order. Add a variant to add a step.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -85,7 +85,7 @@ impl Step {
         }
     }
 
-    /// Is it one that nobody should notice?
+    /// Whether clients should notice nothing.
     pub(super) fn is_planned(self) -> bool {
         match self {
             Self::Join | Self::Weight | Self::Refill | Self::Drain | Self::Return | Self::RollingRestart => {

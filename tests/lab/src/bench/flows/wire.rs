@@ -1,4 +1,4 @@
-//! What is counted without the flows' help: resets by the switch, SYNs that were sent again by the client's kernel.
+//! Counters independent of the flows: resets seen by the switch, and SYNs retransmitted by the client's kernel.
 
 use anyhow::{Context, Result};
 

@@ -1,5 +1,4 @@
-//! Who drops the frames. Every rival does the same selection by the client's address, and owns nothing itself: each
-//! frame belongs to one of the other nodes.
+//! The filters that are compared. All select by the client's address and own no clients, so they drop every frame.
 
 use std::os::fd::OwnedFd;
 

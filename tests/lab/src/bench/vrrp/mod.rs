@@ -100,8 +100,8 @@ fn run(lab: &Lab, rival: Rival, fault: Fault) -> Result<Sample> {
     Ok(sample)
 }
 
-/// How many different nodes answer connections of `client`, whoever the client's frames are sent to; `first` is asked
-/// first. In a farm a node that is not the owner sends them on to the owner.
+/// How many different nodes answer `client` when its frames are sent to each node in turn, starting with `first`. In a
+/// farm, the other nodes forward them to the owner.
 fn holders(lab: &Lab, client: IpAddr, first: Place) -> Result<usize> {
     let others = lab.nodes().filter(|node| *node != first);
     let mut found: Vec<Place> = Vec::new();

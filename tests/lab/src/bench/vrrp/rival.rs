@@ -1,4 +1,4 @@
-//! Farm and keepalived: how each is set up, struck and mended.
+//! Setup, fault injection and repair, for Farm and for keepalived.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::{FIRST_VIP, Status, WEB_MODULE, shell};
 
 /// One survives when one dies and one is frozen.
 const NODES: u8 = 3;
-/// A master is elected within four adverts; a farm shares buckets out anew.
+/// VRRP elects a master within four advertisements; a farm must redistribute its buckets.
 const LIMIT: Duration = Duration::from_secs(120);
 /// The node that is active when all are well.
 const FIRST: Place = Place::Node(1);
@@ -121,7 +121,7 @@ impl Rival {
         }
     }
 
-    /// Long after everybody has noticed.
+    /// A time well after all nodes have detected the change.
     pub(super) fn settles_within(self) -> Duration {
         const NOTICED: Duration = Duration::from_millis(800);
         match self {
