@@ -89,7 +89,7 @@ impl PortConfig {
 pub struct Options {
     /// Directory of the pins, on the host's bpffs. One per node: it carries the lock.
     pub pin_dir: PathBuf,
-    /// Who the pins belong to.
+    /// The owner of the pins.
     pub identity: layout::Identity,
     /// The links; an interface without any is detached.
     pub ports: Vec<PortConfig>,
@@ -300,7 +300,7 @@ impl Filter {
         self.object.counters()
     }
 
-    /// Who has asked for a virtual IP on any link, and when. It outlives the daemon.
+    /// The hosts that have resolved a virtual IP on any link, and when. The list outlives the daemon.
     ///
     /// # Errors
     /// Where the kernel refuses to read the map.

@@ -48,7 +48,7 @@ pub struct Explained {
     pub action: Action,
     /// Why: the counter that would grow.
     pub reason: Reason,
-    /// The frame as it would go on.
+    /// The frame as the program would pass or forward it.
     pub frame: Vec<u8>,
 }
 

@@ -3,7 +3,7 @@
 //! On accept, the program overwrites the frame's source MAC with a random one, the proof of passage. The table accepts
 //! traffic for a virtual IP only from `lo` or with (interface, proof). It needs no process, pin or device, so the
 //! virtual IP stays closed when the filter is lost. The rules match positively, because `!=` on the source MAC never
-//! matches on interfaces without an Ethernet header. The table also handles replies to this node's probes
+//! matches on interfaces without an Ethernet header. The table also drops replies to this node's probes
 //! ([`PROBE_ID`]): their source address is local, so the kernel would drop them as martians and might log each one.
 //! Priority −450 is before defragmentation and connection tracking.
 

@@ -52,7 +52,7 @@ impl AsFd for NetNs {
     }
 }
 
-/// The calling thread's namespace is never touched; a panic of `work` goes on in the caller.
+/// The calling thread's namespace is never changed. A panic in `work` propagates to the caller.
 fn on_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| match scope.spawn(work).join() {
         Ok(result) => result,

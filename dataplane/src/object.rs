@@ -143,7 +143,7 @@ impl Object {
         close_foreign(self.array_fd(MAP_TABLE)?, info.max_entries() as usize, info.value_size() as usize)
     }
 
-    /// Who has asked for a virtual IP. While askers come and go one of them may be missing.
+    /// The hosts that have resolved a virtual IP. One may be missing if the map changes meanwhile.
     pub(crate) fn askers(&self) -> io::Result<Vec<(Asker, Asked)>> {
         let map = self.ebpf.map(MAP_ASKERS).ok_or_else(|| io::Error::other(missing(MAP_ASKERS)))?;
         let map = HashMap::<_, Raw<Asker>, Raw<Asked>>::try_from(map).map_err(io::Error::other)?;

@@ -7,7 +7,7 @@ use std::ops::AddAssign;
 /// A situation that the protocol must survive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Situation {
-    /// A daemon stood still until after the lease of the buckets it owned.
+    /// A daemon that owned buckets was paused until after its lease expired.
     OwnerPausedPastLease,
     /// A leader was elected while another node held a lease.
     LeaderChangeWithLease,

@@ -71,8 +71,7 @@ impl Farm {
         Ok(Self { lab: lab()?, _turn })
     }
 
-    /// The same farm, from now on alone on this machine among the tests of this program: for who burns the processors, or
-    /// needs them.
+    /// Gives this farm the machine to itself among the tests of this program. For tests that load or need all CPUs.
     #[must_use]
     pub fn alone(self) -> Self {
         let Self { lab, _turn } = self;
@@ -163,7 +162,7 @@ impl Farm {
         self.await_status(Place::Node(1), "every filter has the newest epoch", LIMIT, applied)
     }
 
-    /// Who leads.
+    /// The leader.
     ///
     /// # Errors
     /// There is no leader.
@@ -173,7 +172,7 @@ impl Farm {
         status.leader().context("the status has a leader")
     }
 
-    /// Who of `places` leads, in the eyes of the first of them.
+    /// The leader among `places`, according to the first of them.
     ///
     /// # Errors
     /// None of them does.
@@ -309,8 +308,8 @@ impl Farm {
         shell::await_value(&format!("{node} reports {kind}"), LIMIT, found)
     }
 
-    /// When each step of a change of owners was first noted, by `node` or any other one that answers. Who is no part of
-    /// the majority that commits it may note it only after the new owner has acted by it.
+    /// When each step of a change of owners was first recorded, by `node` or any other node that responds. A node
+    /// outside the committing majority may record it only after the new owner has acted on it.
     ///
     /// # Errors
     /// `node` does not answer.

@@ -61,7 +61,7 @@ pub struct Split<'a> {
 }
 
 impl Split<'_> {
-    /// Lets it happen and end; the outcome must be the expected one, and every promise hold. Says who served.
+    /// Injects and ends the fault, and checks the outcome and all promises. Returns the nodes that served.
     ///
     /// # Errors
     /// One of them did not.

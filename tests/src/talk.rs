@@ -176,7 +176,7 @@ fn send_back(socket: &UdpSocket, stop: &AtomicBool) {
     }
 }
 
-/// A connection from address and port `client` on `from`, and who holds the other end, which says so first.
+/// A connection from `client` on `from`, and the node that serves it, which sends its name first.
 pub(crate) fn connect(
     lab: &Lab,
     from: Place,

@@ -59,7 +59,7 @@ pub fn ready(lab: &Lab, node: Place, module: &str) -> Result<Answer> {
 /// Waits until `node` is (not) to be given clients of the module, and returns what it says.
 ///
 /// # Errors
-/// It goes on as before.
+/// The answer does not change in time.
 pub fn await_ready(lab: &Lab, node: Place, module: &str, wanted: bool) -> Result<Answer> {
     let code = if wanted { 200 } else { 404 };
     let what = format!("{node} answers {code} for {module}");

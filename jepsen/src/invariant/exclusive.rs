@@ -31,7 +31,7 @@ impl Exclusive {
     /// Judges one instant.
     ///
     /// # Errors
-    /// The fact, when two nodes accept, or a frame is sent on for ever.
+    /// Two nodes accept, or a frame loops forever.
     pub fn judge(&mut self, views: &[View<'_>]) -> Result<(), String> {
         let open = |t: &Table, now: BootTime| t.is_open(now);
         let seen: Vec<_> = views

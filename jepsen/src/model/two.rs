@@ -29,9 +29,9 @@ pub struct Config {
     pub rates: [u64; 2],
     /// Ticks.
     pub ticks: u64,
-    /// Surprises. None is: the nodes are cut off from each other, run in every tick, and the router hears and answers at
-    /// once. Each message between nodes that comes, each turn that a node stands still, each claim, ping, answer or write
-    /// that takes longer than a tick is one.
+    /// Allowed deviations from the default schedule, in which the nodes are partitioned, run in every tick, and get
+    /// immediate answers from the router. Each of these is one: a message between the nodes arrives; a node pauses for
+    /// a turn; a claim, ping, answer or write takes longer than a tick.
     pub surprises: u32,
     /// Crashes, of both together.
     pub crashes: u8,
@@ -54,11 +54,11 @@ pub enum Met {
     TakenBack,
     /// A message from the peer arrives during a tie-break.
     PeerHeard,
-    /// One goes on alone.
+    /// One node takes over.
     Alone,
-    /// A crash between the record and the first step, and the restart that goes on from it.
+    /// A crash between the record and the first step, and a restart that resumes from the record.
     FromRecord,
-    /// A survivor accepts what was the other one's.
+    /// A survivor accepts its peer's clients.
     Opened,
 }
 
@@ -69,7 +69,7 @@ pub const ALL: [Met; 7] =
 /// A promise that does not hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Broken {
-    /// Both go on alone.
+    /// Both nodes take over.
     TwoSurvivors,
     /// Both accept the same clients.
     TwoAcceptors,
@@ -86,7 +86,7 @@ struct Node {
     granted: BootTime,
     recording: bool,
     recorded: bool,
-    /// Until that is durable, a restart goes on from the record.
+    /// Until the withdrawal is durable, a restart resumes from the record.
     withdrawing: bool,
     alone: bool,
     /// On the way: to the peer, from the peer, to the router, from the router.
@@ -100,7 +100,7 @@ struct Node {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct State {
     nodes: [Node; 2],
-    /// Who has the address, as the router knows.
+    /// The holder of the address in the router's table.
     holder: Option<usize>,
     ticks: u64,
     /// Whose turn it is.
@@ -125,7 +125,7 @@ struct Turn {
     pong: bool,
     /// What was decided is durable.
     written: bool,
-    /// The thread runs; else it stands still.
+    /// Whether the thread runs or is paused.
     run: bool,
     /// The claim comes to the router.
     claim: bool,

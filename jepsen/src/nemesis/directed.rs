@@ -209,7 +209,7 @@ fn entry_in_between(seed: u64, shift: &mut Shift) -> Schedule {
         .at(1_200 + shift.within(30, 60), cut(0, 1, Traffic::TCP, 5_000))
 }
 
-/// 2 comes back from before two changes of electors and meets 1, who is an elector no more.
+/// 2 returns after missing two elector changes, and reaches 1, which is no longer an elector.
 fn electors_of_long_ago(seed: u64, shift: &mut Shift) -> Schedule {
     let mut schedule = Schedule::quiet(seed, 3, Span::millis(8_000));
     schedule.rates.push(schedule.rates[0]);

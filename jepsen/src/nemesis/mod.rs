@@ -39,11 +39,11 @@ impl Traffic {
 pub enum Target {
     /// This machine.
     Machine(usize),
-    /// Who leads in the highest term when it strikes.
+    /// The leader with the highest term at the time of the fault.
     Leader,
 }
 
-/// Which of a daemon's threads stand still. Its filter and its clock never do.
+/// The threads of a daemon that are paused. Its filter and its clock keep running.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Threads {
     /// The whole daemon (SIGSTOP, swapped out).
@@ -57,7 +57,7 @@ pub enum Threads {
 /// One fault. Those with a duration end by themselves.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// Threads stand still.
+    /// Pauses threads.
     Pause(Target, Threads, Span),
     /// A direction is cut for some traffic.
     Cut {
@@ -112,7 +112,7 @@ pub enum Fault {
     Snapshot(Target),
     /// An operator changes a weight.
     Weight(Target, u16),
-    /// A daemon is about to be restarted: its filter is to go on under a longer lease.
+    /// Begins a planned restart, in which the filter keeps serving under a longer lease.
     BeginRestart(Target),
     /// Its restart is over.
     EndRestart(Target),

@@ -76,8 +76,8 @@ impl Key {
     }
 }
 
-/// What comes from the log: when the first node noted it, never before the entry before it, and which note that is. Who was
-/// there when it happened knows better than who learned of it later.
+/// For each log entry, its earliest record and that record's time, never before the preceding entry. Records of nodes
+/// that were present take precedence over those of nodes that caught up later.
 fn entries(noted: &[Noted], right: impl Fn(&Noted) -> i64) -> BTreeMap<InLog, (i64, usize)> {
     let mut first: BTreeMap<InLog, (bool, i64, usize)> = BTreeMap::new();
     for (i, note) in noted.iter().enumerate() {

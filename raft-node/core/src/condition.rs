@@ -241,7 +241,7 @@ fn moving(name: &ModuleName, module: &Module) -> Option<Condition> {
     })
 }
 
-/// Only between two does it matter: two that vote, or one that would let the other one vote if it decided.
+/// The tie-break matters only with two voters, or with a single voter that waits for it before adding the second.
 fn tie_break(state: &ClusterState) -> Option<Condition> {
     let (tie_break, nodes) = (state.tie_break.as_ref()?, state.tied()?);
     let (code, cause, next) = match (tie_break.kind, tie_break.idle(&nodes, state.profile)) {

@@ -85,10 +85,10 @@ impl Electors {
 }
 
 impl ClusterState {
-    /// Who should vote, but for how many there may be: members that are not `gone` for long. One that stops for a while
-    /// stops voting first, unless its vote makes their number odd again and so costs nothing: of two servers the other
-    /// one then goes on alone, and of four any other one may still be lost. Where one server is left it votes alone: witnesses
-    /// could only keep it from serving.
+    /// The members that should vote, before the limit on voters is applied: those that are not `gone` for long. A
+    /// stopping node gives up its vote, unless the vote keeps their number odd. So one of two servers can continue
+    /// alone, and three of four still tolerate a failure. A single remaining server is the only voter, because
+    /// witnesses could only keep it from serving.
     #[must_use]
     pub fn fit_to_vote(&self, gone: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
         let there = self.nodes.values().filter(|n| n.membership.stays() && !gone(n.id));

@@ -61,17 +61,16 @@ pub struct Incarnation(pub [u8; 16]);
 pub struct Generation {
     /// Grows at each take-over.
     pub number: u64,
-    /// Grows when a server serves that started alone, and cannot know of a take-over by the other one: that one holds.
+    /// Grows when a server starts alone. It cannot know whether its peer took over, so a takeover ranks higher.
     pub lonely: u64,
-    /// Who took over.
+    /// The node that took over.
     pub survivor: NodeId,
     /// Tells two take-overs by the same node apart.
     pub nonce: u64,
 }
 
 impl Generation {
-    /// What people decided holds against all take-overs that may have come about meanwhile: numbers go on from the next
-    /// multiple of this.
+    /// A manual recovery raises the number to the next multiple of this, to outrank any concurrent automatic takeover.
     const BY_HAND: u64 = 1_000;
 
     /// Whether people began it.
@@ -80,7 +79,7 @@ impl Generation {
         self.number > 0 && self.number.is_multiple_of(Self::BY_HAND) && self.lonely == 0
     }
 
-    /// The one that `survivor` begins when it goes on without others.
+    /// The generation that `survivor` begins when it takes over.
     #[must_use]
     pub const fn next(self, by: Decided, survivor: NodeId, nonce: u64) -> Self {
         let (number, lonely) = match by {
@@ -92,7 +91,7 @@ impl Generation {
     }
 }
 
-/// What lets a server go on without the others.
+/// What allows a server to take over without a quorum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Decided {
     /// It won the tie-break against its peer.

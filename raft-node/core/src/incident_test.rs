@@ -204,7 +204,7 @@ fn something_that_was_requested() {
         text.starts_with("Requested: shop is about to stop on node1, ") && !text.contains("stop_both"),
         "{text}"
     );
-    // Who is stopped in a planned way is silent afterwards.
+    // A node does not respond after a planned stop.
     let planned =
         [logged(0, "node_away", "node3", &[], "node3 is being stopped"), silent(800, "node1", "node3")];
     assert!(tell(&planned, &[], "").starts_with("Requested: node3 is being stopped, "));

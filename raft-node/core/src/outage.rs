@@ -23,7 +23,7 @@ const FROZEN: Span = Span::seconds(1);
 pub enum Change {
     /// The lease has run out, and too few electors are heard to get another one.
     QuorumLost {
-        /// Who is not heard, by name.
+        /// The names of the unreachable nodes.
         missing: Vec<String>,
     },
     /// The lease has run out for another reason.
@@ -91,7 +91,7 @@ impl Change {
     }
 }
 
-/// What a look at the lease shows.
+/// One observation of the lease.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Look {
     /// The instant.
@@ -195,7 +195,7 @@ impl ServiceWatch {
 
 /// Whether new clients of the bucket are accepted, as `farm_common::decide` does it.
 fn is_served(module: &Module, bucket: &BucketState, serves: impl Fn(NodeId) -> bool) -> bool {
-    // Who closes in a planned way accepts until its buckets have moved.
+    // A draining node accepts clients until its buckets have moved.
     let accepts = |node: NodeId| module.readiness(node) != Readiness::Closed && serves(node);
     let (current, previous) = (bucket.current, bucket.previous);
     match bucket.phase {

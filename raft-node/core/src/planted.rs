@@ -51,11 +51,11 @@ pub enum Bug {
     NoHold,
     /// It does not matter whether answers stop (docs/protocol.md).
     GapIgnored,
-    /// A node that has claimed the lock goes on answering Raft's requests (ADR 22). Planted by the shell.
+    /// A node that has claimed the lock still answers Raft's requests (ADR 22). Planted by the shell.
     NoHush,
-    /// It goes on counting what its peer answers. Planted by the shell.
+    /// It still counts its peer's answers. Planted by the shell.
     CountInContest,
-    /// Who votes and grants is taken from what is known to be committed. Planted by the shell.
+    /// Voters and electors are taken from committed entries only. Planted by the shell.
     EligibleByCommitted,
     /// A survivor acts before its decision is durable. Planted by the shell.
     ActBeforeRecord,
@@ -93,7 +93,7 @@ impl Bug {
     /// Those of [`crate::arbiter`] that two nodes and a router show with one answer under way.
     pub const ARBITER: [Self; 4] = [Self::LateClaim, Self::ClaimAgain, Self::NoHold, Self::GapIgnored];
 
-    /// Those of going on alone, which two voters with a log show.
+    /// The takeover bugs, which the model of two voters with a log detects.
     pub const ALONE: [Self; 7] = [
         Self::NoHush,
         Self::CountInContest,

@@ -104,8 +104,8 @@ struct Asked {
 }
 
 impl Asked {
-    /// An answer takes a moment: the newest request does not count yet. Who keeps coming back answers only some requests, and is
-    /// given more of them each time: its clients must not move to and fro.
+    /// The newest probe does not count, because its answer may be in flight. A flapping node is allowed more lost
+    /// probes each time, so that its clients do not move back and forth.
     fn is_missing(self) -> bool {
         let patience = PATIENCE << self.relapses.min(RELAPSES_MAX);
         self.unanswered > if self.has_answered && !self.rested { patience } else { GRACE }
@@ -147,7 +147,7 @@ impl<Link: Ord + Copy> Asker<Link> {
         self.asked.retain(|(node, link), _| wanted(*node, *link));
     }
 
-    /// Who does not answer on which link, and whether it ever did there.
+    /// The targets and links that do not answer, and whether each has ever answered.
     pub fn missing(&self) -> impl Iterator<Item = ((NodeId, Link), bool)> {
         let over = self.asked.iter().filter(|(_, asked)| asked.is_missing());
         over.map(|(at, asked)| (*at, asked.has_answered))

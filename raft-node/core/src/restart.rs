@@ -13,8 +13,8 @@ use crate::command::{Body, Command};
 use crate::id::{EntryId, Epoch, NodeId};
 use crate::time::Span;
 
-/// How long a filter may go on without its daemon: several times what a restart takes, and what clients of a node
-/// that dies in the middle of its restart have to wait in the worst case.
+/// How long a filter may serve without its daemon: several times the length of a restart. It also sets how long clients
+/// wait if the node fails during its restart.
 pub const RESTART_LEASE: Span = Span::seconds(10);
 /// The longest that may be asked for.
 pub const RESTART_LEASE_MAX: Span = Span::seconds(30);

@@ -78,7 +78,7 @@ pub struct Mark {
     pub run: Run,
     /// With what that run began.
     pub began: Extent,
-    /// What it holds for good: its vote, and the last entry that is agreed on and on its disk.
+    /// Its durable position: its vote, and the last committed entry on its disk.
     pub holds: Extent,
 }
 

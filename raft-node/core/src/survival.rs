@@ -11,7 +11,7 @@ use crate::state::ClusterState;
 pub struct View<'a> {
     /// The replicated state.
     pub state: &'a ClusterState,
-    /// Who is heard.
+    /// The nodes that respond.
     pub present: &'a BTreeSet<NodeId>,
     /// Voters of Raft.
     pub voters: &'a BTreeSet<NodeId>,
@@ -24,7 +24,7 @@ pub struct View<'a> {
 enum TieBreak {
     /// It does not apply: there is none, or there are not exactly two voters.
     Silent,
-    /// Who is left does not hear it.
+    /// The remaining node does not reach it.
     Unheard(NodeId),
     /// The remaining server continues.
     Decides,
@@ -112,7 +112,7 @@ impl View<'_> {
         found
     }
 
-    /// Whether it lets the one server go on that is left of two voters.
+    /// Whether the tie-break lets the remaining one of two voters take over.
     fn tie_break(&self, stays: impl Fn(&NodeId) -> bool) -> TieBreak {
         let electors = &self.state.electors;
         let left: Vec<&NodeId> = electors.current.iter().filter(|id| stays(id)).collect();
@@ -142,7 +142,7 @@ impl View<'_> {
         Loss { lost, gone, reasons, cure }
     }
 
-    /// The nearest thing that would let the service go on.
+    /// The simplest fix that would let the service survive.
     fn cure(&self, lost: &Lost, nodes: &BTreeSet<NodeId>) -> String {
         let stays = self.state.nodes.values().filter(|n| n.membership.stays());
         let servers = stays.clone().filter(|n| n.role == Role::Server).count();

@@ -30,10 +30,9 @@ impl From<ImageError> for RenderError {
     }
 }
 
-/// The table with which `me` works in the state's epoch; closed (deadline 0). Nodes are numbered from 1 by
-/// ascending id; link numbers are positions in the links of `me`; virtual IPs that none of its links covers are
-/// left out, because their frames do not reach it. Nothing is sent to the former selves of those who came back under
-/// new ids.
+/// The table of `me` for the state's epoch, with deadline 0. Nodes are numbered from 1 by ascending id, and links by
+/// their position in the links of `me`. Virtual IPs on none of its links are left out, because their frames do not
+/// reach it. Nothing is forwarded to the old memberships of nodes that have rejoined.
 ///
 /// # Errors
 /// [`RenderError`].

@@ -11,7 +11,7 @@ use crate::arp::ArpPacket;
 use crate::ndp::NdpPacket;
 use crate::{Error, Mac, packet};
 
-/// Who is told.
+/// The recipient of an announcement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
     /// All hosts on the link, after a node has failed.

@@ -62,7 +62,7 @@ impl ArpPacket {
         Self::request(BROADCAST, source, (source, Ipv4Addr::UNSPECIFIED), ip)
     }
 
-    /// Asks one host who `to_ip` is, as `from_ip`: whatever it has for that address, it has ours from then on.
+    /// A unicast request for `to_ip` from `from_ip`. It overwrites the recipient's ARP entry for `from_ip`.
     #[must_use]
     pub fn ask(source: Mac, from_ip: Ipv4Addr, to: Mac, to_ip: Ipv4Addr) -> Self {
         Self::request(to, source, (source, from_ip), to_ip)

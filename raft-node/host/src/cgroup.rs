@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::io::Interest;
 
-/// Rounds of killing where the kernel cannot kill a group at once (before 5.14): who forks meanwhile is met in the next.
+/// Rounds of killing on kernels that cannot kill a group at once (before 5.14). Each catches the last one's forks.
 const ROUNDS: usize = 64;
 
 /// A control group. Dropping the value changes nothing.
@@ -93,7 +93,7 @@ impl Cgroup {
         }
     }
 
-    /// Who was killed may still be listed, but forks no more: a round without a new one is the last.
+    /// A killed process may still be listed, but cannot fork. A round that finds no new process is therefore the last.
     fn kill_in_rounds(&self) -> io::Result<()> {
         let mut killed = BTreeSet::new();
         for _ in 0..ROUNDS {
@@ -124,7 +124,7 @@ impl Cgroup {
             let mut text = String::new();
             let events = watch.get_mut();
             events.rewind()?;
-            // Reading acknowledges what has happened so far; who changes it afterwards wakes the wait below.
+            // Reading acknowledges all changes so far. A later change wakes the wait below.
             match events.read_to_string(&mut text) {
                 Err(error) if is_gone(&error) => return Ok(()),
                 read => read?,

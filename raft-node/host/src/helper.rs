@@ -7,8 +7,8 @@ pub(crate) const SHOW: [&str; 3] = ["show", "--property=MainPID,ActiveState,SubS
 /// Has a process look up a name.
 pub(crate) const LOOKUP: [&str; 2] = ["ahosts", "--"];
 
-/// Whether a command line is that of a helper: who writes an application log (`farmd applog`), the shell that enters a
-/// group before it becomes a script, and who is asked about units and names.
+/// Whether a command line belongs to a helper: the log writer (`farmd applog`), the shell that joins a cgroup before it
+/// executes a script, or a program that queries units or names.
 pub(crate) fn is_helper(arguments: &[&[u8]]) -> bool {
     let Some((program, arguments)) = arguments.split_first() else { return false };
     let begins = |with: &[&str]| {

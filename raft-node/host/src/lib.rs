@@ -46,7 +46,7 @@ pub use error::Error;
 pub use netlink::Netlink;
 pub use random::random;
 
-// The frames of `announce` and `probe`, for those who judge the wire.
+// The frames of `announce` and `probe`, for code that inspects captured traffic.
 pub use arp::{ArpOperation, ArpPacket};
 pub use ndp::{NdpMessage, NdpPacket};
 

@@ -138,8 +138,8 @@ impl Watch {
         }
     }
 
-    /// Whether there may be enough again at once: all was well, and some are left. The doubt outlives a call that is
-    /// cancelled; otherwise one who is busy would never be told.
+    /// Whether missing processes may be replaced in a moment: there were enough before, and some are left. This state
+    /// survives a cancelled call, or a busy caller would never get a result.
     fn is_doubtful(&mut self, now: Instant) -> bool {
         let count = self.count();
         let lacks_some = count > 0 && count < usize::try_from(self.spec.at_least).unwrap_or(usize::MAX);

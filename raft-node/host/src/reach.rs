@@ -30,7 +30,7 @@ pub struct Request {
     pub mac: Mac,
     /// This host's own address there.
     pub from: IpAddr,
-    /// Who is asked.
+    /// The MAC of the probed host.
     pub to: Mac,
     /// For which address; of the family of `from`.
     pub about: IpAddr,

@@ -60,7 +60,7 @@ pub enum Outcome {
 }
 
 impl Script {
-    /// Runs it to its end; what it leaves running goes on. Where the future is dropped before, the script is killed.
+    /// Runs the script to completion; its background processes keep running. Dropping the future kills the script.
     pub async fn run(self) -> Outcome {
         let (limit, cgroup) = (self.limit, self.cgroup.clone());
         let mut running = match self.start() {

@@ -25,8 +25,8 @@ const WANTED: [(&str, &str, u32); 3] = [
     (IPV4, "arp_announce", 2),
     // Second line behind the filter: without it every node would answer for the virtual IP.
     (IPV4, "arp_ignore", 1),
-    // When this node's MAC changes the others go on answering to the old one for half a minute, and it takes them for lost.
-    // With IPv4 they learn the new one from its requests.
+    // Without it, peers reply to this node's old MAC for half a minute after a change, and it considers them
+    // unreachable. With IPv4 they learn the new MAC from its requests.
     (IPV6, "ndisc_notify", 1),
 ];
 

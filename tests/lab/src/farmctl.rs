@@ -38,7 +38,7 @@ pub struct Status {
     pub answered_by: u64,
     /// Members.
     pub nodes: Vec<NodeStatus>,
-    /// Raft ids of those who grant leases.
+    /// The Raft ids of the electors.
     pub electors: Vec<u64>,
     /// Modules.
     pub modules: Vec<ModuleStatus>,
@@ -54,7 +54,7 @@ pub struct Status {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct NodeStatus {
-    /// Who it is.
+    /// The node.
     pub node: Node,
     /// Was it heard from lately?
     pub heard: bool,
@@ -285,7 +285,7 @@ impl Lab {
         self.farmctl_json(node, &["cluster", "status", "--timeout", &limit])
     }
 
-    /// The last events that `node` tells, and the end of its log, for who looks for the reason of something.
+    /// The last events of `node` and the end of its log, for diagnosing a failure.
     fn recent(&self, node: Place) -> String {
         let events = self.farmctl_output(node, &["events", "--last", "40"]);
         let events = events.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());

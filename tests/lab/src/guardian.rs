@@ -47,7 +47,7 @@ impl Guardian {
     }
 }
 
-/// The guardian's end: waits for the owner and takes its lab down unless it was let go.
+/// The guardian's side: waits for the owner to exit, and takes the lab down unless it was released.
 ///
 /// # Errors
 /// The lab could not be taken down.
@@ -57,7 +57,7 @@ pub fn watch(name: &LabName, owner: Process) -> Result<()> {
     if said == [LET_GO] { Ok(()) } else { lab::down_owned(name, owner) }
 }
 
-/// Waits until a lab is gone: for those who saw its owner end.
+/// Waits until a lab is gone after its owner has exited.
 ///
 /// # Errors
 /// It is still there after a generous time.

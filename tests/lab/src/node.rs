@@ -160,7 +160,7 @@ impl Lab {
         self.spawn(node, Role::Farmd, &mut command, &self.log(node)?)
     }
 
-    /// The daemon of a node; of a witness as a user who may nothing.
+    /// The command for a node's daemon. A witness runs as an unprivileged user.
     fn daemon(&self, node: Place) -> Result<Command> {
         let program = self.program(node)?;
         if !self.spec.is_witness(node) {

@@ -21,8 +21,8 @@ pub fn run(command: &mut Command) -> Result<String> {
     check(command, &output)
 }
 
-/// Writes a program. By another process: one that another thread forks meanwhile would keep the file open for writing, and
-/// who executes it would hear that it is busy.
+/// Writes a program from a separate process. Otherwise a concurrent fork by another thread could keep the file open for
+/// writing, and executing it would fail with `ETXTBSY`.
 ///
 /// # Errors
 /// It cannot be written.

@@ -14,7 +14,7 @@ pub struct Row {
     pub cluster: String,
     /// What happened to it.
     pub case: String,
-    /// Who served meanwhile.
+    /// The servers that served during the fault.
     pub outcome: String,
     /// From the fault until another server first accepts an affected client.
     pub taken_over_ms: Option<u64>,

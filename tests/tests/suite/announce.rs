@@ -14,7 +14,7 @@ use farm_lab::{FIRST_VIP, FIRST_VIP6, Family, Mode, Network, Place, Status, WEB_
 use farm_tests::farm::{Farm, LIMIT, Service};
 use farm_tests::talk::{Servers, Talk, Talking};
 
-/// A service whose buckets are those of addresses, as those of who asks are.
+/// A service that is balanced by client address, as ARP requests are.
 const BY_ADDRESS: u16 = 7001;
 /// A service whose buckets are those of ports.
 const TALKED: u16 = 7003;
@@ -24,7 +24,7 @@ const TALKS: u16 = 40;
 const FIRST_NEW_PORT: u16 = 22_000;
 /// How often the new one tells it.
 const TIMES: usize = 3;
-/// Echo requests after the change, none of which is sent on.
+/// Echo requests after the change. None of them may be forwarded.
 const PINGS: &str = "20";
 
 #[test]
@@ -170,7 +170,7 @@ fn ping(farm: &Farm, source: IpAddr, vip: IpAddr, count: &str) -> Result<()> {
     shell::run(farm.command(Place::Client, "ping")?.args(args)).map(drop)
 }
 
-/// Frames that `nodes` have sent on to the owner of their bucket.
+/// Frames that `nodes` have forwarded to the owner of their bucket.
 fn sent_on(farm: &Farm, nodes: &[Place]) -> Result<u64> {
     let counts = nodes.iter().map(|node| farm.counter(*node, "forward_owner"));
     counts.sum::<Result<u64>>()
@@ -219,7 +219,7 @@ fn readdressed(prefix: &str, vip: IpAddr) -> Result<()> {
     })?;
     talking.await_rounds(100)?;
     drop(talking.stop()?);
-    // New ones by way of another node, which sends on to the new MAC.
+    // New connections enter at another node, which forwards them to the new MAC.
     farm.await_applied()?;
     farm.await_shared_by(&[Place::Node(1), two, Place::Node(3)])?;
     let at = BootTime::now();

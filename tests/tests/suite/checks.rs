@@ -73,7 +73,7 @@ fn one_that_hangs_is_found_started_again_and_serves() -> Result<()> {
     let (farm, app) = running("check-hang", &check)?;
     let known = farm.events(TWO)?.len();
     let before = app.group(&farm, TWO)?.processes()?;
-    // It lives, and its port is open: only who asks for a page notices.
+    // The process runs and its port is open, so only an HTTP check notices.
     app.hang(&farm, TWO)?;
     let told = farm.await_event(TWO, "check_down", known)?;
     ensure!(told.text.contains("http.page is down") && told.text.contains("within 1s"), "{}", told.text);

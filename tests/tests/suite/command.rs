@@ -75,7 +75,7 @@ fn weight_under_load(prefix: &str, mode: Mode, vip: IpAddr) -> Result<()> {
     four_steps(&farm, known)
 }
 
-/// How many of the talking clients were held by others than who owns their buckets now.
+/// How many connected clients were on another node than the current owner of their bucket.
 fn moved(farm: &Farm, held: &BTreeMap<SocketAddr, Place>, service: Service) -> Result<usize> {
     let elsewhere = |(client, node): (&SocketAddr, &Place)| Ok(farm.owner(ONE, *client, service)? != *node);
     let elsewhere = held.iter().map(elsewhere).collect::<Result<Vec<bool>>>()?;

@@ -58,11 +58,11 @@ fn rejoins(prefix: &str, copied: Copied) -> Result<()> {
             farm.thaw(old)?;
         }
     }
-    // In the eyes of one that was there all the time: the other one still tells what it knew before.
+    // Ask a node that was up all the time, because the returning one still reports its old state.
     let all: Vec<Place> = [stay].into_iter().chain(farm.others(stay)).collect();
     farm.await_owned_by(&all)?;
     if copied == Copied::Live {
-        // Who leads knows how far the others' logs are. Only what a leader itself holds, the next one must have heard.
+        // A leader knows the followers' log positions. Its own position must have been reported to its successor.
         let leader = farm.leader_among(&all)?;
         if leader != old {
             farm.farmctl(leader, &["node", "restart"])?;
@@ -86,7 +86,7 @@ fn rejoins(prefix: &str, copied: Copied) -> Result<()> {
     farm.await_owned_by(&others)?;
     load.await_everybody()?;
 
-    // By itself, when its former self has been let go.
+    // It rejoins automatically once its old membership has been removed.
     farm.await_status(stay, "it is back under another id", LIMIT, |status| {
         let id = status.nodes.iter().find(|n| n.node.name == old.to_string()).map(|n| n.node.id);
         id.is_some_and(|id| !before.contains_key(&id)) && status.at_rest()

@@ -29,7 +29,7 @@ const INSTEAD: [(&str, Instead); 17] = [
     ("systemctl disable --now farmd farm-applications", Instead::Stop),
     // The nodes of a lab have one file.
     ("scp /etc/farm/secret ", Instead::Nothing),
-    // As one would who reads what the templates say.
+    // The edits that the templates ask for.
     (
         "vi pages/module.toml",
         Instead::Typed("sed -i 's/^address = .*/address = \"192.0.2.100\"/' pages/module.toml"),
@@ -96,7 +96,7 @@ fn commands(page: &str) -> Vec<Command<'_>> {
     found
 }
 
-/// A farm that is not there yet, and people who read.
+/// A lab without a farm, in which the documented commands are run.
 struct Readers {
     farm: Farm,
     scratch: tempfile::TempDir,

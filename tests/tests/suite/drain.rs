@@ -147,7 +147,7 @@ fn a_drain_that_takes_too_long_is_cut_off() -> Result<()> {
     kept.iter_mut().try_for_each(Talk::round)
 }
 
-/// Drains the second node, lets `strike` happen in the middle, and judges: who is not struck loses nothing.
+/// Drains the second node and injects `strike` meanwhile. Unaffected nodes must lose no connection.
 fn struck(prefix: &str, victim: Place, strike: fn(&Farm, Place) -> Result<()>) -> Result<()> {
     let farm = Farm::up(prefix, Mode::Directed)?;
     let service = service(&farm, FIRST_VIP)?;

@@ -148,7 +148,7 @@ fn one_at_a_time_and_over_without_whoever_asked_for_it() -> Result<()> {
         Ok(farmctl_problem(&drill(&farm, ONE, &other, &[&second])?).ok())
     })?;
     ensure!(["drill_open", "drill_unsafe"].contains(&refused.code.as_str()), "{refused:?}");
-    // Who asked goes away; the node comes back all the same.
+    // The node resumes even if the client that started the drill is gone.
     drop(asked);
     shell::await_value("the node goes on by itself", LIMIT, || {
         Ok((events(&farm, two[0], "drill_over").unwrap_or(0) == 1).then_some(()))

@@ -154,7 +154,7 @@ fn published(prefix: &str, mode: Mode, vip: IpAddr) -> Result<()> {
     Ok(())
 }
 
-/// The application takes no new connection, as one that is about to end; those that it has go on.
+/// The application closes its listener, as before a stop, and keeps its open connections.
 #[test]
 fn connections_outlive_their_listener_in_a_change() -> Result<()> {
     let farm = Farm::up("flows-deaf", Mode::Directed)?;

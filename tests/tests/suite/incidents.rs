@@ -20,7 +20,7 @@ struct Incident {
     name: &'static str,
     /// Makes it happen.
     begin: fn(&Farm) -> Result<()>,
-    /// Who is asked.
+    /// The node to query.
     asked: Place,
     colour: &'static str,
     /// Empty: any.

@@ -17,7 +17,7 @@ const TWO: Place = ALL[1];
 const THREE: Place = ALL[2];
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 101));
 
-/// A `farmctl` that goes on, and the lines that it prints. It is ended with the test.
+/// A long-running `farmctl` and its output. It is killed when the test ends.
 struct Follower {
     child: Child,
     lines: Receiver<String>,

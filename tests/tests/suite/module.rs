@@ -114,7 +114,7 @@ fn pages_that_fail_on_every_node_are_red_until_they_are_mended() -> Result<()> {
     await_screen(&farm, &["GREEN"])?;
     std::fs::write(&fault, "")?;
     await_screen(&farm, &["RED", "no node serves shop", "http.page is down"])?;
-    // Restarts do not mend it; until they are given up, and afterwards, nothing looks better than it is.
+    // Restarts do not fix it. The status must show that before and after the restart limit is reached.
     let given_up =
         |status: &Status| ALL.iter().all(|node| place_of(status, *node).as_deref() == Some("stop not-ready"));
     shell::await_value("it is stopped on all nodes", LIMIT, || {

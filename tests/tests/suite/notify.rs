@@ -76,7 +76,7 @@ impl Mail {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits until nothing is amiss, and forgets what was told by then: who has just joined may have been missed for a moment.
+    /// Waits until all is green and discards earlier messages, because a new node may have been briefly unreachable.
     fn begin(&self, farm: &Farm) -> Result<()> {
         farm.await_status(ONE, "nothing is amiss", LIMIT, |status| status.conditions.is_empty())?;
         let is_over = |mail: &String| mail.lines().any(|l| l.starts_with("Subject: ") && !l.contains("RED"));
@@ -183,7 +183,7 @@ fn what_could_not_be_delivered_comes_when_the_server_is_back() -> Result<()> {
     mail.await_mail("node_silent")?;
     farm.await_event(speaker, "notify_sent", 0)?;
 
-    // One who is refused costs the other one nothing, and is named.
+    // A refused recipient is reported, and the other recipient still gets the mail.
     mail.strict.store(true, Ordering::Relaxed);
     farm.start_farmd(victim)?;
     mail.await_mail("GREEN again")?;

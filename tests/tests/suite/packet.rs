@@ -327,7 +327,7 @@ fn kind_only(kind: Kind) -> Kind {
     }
 }
 
-/// Frames for the virtual IP that one node sent on to another; what it asks as a client itself is none.
+/// Frames for the virtual IP that one node forwarded to another, not counting its own requests.
 fn carried_on(testimony: &Testimony, vip: IpAddr) -> usize {
     let macs: BTreeSet<Mac> = Place::nodes(3).filter_map(|node| node.mac(Network::Lan)).map(Mac).collect();
     let between = testimony.sightings.iter().filter(|s| {

@@ -8,7 +8,7 @@ use farm_tests::load::Load;
 
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 
-/// A farm whose leases go on when clients are lost.
+/// A farm whose leases survive a failure of the service network.
 fn farm(prefix: &str, mode: Mode) -> Result<Farm> {
     let farm = Farm::of(prefix, 3, |spec| spec.second_network().mode(mode))?;
     farm.farmctl(ALL[0], &["cluster", "profile", "standard"])?;
@@ -38,7 +38,7 @@ fn a_server_that_loses_its_service_cable_gives_up_its_clients() -> Result<()> {
     load.stop(ALL[0]).map(drop)
 }
 
-/// Its cable is whole: only a client, or one who asks like a client, notices.
+/// The carrier stays up, so only a client or a probe notices.
 #[test]
 fn a_server_that_nobody_reaches_gives_up_its_clients() -> Result<()> {
     let nothing =

@@ -76,7 +76,7 @@ fn one_of_three_goes_on_alone_and_the_others_join_anew() -> Result<()> {
     load.upheld(ONE).map(drop)
 }
 
-/// The server that is asked to go on alone is the one that is cut off.
+/// The server to be recovered is the one that is isolated.
 #[test]
 fn nobody_goes_on_alone_beside_others_that_answer() -> Result<()> {
     let farm = Farm::up("recover-beside", Mode::Directed)?;

@@ -104,7 +104,7 @@ fn a_daemon_that_dies_in_its_restart_is_no_danger() -> Result<()> {
     farm.await_event(ONE, "restart_begun", 0)?;
     farm.kill_farmd(THREE)?;
     let at = BootTime::now();
-    // Its filter goes on for as long as its lease; then the others take over.
+    // Its filter serves until its lease expires. Then the others take over.
     farm.await_shared_by(&[ONE, TWO])?;
     load.await_everybody()?;
     load.expect_change(THREE, ONE, at);
@@ -129,8 +129,8 @@ fn the_connections_of_a_killed_daemon_go_on_when_it_is_back() -> Result<()> {
     bail!("void: {STRIKES} times the daemon was back only when its connections had been given up")
 }
 
-/// Kills a daemon and starts it again; its connections go on. False if its buckets had settled before it was heard
-/// again: by then they may be reset, which proves nothing.
+/// Kills and restarts a daemon; its connections must survive. False if its buckets settled before it returned, because
+/// resets are then allowed and the run proves nothing.
 fn back_in_time() -> Result<bool> {
     let farm = Farm::up("hold", Mode::Directed)?;
     let service = Service::tcp(FIRST_VIP, TALK);

@@ -89,13 +89,13 @@ impl Two {
         Ok(Roles { leader, follower: if leader == ONE { TWO } else { ONE } })
     }
 
-    /// The server that `case` names by its role, and the other one.
+    /// The server that `case` names by its role, and its peer.
     fn named(&self, case: &str) -> Result<(Place, Place)> {
         let Roles { leader, follower } = self.roles()?;
         Ok(if case.contains("the leader") { (leader, follower) } else { (follower, leader) })
     }
 
-    /// Who does not serve meanwhile is overruled.
+    /// A server that does not serve during the fault is overruled.
     fn run(
         &self,
         (case, outcome): (&'static str, &'static str),
@@ -377,7 +377,7 @@ fn two_servers_and_the_router_comes_back_too_late() -> Result<()> {
     Ok(())
 }
 
-/// A survivor cannot know who has served since it stood still, or was off.
+/// A survivor cannot know whether its peer served while it was frozen or off.
 #[test]
 fn two_servers_and_a_survivor_that_was_away() -> Result<()> {
     let two = Two::with("split-away", &["--start-alone=5s"])?;

@@ -120,7 +120,7 @@ fn five_die_one_after_the_other_as_far_as_the_check_foretells_and_return() -> Re
     })?;
     farm.kill_farmd(goes)?;
     wake.load.expect_closed(stays, wake.farm.closed_since(BootTime::now()))?;
-    // Who was let go cannot help; who voted last can.
+    // Only the last voters can restore the quorum; nodes that lost their vote earlier cannot.
     let order = [wake.dead[0], goes, wake.dead[2], wake.dead[1]];
     wake.wake(&order)?;
     settled(&farm, stays, Check::is_calm)?;

@@ -72,8 +72,7 @@ fn connections_of_the_server_that_is_left_go_on() -> Result<()> {
     farm.await_sole_owner(&[stays])?;
     talking.await_rounds(50)?;
     farm.start_farmd(victim)?;
-    // In the eyes of the one that stayed: the other one still tells what it knew before. Connections keep some of the
-    // buckets moving.
+    // Ask the node that stayed, because its peer still reports its old state. Connections keep some changes open.
     farm.await_status(stays, "both vote again", LIMIT, is_pair)?;
     farm.await_owned_by(&[stays, victim])?;
     let back = BootTime::now();

@@ -43,7 +43,7 @@ impl Lines {
 }
 
 impl Protocol {
-    /// A part of going on alone happens to `node`.
+    /// Applies one step of a takeover to `node`.
     pub(super) fn alone(&mut self, state: &mut State, node: u8, part: Part) -> bool {
         let (len, stage) = (state.nodes[usize::from(node)].len, state.pair.stage(node));
         let next = match part {
@@ -161,7 +161,7 @@ impl Protocol {
         Ok(())
     }
 
-    /// What was acknowledged is never lost, and only one goes on alone.
+    /// No acknowledged entry is lost, and at most one node takes over.
     pub(super) fn keep(&mut self, state: &mut State) -> Result<(), Broken> {
         if (0..2).all(|n| state.pair.is_alone(n)) {
             return Err("both go on alone".into());

@@ -19,7 +19,7 @@ pub enum Payload {
     Blank,
     /// A command of the core, by its number.
     Command(u16),
-    /// Who votes from here on: two bitmaps, of both of which it takes a majority.
+    /// The voters from this entry on: two bitmaps, each of which needs a majority.
     Voters([u8; 2]),
 }
 

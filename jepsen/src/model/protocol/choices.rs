@@ -168,8 +168,8 @@ impl Protocol {
         commands
     }
 
-    /// One node at a time, after an entry of its own term, and while no change of electors is open. Who goes grants no
-    /// leases any more; who comes grants them already, or both sets are the same: as the controller asks for it.
+    /// As in the controller: one node at a time, after an entry of the leader's term, and with no open elector change.
+    /// A removed voter is no longer an elector. An added one already is, or voters and electors are equal.
     fn voter_changes(&self, leader: &Node, node: u8, actions: &mut Vec<Action>) {
         let (sets, electors) = (self.voters(leader), &self.book.state(leader.state).electors);
         let own = leader.log()[..usize::from(leader.commit)]

@@ -28,17 +28,17 @@ pub struct Config {
     pub name: &'static str,
     /// Members.
     pub nodes: u8,
-    /// Who votes: a bitmap.
+    /// A bitmap of the voters.
     pub voters: u8,
     /// How many of the members, from the first, grant leases.
     pub electors: u8,
-    /// Who owns which bucket.
+    /// The owner of each bucket.
     pub owners: [u8; BUCKETS],
     /// The nodes whose leases are followed: a bitmap. The others hold one at any time, which allows more than they can.
     pub leased: u8,
     /// Ticks of a lease.
     pub lease: u8,
-    /// Who may lead: a bitmap.
+    /// A bitmap of the nodes that may lead.
     pub leaders: u8,
     /// Entries that all nodes have applied before the search, beyond the state that a restarted daemon starts from.
     pub history: &'static [Intent],
@@ -61,7 +61,7 @@ pub struct Config {
     pub grace: bool,
     /// What leaders may want.
     pub intents: &'static [Intent],
-    /// Who votes later, one after the other.
+    /// The later voter sets, in order.
     pub voter_changes: &'static [u8],
     /// A bitmap of the first two nodes: which may try to take over. If any may, voters change by joint consensus.
     pub survivors: u8,

@@ -7,7 +7,7 @@ use super::reached::Reached;
 
 /// Where a search is cut that would not end soon.
 const CUT: usize = 500_000;
-/// The same where one of two goes on alone.
+/// The same for configurations with a takeover.
 const CUT_ALONE: usize = 200_000;
 
 const ONE: Config = Config { terms: 1, log: 2, ..Config::THREE };
@@ -44,7 +44,7 @@ const MOVING_ELECTORS: Config = Config {
     ..SERVER
 };
 
-/// Two nodes vote and grant, and have lost each other: one of them may go on alone.
+/// Two voters and electors have lost contact, and either may take over.
 const PAIR: Config = Config {
     name: "takeover",
     nodes: 2,
@@ -60,7 +60,7 @@ const PAIR: Config = Config {
     ..Config::THREE
 };
 
-/// The first node may go on, and opens what the second one had.
+/// The first node may take over, and activates the buckets of the second.
 const OPENS: Config = Config {
     name: "takeover, peer owns all buckets",
     owners: [1, 1],
@@ -93,7 +93,7 @@ const THIRD_GRANTS: Config = Config {
     ..PAIR
 };
 
-/// Configurations in which one of two voters goes on alone, with what they must come to.
+/// The takeover configurations, with the situations that each must reach.
 pub const ALONE: [(Config, &[Reached]); 7] = [
     (
         PAIR,

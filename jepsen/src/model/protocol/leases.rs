@@ -435,7 +435,7 @@ impl Leases {
     }
 }
 
-/// The generation by a small number: few nodes can go on alone, each of them once.
+/// The generation as a small number: only a few nodes can take over, each once.
 fn mark(generation: Generation) -> u32 {
     let survivor = u32::try_from(generation.survivor.0).expect("few nodes");
     if generation.number == 1 { 0 } else { survivor }

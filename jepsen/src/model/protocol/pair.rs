@@ -21,35 +21,35 @@ use super::config::Config;
 use super::setup::{generation, generation_of};
 use super::state::State;
 
-/// How a node stands to going on alone.
+/// A node's stage in a takeover.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Stage {
     /// It works with its peer, or waits for it.
     Together,
     /// It has claimed the lock.
     Contest,
-    /// It holds the lock and may go on; that is being written down.
+    /// It holds the lock, and is writing its decision to disk.
     Writing,
     /// It is written down.
     Written,
     /// That is being taken back.
     Undoing,
-    /// It goes on alone.
+    /// It has taken over.
     Alone,
     /// The same, while it is still being written down. Only where that is planted.
     Hasty,
-    /// It has heard that its peer went on alone, and takes no part any more.
+    /// It has learned that its peer took over, and no longer takes part.
     Overruled,
 }
 
-/// How two nodes stand to going on without each other.
+/// The takeover state of both nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Pair {
     /// Each of them.
     pub stages: [Stage; 2],
     /// The number of log entries that each node has acknowledged.
     told: [u8; 2],
-    /// Who has won the lock and has not answered its peer since.
+    /// The node that has won the lock and has not answered its peer since.
     pub lock: Option<u8>,
     /// The id of the longest log that any node knew to be committed. Its commands were acknowledged.
     pub acknowledged: u16,
@@ -66,7 +66,7 @@ impl Pair {
         self.stages.get(usize::from(node)).copied().unwrap_or(Stage::Together)
     }
 
-    /// Whether `node` goes on alone.
+    /// Whether `node` has taken over.
     #[must_use]
     pub fn is_alone(&self, node: u8) -> bool {
         matches!(self.stage(node), Stage::Alone | Stage::Hasty)
@@ -148,12 +148,12 @@ impl Pair {
     }
 }
 
-/// A part of going on alone.
+/// A step of a takeover.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Part {
     /// A node claims the lock. From now on it answers nothing.
     Claim,
-    /// It has held it for long enough, and its log says that it may go on.
+    /// It has held the lock long enough, and its log allows a takeover.
     Win,
     /// The decision is durable.
     Written,
@@ -163,7 +163,7 @@ pub enum Part {
     Lose,
     /// The decision is taken back.
     TakenBack,
-    /// It hears that its peer went on alone.
+    /// It learns that its peer has taken over.
     Hear,
 }
 
@@ -181,7 +181,7 @@ impl fmt::Display for Part {
     }
 }
 
-/// What `node` may do about going on alone.
+/// The takeover steps that are enabled for `node`.
 pub fn parts(state: &State, config: &Config, node: u8) -> Vec<Part> {
     let pair = &state.pair;
     if node > 1 || config.survivors == 0 {

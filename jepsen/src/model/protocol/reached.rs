@@ -30,7 +30,7 @@ pub enum Reached {
     Cancelled,
     /// The electors changed.
     ElectorsChanged,
-    /// The electors changed, and who finished it did not begin it.
+    /// One leader began an elector change, and another finished it.
     ElectorsChangedByAnother,
     /// A change of electors was taken back.
     ElectorsKept,
@@ -54,13 +54,13 @@ pub enum Reached {
     VotersChanged,
     /// Both claimed the lock.
     BothClaim,
-    /// The lock was lost after it was written down that its holder goes on alone.
+    /// The lock was lost after the decision to take over was on disk.
     LockLost,
-    /// Who held it must not go on: others voted or granted, or were about to.
+    /// The holder of the lock must not take over, because other nodes are, or are becoming, voters or electors.
     Ineligible,
-    /// A survivor crashed before anything that it did was in force, and went on from the record.
+    /// A survivor crashed before its takeover took effect, and resumed from the record.
     FromRecord,
-    /// Who was overruled came back with a longer log than the survivor's.
+    /// The overruled node returned with a longer log than the survivor's.
     LongerLog,
     /// A take-over was in force.
     TakenOver,

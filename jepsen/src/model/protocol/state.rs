@@ -61,7 +61,7 @@ impl Node {
 pub struct State {
     /// The nodes; those beyond the configuration's stay as they are.
     pub nodes: [Node; NODES],
-    /// How the first two stand to going on without each other.
+    /// The takeover state of the first two nodes.
     pub pair: Pair,
     /// Newest term of all.
     pub term: u8,
@@ -104,7 +104,7 @@ pub enum Action {
     Restart(u8),
     /// A machine reboots, and keeps only its disk.
     Reboot(u8),
-    /// Something about going on without the other of two voters.
+    /// A step of a takeover.
     Alone(u8, Part),
 }
 

@@ -226,7 +226,7 @@ impl Protocol {
         true
     }
 
-    /// Who votes, as the log of `node` says.
+    /// The voters according to the log of `node`.
     #[must_use]
     pub fn voters(&self, node: &Node) -> [u8; 2] {
         self.voters_in(node.log())

@@ -22,7 +22,7 @@ use crate::coverage::Situation;
 use crate::invariant::{Property, minimal};
 use crate::nemesis::Traffic;
 
-/// Messages that wait for a driver that stands still; what is more is lost.
+/// Messages queued for a paused driver. Further ones are lost.
 const INBOX: usize = 4_096;
 /// After a fault, what it touched is given so long before it counts as well.
 const CONVALESCENCE: Span = Span::millis(3_000);

@@ -7,7 +7,7 @@ use farm_core::command::{Command, Trait};
 use farm_core::id::{EntryId, Epoch, NodeId};
 use farm_core::time::Span;
 
-/// Who replicates the log.
+/// The Raft membership.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Members {
     /// They vote.
@@ -31,7 +31,7 @@ pub enum Payload {
     Blank,
     /// A command of the cluster.
     Command(Command),
-    /// Who replicates from here on, committed or not.
+    /// The membership from this entry on, committed or not.
     Members(Members),
 }
 

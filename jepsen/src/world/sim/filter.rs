@@ -82,7 +82,7 @@ impl Filter {
         self.stale.then(|| &self.slots[self.in_force ^ 1])
     }
 
-    /// Writes the free slot and flips. The lease goes on in the new table.
+    /// Writes the free slot and switches to it. The lease carries over.
     ///
     /// # Panics
     /// When no grace period ended since the flip before: the free slot is not free.

@@ -167,7 +167,7 @@ impl World {
         self.publish(m, state, me);
     }
 
-    /// Once the state has come to what the filter works with, this run goes on with the lease of the one before.
+    /// Adopts the previous run's lease once the state has caught up with the filter.
     fn inherit(&mut self, m: usize, state: &ClusterState) {
         let pinned = self.machines[m].filter.in_force();
         let (epoch, deadline) = (pinned.epoch, pinned.deadline);

@@ -52,9 +52,9 @@ pub struct Machine {
     pub fsync: Span,
     /// Longest time from the order to publish to the flip.
     pub flip: Span,
-    /// How often each thread was told to stand still: lease, driver.
+    /// The number of pauses of each thread: lease, driver.
     pub paused: [u32; 2],
-    /// Flows of buckets that it lost go on for so long.
+    /// Flows of the buckets that it lost last until then.
     pub busy_until: RealTime,
     /// The last instant at which a fault touched it.
     pub disturbed: RealTime,
@@ -80,7 +80,7 @@ pub struct Daemon {
     pub syncing: u64,
     /// Batches of entries whose fences are not installed yet.
     pub fencing: u32,
-    /// Work that came while the driver stood still.
+    /// Work that arrived while the driver was paused.
     pub inbox: VecDeque<DriverWork>,
     /// When the driver is to be woken.
     pub wake: Option<RealTime>,
@@ -98,13 +98,13 @@ pub struct LeaseThread {
     pub bound: Span,
     /// What it says about planned restarts.
     pub restarts: Vec<(EntryId, Command)>,
-    /// This run goes on with the lease that the filter has from the run before.
+    /// This run has adopted the lease that the previous run left in the filter.
     pub resumed: bool,
     /// What the filter works with, as far as this thread knows.
     pub applied: Epoch,
     /// A table on its way into the filter; the thread does nothing else meanwhile.
     pub publishing: Option<Publishing>,
-    /// Work that came while it stood still or published.
+    /// Work that arrived while it was paused or publishing.
     pub inbox: VecDeque<LeaseWork>,
     /// When it is to be woken.
     pub wake: Option<RealTime>,

@@ -27,7 +27,7 @@ pub enum Message {
     },
     /// It answers.
     Answer {
-        /// Who.
+        /// The elector.
         elector: NodeId,
         /// What was asked.
         ask: Ask,

@@ -44,7 +44,7 @@ pub enum RaftMessage {
     Ask {
         /// Its term.
         term: u64,
-        /// Who.
+        /// The candidate.
         candidate: NodeId,
         /// Its last entry.
         last: EntryId,
@@ -55,12 +55,12 @@ pub enum RaftMessage {
     Vote {
         /// Term of the election.
         term: u64,
-        /// Who votes.
+        /// The voter.
         from: NodeId,
         /// In which round.
         round: Round,
     },
-    /// No vote: who is asked has seen this term, and a candidate of an older one can never win.
+    /// A refused vote: the voter has seen this term, so a candidate of an older one cannot win.
     Denial {
         /// That term.
         term: u64,
@@ -221,7 +221,7 @@ impl Raft {
         self.log.last().map(|e| e.id).unwrap_or_default()
     }
 
-    /// Who replicates, by the last word of the log.
+    /// The latest membership in the log.
     #[must_use]
     pub fn members(&self) -> Members {
         self.membership().map_or_else(Members::default, |(_, members)| members.clone())
@@ -266,7 +266,7 @@ impl Raft {
         Some(id)
     }
 
-    /// Changes who replicates, if no such change is open and the leadership is established.
+    /// Changes the membership, if no such change is open and the leadership is established.
     pub fn change(&mut self, members: Members, now: BootTime) -> Option<EntryId> {
         let settled = self.membership().is_none_or(|(at, _)| at <= self.commit);
         let established = self.entry(self.commit).is_some_and(|e| e.id.by.term == self.term);

@@ -108,8 +108,9 @@ impl BucketState {
     /// *Closed*: a Move on an open change closes the bucket: no node forwards or accepts new flows until Activate, because
     /// the previous owner that is named is then not the one that may still accept.
     ///
-    /// *Previous* after a closed Move stays the owner that has flows, never the one that did not come to own. Only
-    /// when the bucket goes back to that very owner, the other one is named, which may have begun to take flows.
+    /// After a closed Move, *previous* remains the owner that has flows, not the target that never became owner. The
+    /// exception is a bucket that returns to that owner: *previous* is then the old target, which may have accepted
+    /// flows.
     ///
     /// # Errors
     /// [`Misstep`]; nothing is changed.

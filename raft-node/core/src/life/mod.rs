@@ -83,12 +83,12 @@ pub enum Request {
     Stop,
 }
 
-/// Who asks.
+/// The origin of a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum By {
     /// A person, or the start of the machine: forgets the automatic actions of before.
     Hand,
-    /// A person who does not wait for connections that are open.
+    /// An operator, without a drain.
     Haste,
     /// A checker, a death, a rule, a script of the module: counts.
     Automatism,
@@ -184,8 +184,8 @@ struct Pending {
 }
 
 impl Pending {
-    /// Whether it stays although `later` is asked for: a person has the last word, but who asks for a start does not
-    /// mean that what leads there by way of a stop is not needed.
+    /// Whether this request takes precedence over `later`. An operator's request normally wins, but a start does not
+    /// cancel a pending request that stops and then starts.
     fn outweighs(&self, later: &Self) -> bool {
         match later.by {
             By::Automatism => self.request >= later.request,
@@ -306,7 +306,7 @@ impl Life {
         self.limit = limit;
     }
 
-    /// Goes on. `now` dates automatic actions.
+    /// Processes an input. `now` is the timestamp for automatic actions.
     pub fn handle(&mut self, input: Input, now: UnixTime) {
         match input {
             Input::Ask(request, by) => self.ask(request, by, Cause::Asked(request, by), now),

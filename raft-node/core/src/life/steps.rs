@@ -60,7 +60,7 @@ impl Script {
     }
 }
 
-/// What scripts are told is going on.
+/// The action that scripts get as an argument.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Action {
     /// A start.
@@ -130,7 +130,7 @@ pub enum Step {
     Kill,
     /// Wait a moment: what fails at once must not cost a processor.
     Pause,
-    /// Go on when nothing keeps the module from starting.
+    /// Wait until nothing blocks the start.
     Gate,
     /// Be there.
     Enter(State),

@@ -410,7 +410,7 @@ fn the_last_definitions_are_kept_in_order() {
     let contents: Vec<u8> = definition.revisions.iter().map(|r| r.content[0]).collect();
     assert_eq!(contents, [1, 2, 3, 4]);
     assert!(definition.revisions.is_sorted_by_key(|r| r.number));
-    // Who asks again changes nothing.
+    // A repeated request changes nothing.
     let before = log.state.clone();
     log.any(module_apply(outline(&[service(80)]), &[4])).unwrap();
     assert_eq!(log.state.modules, before.modules);
@@ -649,7 +649,7 @@ fn who_was_overruled_joins_anew_and_finds_its_settings() {
     assert!(log.state.maintenance.contains_key(&new.id) && log.state.maintenance.len() == 1);
 }
 
-/// The first of two goes on without the second, which had everything.
+/// The first of two nodes takes over from the second, which owned all buckets.
 fn without_the_owner() -> (Log, Vec<usize>) {
     let mut log = Log::with_nodes(2);
     log.ok(&Command::any(add("web", service(80), Mode::Directed)));

@@ -120,7 +120,7 @@ fn clients_that_nobody_else_could_serve_keep_their_node() {
         words,
     );
 
-    // Who owns nothing takes nothing with it.
+    // The failure of a node without buckets affects no client.
     let mut cluster = Cluster::of(3);
     let (first, second) = (cluster.nth(0), cluster.nth(1));
     let third = cluster.nth(2);

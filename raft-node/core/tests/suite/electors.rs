@@ -23,7 +23,7 @@ fn the_last_server_that_is_left_votes_alone() {
 
 #[test]
 fn the_first_server_that_is_heard_stands_for_election_and_a_witness_only_for_want_of_one() {
-    // Nodes 1 to 4: three servers and a witness. Who leads is lost.
+    // Nodes 1 to 4: three servers and a witness. The leader has failed.
     let state = settled(3, 1, &[], 4);
     let all: Vec<NodeId> = state.nodes.keys().copied().collect();
     let heir = |voters: &[usize], heard: &[usize]| {
@@ -36,7 +36,7 @@ fn the_first_server_that_is_heard_stands_for_election_and_a_witness_only_for_wan
     assert_eq!(heir(&[1, 2, 3], &[2, 3]), Some(2));
     assert_eq!(heir(&[1, 2, 3], &[1, 3]), Some(1));
     assert_eq!(heir(&[2, 3, 4], &[3, 4]), Some(3));
-    // Who does not vote cannot be elected, however well it is heard.
+    // A learner cannot be elected, even if it responds.
     assert_eq!(heir(&[2, 3, 4], &[1, 3, 4]), Some(3));
     // No quorum.
     assert_eq!(heir(&[1, 2, 3], &[2]), None);

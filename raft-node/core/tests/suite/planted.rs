@@ -68,7 +68,7 @@ fn no_grant_reset() {
     });
 }
 
-/// Its daemon was about to be restarted when it was cut off; then all who granted it its longer lease lose their memory.
+/// A node is isolated at the start of a planned restart. Then all electors that granted its longer lease forget it.
 fn granters_lose_their_memory(world: &mut World) {
     world.run(100);
     cut(world, 3, true);

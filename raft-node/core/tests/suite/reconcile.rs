@@ -64,7 +64,7 @@ fn reconcile_transcript() {
     });
 }
 
-/// There are three voters and still two electors when one of these dies: the other one speaks for both.
+/// One of two electors fails while there are already three voters. The remaining elector's report is enough.
 #[test]
 fn who_dies_while_a_third_vote_comes_stops_nobody() {
     for later in [0, 3, 10, 20] {

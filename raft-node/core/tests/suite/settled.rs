@@ -15,7 +15,7 @@ pub fn web() -> ModuleName {
     ModuleName("web".into())
 }
 
-/// So many servers and witnesses, which all vote; the servers share so many buckets. `rooms` says who stands where.
+/// Servers and witnesses that all vote. The servers share the buckets, and `rooms` gives the room of each node.
 pub fn settled(servers: u8, witnesses: u8, rooms: &[&str], buckets: usize) -> ClusterState {
     let room = |n: u8| rooms.get(usize::from(n) - 1).map_or(String::new(), |room| (*room).to_owned());
     let member = |n: u8| {

@@ -13,7 +13,7 @@ use farm_core::time::UnixTime;
 
 use crate::settled::settled;
 
-/// A farm whose nodes all vote; the last `witnesses` of them serve nothing. `rooms` says who stands where.
+/// A farm in which all nodes vote and the last `witnesses` serve nothing. `rooms` gives the room of each node.
 struct Case {
     state: ClusterState,
     present: BTreeSet<NodeId>,
@@ -103,7 +103,7 @@ fn who_is_gone_already_makes_the_others_precious() {
     assert!(fatal[0].cure.starts_with("bring node3 back"), "{fatal:?}");
     assert!(losses(&case.view())[2].gone);
     assert!(notes(&case.view())[0].contains("node3 does not respond and still has a vote"));
-    // Of two one is gone, and nothing decides: there is no service to go on.
+    // One of two nodes is gone and there is no tie-break, so the service is already down.
     let mut case = Case::of(2, 0, &[]);
     let second = case.nth(2);
     case.present.remove(&second);

@@ -68,7 +68,7 @@ pub struct Server {
     applied: usize,
     commit: usize,
     holder: Holder,
-    /// This run goes on with the lease that the filter has from the run before.
+    /// This run has adopted the lease that the previous run left in the filter.
     resumed: bool,
     elector: Elector,
     controller: Option<Controller>,
@@ -300,7 +300,7 @@ impl World {
         self.incarnations
     }
 
-    /// Who leads in the highest term.
+    /// The leader with the highest term.
     pub fn leader(&self) -> NodeId {
         let leads = self.servers.values().filter(|s| s.controller.is_some());
         leads.max_by_key(|s| s.term).map(|s| s.id).expect("somebody always leads, or did")
@@ -317,7 +317,7 @@ impl World {
         state.nodes.get(&leader).is_some_and(|n| n.role == Role::Witness)
     }
 
-    /// Who votes.
+    /// The voters.
     pub fn voters(&self) -> &BTreeSet<NodeId> {
         &self.voters
     }

@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-/// In the environment of the one that stands still.
+/// Set in the environment of the process that freezes.
 const STANDS: &str = "FARM_TEST_STANDS_STILL";
 
 #[test]

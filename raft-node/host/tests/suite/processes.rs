@@ -108,7 +108,7 @@ async fn a_unit_where_there_is_no_systemd_says_so() {
     }
 }
 
-/// Who writes the log bears the name of the module; the shell that is about to become a script, even that of the script.
+/// The log writer's command line names the module, and that of the entering shell even names the script.
 #[tokio::test]
 async fn helpers_are_not_the_application() {
     let place = Place::new("helpers");
@@ -126,7 +126,7 @@ async fn helpers_are_not_the_application() {
     std::os::unix::fs::symlink("/bin/sh", place.file("farmd")).unwrap();
     let mut helpers = [
         inside(&["./farmd", "applog", "--label", &mark]),
-        // It waits for who reads the pipe.
+        // It blocks until the pipe has a reader.
         inside(&["/bin/sh", "-c", farm_host::script::ENTER, waiting.to_str().unwrap(), &mark]),
     ];
     for scope in [Scope::Cgroup(place.group.path().to_owned()), Scope::Host] {

@@ -31,8 +31,8 @@ impl Place {
         self.directory.path().join(name)
     }
 
-    /// Writes a script. By another process: one that another test forks meanwhile would keep the file open for writing,
-    /// and who executes it would hear that it is busy.
+    /// Writes a script from a separate process. Otherwise a concurrent fork by another test could keep the file open
+    /// for writing, and executing it would fail with `ETXTBSY`.
     pub fn program(&self, text: &str) -> PathBuf {
         let path = self.file("script");
         let write = "printf '#!/bin/sh\\n%s\\n' \"$1\" > \"$0\" && chmod 755 \"$0\"";
@@ -219,7 +219,7 @@ fn where_a_group_cannot_be_killed_at_once_its_processes_are_killed_one_by_one() 
     assert!(!made);
 }
 
-/// As the kernel lists those of another PID namespace. To kill 0 would be to kill this test, and who started it.
+/// The kernel lists processes of another PID namespace as 0. Killing 0 would kill this test and its parent.
 #[test]
 fn a_process_without_a_number_is_none() {
     let group = tempfile::tempdir().unwrap();
@@ -355,7 +355,7 @@ async fn the_pump_goes_on_when_who_started_it_has_ended() {
     assert_eq!(log_of(log.path()), ["s: before", "s: after"]);
 }
 
-/// Who stopped reading would end the application with SIGPIPE.
+/// If the pump stopped reading, SIGPIPE would kill the application.
 #[test]
 fn the_pump_reads_on_where_the_log_cannot_be_written_and_says_so_later() {
     let scratch = tempfile::tempdir().unwrap();
@@ -398,7 +398,7 @@ fn a_log_that_is_never_written_is_an_error_at_the_end_of_the_input() {
     assert_eq!(input.position(), 50_000);
 }
 
-/// As it is between two steps of a rotation, and for ever where the daemon's machine fails there.
+/// This is the state between two steps of a rotation, and it persists if the machine fails there.
 #[test]
 fn the_older_files_are_read_though_the_newest_was_not_begun() {
     let scratch = tempfile::tempdir().unwrap();
@@ -460,7 +460,7 @@ fn a_log_that_is_followed_is_told_whole_also_while_its_files_change() {
     let expected: Vec<String> = (0..200).map(|number| format!("x: line {number}")).collect();
     let heard: Vec<&str> = heard.iter().map(|line| line.split_once(' ').unwrap().1).collect();
     assert_eq!(heard, expected);
-    // Who sleeps for too long is told so.
+    // A reader that falls too far behind is told so.
     (0..100).for_each(say);
     let (lines, _) = applog::since(at, next).unwrap();
     assert!(lines[0].contains("has been deleted") && lines.last().unwrap().ends_with("line 99"), "{lines:?}");

@@ -20,13 +20,13 @@ fn the_kernel_does_not_answer_for_a_virtual_address() {
     let (lab, _group) = serving();
     let tap = lab.in_peer(Tap::open);
     let mut seen = Vec::new();
-    // By multicast, as who knows nothing.
+    // By multicast, as a host without a cache entry does.
     ask(&lab, VIP6);
     seen.extend(tap.until(|p| solicits(p, VIP6) && p.receiver_ip.is_multicast()));
-    // By unicast, as who makes sure of what it knows.
+    // By unicast, as a host that confirms its cache entry does.
     lab.peer.ip(&format!("neigh replace {VIP6} lladdr 02:00:00:00:00:01 dev {CABLE} nud probe"));
     seen.extend(tap.until(|p| solicits(p, VIP6) && p.destination == NODE_MAC));
-    // From nowhere, as who wants the address for itself.
+    // From the unspecified address, as in duplicate address detection.
     let wait = Duration::from_millis(100);
     let ifindex = lab.in_peer(|| lab.ifindex());
     let holder = lab.in_peer(|| run(address_in_use(ifindex, PEER_MAC, VIP6.into(), wait)).unwrap());

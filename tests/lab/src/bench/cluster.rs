@@ -11,7 +11,7 @@ use crate::{Status, WEB_MODULE};
 /// An unused address on the lab's link.
 const LOCK: &str = "10.77.0.99";
 
-/// Who decides when a server is lost.
+/// The kind of cluster, by what decides after a server fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cluster {
     /// The majority of three servers.
@@ -78,7 +78,7 @@ impl Cluster {
         shared && !idle && status.nodes.iter().all(|node| node.heard)
     }
 
-    /// Who leads, if it is a server: a witness gives the lead away.
+    /// The leader, if it is a server. A witness hands the leadership over.
     pub(super) fn leader(status: &Status, servers: &[Place]) -> Option<Place> {
         status.leader().filter(|leader| servers.contains(leader))
     }

@@ -19,7 +19,7 @@ use crate::witness::{
 use crate::{FIRST_VIP, WEB_PORT, shell};
 
 const SERVICE: SocketAddr = SocketAddr::new(FIRST_VIP, WEB_PORT);
-/// Who asks: a client on the link and one behind the router.
+/// One client on the link, and one behind the router.
 pub(super) const CLIENTS: [Place; 2] = [Place::Client, Place::Remote];
 /// SYNs per second of each: every second one of a client of the victim, so 250 per second.
 const RATE: u32 = 500;
@@ -61,8 +61,8 @@ struct Cast {
     others: BTreeSet<SocketAddr>,
 }
 
-/// Lets `fault` happen once and mends it; one sample per client machine. Frames enter at the victim in every second
-/// run of directed mode.
+/// Injects and repairs `fault` once, with one sample per client machine. In directed mode, frames enter at the victim
+/// in every second run.
 pub(super) fn run(lab: &Lab, cluster: Cluster, fault: Fault, run: usize) -> Result<Vec<Sample>> {
     let nodes: Vec<Place> = lab.servers().collect();
     let leader = await_leader(lab, &nodes, RETURN_LIMIT)?;

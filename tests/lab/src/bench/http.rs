@@ -25,7 +25,7 @@ pub(super) const TABLE: Pivot = Pivot {
 };
 /// The web server of this node answers everything.
 const SERVER: Place = Place::Node(1);
-/// Where the proxy runs, and where frames enter that the farm sends on.
+/// The node that runs the proxy, and at which forwarded frames enter the farm.
 const OTHER: Place = Place::Node(2);
 const PROXY_PORT: u16 = 8080;
 /// Rounds of all ways, at most.

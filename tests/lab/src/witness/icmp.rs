@@ -26,7 +26,7 @@ pub enum Message {
     TooBig(Option<Quoted>),
     /// Something else is wrong with this packet.
     Error(Option<Quoted>),
-    /// Where routers are, and who listens to which group: what machines say by themselves.
+    /// Router discovery and multicast membership: messages that hosts send unsolicited.
     Unasked,
     /// Anything else.
     Other,
@@ -35,7 +35,7 @@ pub enum Message {
 /// The packet that an error quotes: a TCP segment or a UDP datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quoted {
-    /// Who sent it, and is now told.
+    /// Its sender, which receives the error.
     pub source: SocketAddr,
     /// The destination that it did not reach.
     pub destination: SocketAddr,

@@ -44,9 +44,9 @@ pub struct Case {
 /// A change of owner.
 #[derive(Clone, Copy, Debug)]
 pub struct Expected {
-    /// Who served before.
+    /// The previous owner.
     pub old: Place,
-    /// Who serves afterwards.
+    /// The new owner.
     pub new: Place,
     /// When.
     pub at: BootTime,
@@ -474,7 +474,7 @@ mod tests {
     fn a_client_that_tries_again_may_find_another_node() {
         let first = vec![syn(1, Place::Client, Heading::Leaving, 7), tcp(2, ONE, SYN_ACK, 70, 8)];
         let again = vec![syn(1_000, Place::Client, Heading::Leaving, 7), tcp(1_001, TWO, SYN_ACK, 90, 8)];
-        // The kernel of the first node goes on repeating its answer: that is no new acceptance.
+        // The first node's kernel retransmits its answer, which is not a new acceptance.
         let repeated = vec![tcp(1_002, ONE, SYN_ACK, 70, 8)];
         assert_eq!(verdict([first.clone(), again, repeated].concat(), &case()), Verdict::Upheld);
         // But a repeated attempt excuses only answers after it.

@@ -11,7 +11,7 @@ use super::packet::Packet;
 pub struct Neighbour {
     /// Asked or told.
     pub speech: Speech,
-    /// Who speaks; unspecified in a probe whether an address is free.
+    /// The sender; unspecified in a duplicate address probe.
     pub sender: IpAddr,
     /// The address whose place is asked for or told.
     pub about: IpAddr,
@@ -24,9 +24,9 @@ pub struct Neighbour {
 /// The kind of message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Speech {
-    /// Who has it?
+    /// A request for an address.
     Question,
-    /// It is here: to one who asked.
+    /// A reply to a request.
     Answer,
     /// It is here: unasked.
     Announcement,

@@ -14,8 +14,7 @@ use farm_lab::process::Process;
 use farm_lab::{FIRST_VIP, Lab, LabName, guardian, record};
 use nix::sys::signal::Signal;
 
-/// Every lab that comes up also removes what a crashed
-/// one left: who looks at that must be alone.
+/// Every new lab also cleans up after crashed ones, so a test of that cleanup must run alone.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 /// A lab that is taken down also when a check in between fails.

@@ -15,7 +15,7 @@ const CLIENT: Place = Place::Client;
 const NODE1: Place = Place::Node(1);
 const NODE2: Place = Place::Node(2);
 
-/// Every lab that comes up removes what a crashed one left: who looks at that must be alone.
+/// Every new lab cleans up after crashed ones, so a test of that cleanup must run alone.
 static CRASHES: RwLock<()> = RwLock::new(());
 
 fn shared() -> RwLockReadGuard<'static, ()> {

@@ -33,7 +33,7 @@ async fn answered(head: &[u8], rest: &[u8], body: Option<&str>) -> Finding {
     let answer = [head, rest].concat();
     let (port, _server) = serve(async move |mut client: TcpStream| {
         request(&mut client).await;
-        // Who has seen enough may have gone.
+        // The client may already have disconnected.
         let _ = client.write_all(&answer).await;
         let _ = client.shutdown().await;
         let _ = client.read(&mut [0; 1]).await;

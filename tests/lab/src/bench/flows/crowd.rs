@@ -32,7 +32,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// To open them all takes five seconds, and as long again where a node died.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// What the flows share with who watches them.
+/// The state shared between the flows and their observer.
 #[derive(Debug, Default)]
 struct Shared {
     open: u64,
@@ -119,7 +119,7 @@ async fn flow(next: impl Fn() -> Option<SocketAddr>, shared: Arc<Mutex<Shared>>)
     }
 }
 
-/// A connection from `client`, and who holds the other end, which says so first.
+/// A connection from `client`, and the node that serves it, which sends its name first.
 async fn open(client: SocketAddr, port: u16) -> Result<(TcpStream, Place)> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;

@@ -19,7 +19,7 @@ const STILL: Duration = Duration::from_secs(3);
 /// Whose weight changes. Not the node that is drained: buckets that drain do not move on to a third node.
 const CHANGED: Place = Place::Node(1);
 const DRAINED: Place = Place::Node(2);
-/// Who is told and asked: not one that dies.
+/// The node that receives commands and queries. It is never killed.
 const ASKED: Place = Place::Node(1);
 /// Weights of all nodes, by number, when nothing is changed.
 const ALIKE: [u32; NODES as usize] = [100; NODES as usize];
@@ -40,7 +40,7 @@ pub(super) enum Step {
     Drain,
     /// It takes part again.
     Return,
-    /// Every daemon in turn is replaced, its filter goes on.
+    /// Restarts each daemon in turn while its filter keeps running.
     RollingRestart,
     /// A node loses its power.
     Kill,
@@ -71,7 +71,7 @@ impl Step {
         }
     }
 
-    /// Who dies.
+    /// The node that is killed.
     pub(super) fn victim(self) -> Option<Place> {
         match self {
             Self::Kill => Some(KILLED),
@@ -134,7 +134,7 @@ pub(super) fn found(lab: &Lab) -> Result<()> {
     lab.farmctl(first, &["cluster", "init", "--name", lab.spec().name.as_str(), "--profile", "fast"])?;
     founders().skip(1).try_for_each(|node| lab.join(node, first))?;
     [PORT, TRIED_PORT].into_iter().try_for_each(|port| lab.add_service(port))?;
-    // Flows that live for ever shall not be cut off by the limit for those that do not end.
+    // Keep the drain timeout from cutting the long-lived flows.
     lab.farmctl(first, &["module", "set", WEB_MODULE, "--drain", "1h"])?;
     await_shares(lab, "every node has its share", &[100; NODES as usize - 1])
 }

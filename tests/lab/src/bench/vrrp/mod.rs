@@ -36,7 +36,7 @@ const PORTS: std::ops::RangeInclusive<u16> = 50_000..=60_000;
 enum Fault {
     Cut,
     Killed,
-    /// Its daemon is stopped with SIGSTOP and goes on later.
+    /// Its daemon is stopped with SIGSTOP and resumed later.
     Frozen,
 }
 
@@ -71,7 +71,7 @@ pub(super) fn measure(name: &LabName, runs: usize, rival: Rival) -> Result<Vec<F
                 samples.push(sample);
                 None
             }
-            // Who did not come back is no ground for another run; what was measured before holds.
+            // Stop if the node did not recover, but keep the earlier measurements.
             Err(error) => Some(error),
         });
         figures.extend(figures_of(rival, fault, &samples, failed.as_ref()));

@@ -20,7 +20,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// The node that is active when all are well.
 const FIRST: Place = Place::Node(1);
 
-/// Who keeps the address served.
+/// The failover software under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::bench) enum Rival {
     /// VRRP version 3 with so much time between two adverts.
@@ -144,7 +144,7 @@ impl Rival {
             (_, Fault::Frozen) => {}
             (Self::Farm | Self::FarmLeader, Fault::Killed) => lab.power_on(victim)?,
             (Self::Keepalived { advert, .. }, Fault::Killed) => {
-                // Its kernel went on living with the address, which a machine that boots does not have.
+                // Remove the address, as a real reboot would.
                 lab.namespace(victim).ip(&format!("addr flush to {FIRST_VIP}/32 dev eth0\n"))?;
                 lab.heal(victim)?;
                 lab.start_nginx(victim)?;
