@@ -1,5 +1,5 @@
 //! Two nodes and a router: every reachable state of a contest. The machines are the core's own
-//! [`farm_core::arbiter::Arbiter`]; around them are clocks that run at different rates, messages that are lost, wait as long
+//! [`farm_core::tiebreak::decide::Arbiter`]; around them are clocks that run at different rates, messages that are lost, wait as long
 //! as they like and overtake one another, nodes that stand still, crash and restart, and a router whose table has one place.
 //!
 //! Time advances in ticks of nine, ten or eleven clock units. Each sender has one message of each kind in flight; a
@@ -9,7 +9,7 @@
 
 use std::fmt::{self, Write as _};
 
-use farm_core::arbiter::{Act, Arbiter, Kind, Loss, Phase, Rules};
+use farm_core::tiebreak::decide::{Act, Arbiter, Kind, Loss, Phase, Rules};
 use farm_core::time::{BootTime, Span};
 
 use super::protocol::store::{Known, fingerprint};

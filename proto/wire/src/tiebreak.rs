@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use farm_core::arbiter::Kind;
 use farm_core::model::Profile;
+use farm_core::tiebreak::decide::Kind;
 use farm_core::tiebreak::{Mac, Rehearsal, TieBreak};
 use farm_core::time::{Span, UnixTime};
 use farm_proto::v1;

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use farm_core::arbiter::Kind;
 use farm_core::command::{Body, Command, Evidence, ModuleBuckets, Transfer};
 use farm_core::electors::{Change, Electors, Seal};
 use farm_core::id::{
@@ -17,6 +16,7 @@ use farm_core::model::{
 };
 use farm_core::restart::Restart;
 use farm_core::state::{ClusterState, Retired, ServiceKey};
+use farm_core::tiebreak::decide::Kind;
 use farm_core::tiebreak::{Rehearsal, TieBreak};
 use farm_core::time::{Span, UnixTime};
 use farm_proto::v1;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::arbiter::Kind;
 use crate::event::maintenance_text;
 use crate::id::{Epoch, NodeId};
 use crate::model::{
     BucketState, Maintenance, Membership, Module, ModuleName, Node, Phase, Readiness, Role, Weight,
 };
 use crate::state::ClusterState;
+use crate::tiebreak::decide::Kind;
 use crate::time::BootTime;
 
 /// One thing that is not green.

@@ -19,7 +19,6 @@ macro_rules! planted {
 }
 
 pub mod apply;
-pub mod arbiter;
 pub mod assignment;
 pub mod chronicle;
 pub mod command;
@@ -50,6 +49,5 @@ pub mod survival;
 pub mod table;
 pub mod tiebreak;
 pub mod time;
-pub mod vigil;
 
 pub use problem::Problem;

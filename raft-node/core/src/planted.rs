@@ -90,7 +90,7 @@ impl Bug {
         Self::JointWithoutSeal,
     ];
 
-    /// Those of [`crate::arbiter`] that two nodes and a router show with one answer under way.
+    /// Those of [`crate::tiebreak::decide`] that two nodes and a router show with one answer under way.
     pub const ARBITER: [Self; 4] = [Self::LateClaim, Self::ClaimAgain, Self::NoHold, Self::GapIgnored];
 
     /// The takeover bugs, which the model of two voters with a log detects.

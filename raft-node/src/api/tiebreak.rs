@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use farm_core::arbiter::{Kind, Phase};
 use farm_core::command::Body;
+use farm_core::tiebreak::decide::{Kind, Phase};
 use farm_core::time::Span;
 use farm_proto::v1;
 use farm_wire::Wire;

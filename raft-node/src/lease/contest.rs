@@ -6,10 +6,10 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
-use farm_core::arbiter::{Act, Arbiter, Phase};
 use farm_core::id::NodeId;
+use farm_core::tiebreak::decide::{Act, Arbiter, Phase};
 use farm_core::time::BootTime;
-use farm_host::lock::{Heard, Plain, Port};
+use farm_host::router::{Heard, Plain, Port};
 use tokio::sync::{mpsc, watch};
 
 /// Pings to a router whose answers are of use: what is answered after a gap is not.

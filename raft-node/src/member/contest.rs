@@ -6,14 +6,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use farm_core::arbiter::{Arbiter, Kind, Loss, Phase, Rules};
 use farm_core::condition::Absence;
 use farm_core::id::{Decided, NodeId};
 use farm_core::lease::Timing;
 use farm_core::model::Role;
+use farm_core::tiebreak::decide::{Arbiter, Kind, Loss, Phase, Rules};
 use farm_core::tiebreak::{Mac, TieBreak};
 use farm_core::time::Span;
-use farm_host::lock::{Place, Plain, Port};
+use farm_host::router::{Place, Plain, Port};
 use farm_host::{Netlink, links};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::MissedTickBehavior;

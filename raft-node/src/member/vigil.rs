@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use farm_core::arbiter::{Kind, Loss};
 use farm_core::condition::Absence;
 use farm_core::id::{Decided, NodeId};
+use farm_core::tiebreak::decide::{Kind, Loss};
+use farm_core::tiebreak::start_alone::{Turn, Vigil};
 use farm_core::tiebreak::{Mac, START_ALONE_MIN, TieBreak};
 use farm_core::time::{BootTime, Span};
-use farm_core::vigil::{Turn, Vigil};
-use farm_host::lock::{Heard, Port};
+use farm_host::router::{Heard, Port};
 
 use super::Member;
 use super::contest::place;

@@ -5,10 +5,10 @@ use core::net::IpAddr;
 use super::nodes::own_addresses;
 use super::{Done, ensure, happened};
 use crate::Problem;
-use crate::arbiter::Kind;
 use crate::event;
 use crate::model::is_unicast;
 use crate::state::ClusterState;
+use crate::tiebreak::decide::Kind;
 use crate::tiebreak::{ROUTERS_MAX, Rehearsal, START_ALONE_MIN, TieBreak};
 
 const CURE: &str = "farmctl cluster tie-break --help";

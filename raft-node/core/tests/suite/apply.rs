@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use farm_core::apply::{LEVEL, UnknownLevel};
-use farm_core::arbiter::Kind;
 use farm_core::command::{Body, Command, Evidence, ModuleBuckets, Trait, Transfer};
 use farm_core::id::{Decided, EntryId, Epoch, FeatureLevel, Generation, Leadership, NodeId};
 use farm_core::limits;
@@ -14,6 +13,7 @@ use farm_core::model::{
 };
 use farm_core::state::ClusterState;
 use farm_core::table;
+use farm_core::tiebreak::decide::Kind;
 use farm_core::tiebreak::{Rehearsal, TieBreak};
 use farm_core::time::{Span, UnixTime};
 use proptest::prelude::*;

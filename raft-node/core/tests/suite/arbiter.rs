@@ -1,9 +1,9 @@
 //! Which of two voters goes on: the ordinary courses. What happens in all orders is the model's (`docs/model.md`).
 
-use farm_core::arbiter::{Act, Arbiter, Kind, Loss, Phase, Rules};
 use farm_core::lease::Timing;
 use farm_core::lease::timing::RATE_ERROR_PERCENT;
 use farm_core::model::Profile;
+use farm_core::tiebreak::decide::{Act, Arbiter, Kind, Loss, Phase, Rules};
 use farm_core::time::{BootTime, Span};
 
 const PROFILES: [Profile; 3] = [Profile::Fast, Profile::Standard, Profile::Virtual];

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use farm_core::arbiter::{Act, Arbiter, Kind, Phase, Rules};
 use farm_core::id::NodeId;
 use farm_core::lease::Timing;
 use farm_core::model::Profile;
 use farm_core::planted::{Bug, plant};
+use farm_core::tiebreak::decide::{Act, Arbiter, Kind, Phase, Rules};
 use farm_core::time::{BootTime, Span};
 
 use crate::world::World;

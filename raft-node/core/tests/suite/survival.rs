@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use farm_core::arbiter::Kind;
 use farm_core::electors::Electors;
 use farm_core::id::NodeId;
 use farm_core::model::Profile;
 use farm_core::state::ClusterState;
 use farm_core::survival::{Loss, Lost, View, losses, notes};
+use farm_core::tiebreak::decide::Kind;
 use farm_core::tiebreak::{Rehearsal, TieBreak};
 use farm_core::time::UnixTime;
 

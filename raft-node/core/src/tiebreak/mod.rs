@@ -1,12 +1,15 @@
 //! The tie-break: what decides which of two voters continues when they lose contact.
 
+pub mod decide;
+pub mod start_alone;
+
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::arbiter::Kind;
 use crate::id::NodeId;
 use crate::model::{Membership, Node, Profile, Role};
 use crate::state::ClusterState;
+use crate::tiebreak::decide::Kind;
 use crate::time::{Span, UnixTime};
 
 /// A link address.
