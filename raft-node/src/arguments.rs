@@ -9,9 +9,9 @@ use farm_core::Problem;
 use farm_core::apply::LEVEL;
 use farm_core::id::FeatureLevel;
 use farm_core::model::Role;
+use farm_supervisor::LOG_LIMITS;
 
-use crate::config::{Config, RoleName};
-use crate::modules::LOG_LIMITS;
+use crate::config::{Config, RoleName, default_pin_dir, default_socket};
 use crate::recover::recover;
 use crate::restore::restore;
 use crate::run::run;
@@ -160,7 +160,12 @@ fn applog(log: &Applog) -> Result<(), Problem> {
 }
 
 fn cleanup(config: &Path) -> Result<(), Problem> {
-    crate::run::runtime()?.block_on(crate::node::cleanup(config))
+    let (pin_dir, table, socket) = if config.exists() {
+        Config::load(config, None).map(|config| (config.pin_dir, config.guard_table, config.socket))?
+    } else {
+        (default_pin_dir(), farm_dataplane::guard::TABLE.to_owned(), default_socket())
+    };
+    crate::run::runtime()?.block_on(farm_traffic::cleanup(&pin_dir, &table, &socket))
 }
 
 /// One page for the daemon, and one for each of its commands.
@@ -182,7 +187,7 @@ fn check(config: &Path, role: Option<RoleName>, needs: Option<FeatureLevel>) -> 
     let config = Config::load(config, role)?;
     let Some(needs) = needs else {
         config.check_values()?;
-        return crate::run::runtime()?.block_on(crate::node::check_machine(&config));
+        return crate::run::runtime()?.block_on(crate::preflight::check_machine(&config));
     };
     if needs > LEVEL {
         let fact = format!("the cluster uses feature level {needs}, but this version supports {LEVEL}");

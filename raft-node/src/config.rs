@@ -6,10 +6,11 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use farm_core::Problem;
 use farm_core::id::NodeId;
-use farm_core::limits;
 use farm_core::model::{Link, Membership, NoVlan, Node, Role, Vlan};
+use farm_core::{Problem, limits};
+use farm_dataplane::attach;
+use farm_traffic::LinkConfig;
 use serde::Deserialize;
 
 use crate::channels::{self, NotifyConfig};
@@ -84,29 +85,6 @@ pub enum RoleName {
 enum VlanValue {
     Number(i64),
     Text(String),
-}
-
-/// An interface that may carry virtual IPs.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LinkConfig {
-    /// Where the kernel gets the frames, and where the node has its addresses in that network.
-    pub device: String,
-    /// The VLAN of the network.
-    pub vlan: Vlan,
-    /// Where the filter sits: on the device itself, or on the interface below, where frames still carry the tags.
-    pub filter: String,
-}
-
-impl LinkConfig {
-    fn untagged(name: &str) -> Self {
-        Self { device: name.into(), vlan: Vlan::NONE, filter: name.into() }
-    }
-
-    /// The tags that the filter sees.
-    #[must_use]
-    pub fn tags(&self) -> Vlan {
-        if self.filter == self.device { Vlan::NONE } else { self.vlan }
-    }
 }
 
 /// TCP and UDP ports of the daemon.
@@ -225,6 +203,35 @@ impl Config {
     #[must_use]
     pub fn store_dir(&self) -> PathBuf {
         self.data_dir.join("log")
+    }
+
+    /// The settings of filter and guard.
+    #[must_use]
+    pub fn traffic(&self) -> farm_traffic::Settings {
+        farm_traffic::Settings {
+            role: self.role,
+            links: self.links.clone(),
+            xdp_mode: match self.xdp_mode {
+                XdpMode::Auto => attach::XdpMode::Auto,
+                XdpMode::Generic => attach::XdpMode::Generic,
+                XdpMode::Native => attach::XdpMode::Native,
+            },
+            pin_dir: self.pin_dir.clone(),
+            guard_table: self.guard_table.clone(),
+            socket: self.socket.clone(),
+        }
+    }
+
+    /// The settings of the supervisor; `program` is the path of this daemon.
+    #[must_use]
+    pub fn supervisor(&self, program: &Path) -> farm_supervisor::Settings {
+        farm_supervisor::Settings {
+            name: self.name.clone(),
+            data_dir: self.data_dir.clone(),
+            socket: self.socket.clone(),
+            cgroup: self.cgroup.clone(),
+            program: program.to_owned(),
+        }
     }
 
     /// This node with `links`, as a cluster will know it; without an id.

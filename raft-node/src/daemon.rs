@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use farm_consensus::Gate;
 use farm_core::Problem;
 use farm_core::apply::LEVEL;
 use farm_core::command::{Body, Command};
@@ -16,14 +17,14 @@ use farm_host::{Netlink, links};
 use farm_proto::v1;
 use farm_store::{OpenOptions, Store};
 use farm_telemetry::journal::Journal;
+use farm_traffic::LinkConfig;
 use farm_wire::{Wire, problem_from_wire};
 use tokio::sync::{Mutex, mpsc, watch};
 
-use crate::config::{Config, LinkConfig};
+use crate::config::Config;
 use crate::http::Listening;
 use crate::measure;
 use crate::member::{Belonging, Member, Setup};
-use crate::raft::{self, Gate};
 use crate::rejoin::Rejoin;
 use crate::replace::Program;
 use crate::restart::Replace;
@@ -112,7 +113,7 @@ impl Daemon {
     pub async fn resume(self: &Arc<Self>) -> Result<(), Problem> {
         let _one = self.changing.lock().await;
         let store = if self.store_dir().exists() { Some(self.open_store()?) } else { None };
-        let owner = store.as_ref().and_then(|store| raft::owner(store));
+        let owner = store.as_ref().and_then(|store| farm_consensus::owner(store));
         let (Some(store), Some((node, cluster))) = (store, owner) else {
             if let Some(rejoin) = Rejoin::load(&self.config.data_dir)? {
                 tokio::spawn(self.clone().join_anew(rejoin));
@@ -146,7 +147,7 @@ impl Daemon {
         let secret = Secret::load_or_create(&self.config.secret_file)?;
         let store = self.open_store()?;
         let belonging = Belonging { cluster, node: FOUNDER };
-        let timing = Some(raft::Timing::of(profile));
+        let timing = Some(farm_consensus::Timing::of(profile));
         let member = self.start(store, belonging, secret, Generation::default(), timing).await?;
         member.found(&node, command).await?;
         let cluster = cluster.0.to_vec().into();
@@ -173,18 +174,18 @@ impl Daemon {
     ) -> Result<v1::JoinClusterResponse, Problem> {
         let _one = self.changing.lock().await;
         self.refuse_member()?;
-        let host = raft::bracketed(peer.ip());
+        let host = farm_consensus::bracketed(peer.ip());
         let named = |problem: Problem| Problem { cure: problem.cure.replace("PEER", &host), ..problem };
         let secret = Secret::load(&self.config.secret_file).map_err(named)?;
         // Before the cluster counts this node: what would keep it from starting.
         let store = self.open_store()?;
-        if raft::owner(&store).is_some() {
+        if farm_consensus::owner(&store).is_some() {
             let fact = format!("{} has the log of a previous membership", self.store_dir().display());
             return Err(Problem::new("old_log", fact, set_aside(&self.store_dir())));
         }
         let gate = Gate::outsider(LEVEL, secret.peer_proof());
         let node = Node { name: name.to_owned(), ..self.describe().await? };
-        let answer = raft::ask_to_join(gate, peer, &node, former, &self.config.secret_file).await?;
+        let answer = farm_consensus::ask_to_join(gate, peer, &node, former, &self.config.secret_file).await?;
         if let Some(refused) = answer.refused {
             return Err(problem_from_wire(refused));
         }
@@ -201,7 +202,7 @@ impl Daemon {
         let generation =
             answer.generation.map(Generation::from_wire).transpose().map_err(|e| malformed(&e))?;
         let profile = Profile::from_wire(answer.profile).map_err(|e| malformed(&e))?;
-        let timing = Some(raft::Timing::of(profile));
+        let timing = Some(farm_consensus::Timing::of(profile));
         self.start(store, belonging, secret, generation.unwrap_or_default(), timing).await?;
         Ok(v1::JoinClusterResponse { node: answer.node, cluster: answer.cluster, name: answer.cluster_name })
     }
@@ -223,7 +224,7 @@ impl Daemon {
         belonging: Belonging,
         secret: Secret,
         generation: Generation,
-        timing: Option<raft::Timing>,
+        timing: Option<farm_consensus::Timing>,
     ) -> Result<Arc<Member>, Problem> {
         let (config, journal) = (self.config.clone(), self.journal.clone());
         let program = self.program.path().to_owned();

@@ -14,15 +14,15 @@ use farm_core::state::{ClusterState, Snapshot};
 use farm_core::time::Span;
 use farm_dataplane::realtime;
 use farm_doctor::{Clients, Finding, Level, Pair, Peer, Plan, Ports};
+use farm_lease::datagram::Sealer;
+use farm_lease::{HeardBy, call};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
+use farm_traffic::HostView;
 use futures::future::join_all;
 use tokio::sync::watch;
 
 use crate::config::{self, Config, XdpMode};
-use crate::lease::datagram::Sealer;
-use crate::lease::{self, HeardBy, call};
-use crate::node::HostView;
 
 /// Verdicts about frames that carry a virtual IP and came to this node as they came to all others.
 const FLOODED: [&str; 4] = ["accept_owner", "accept_socket", "not_owner", "no_owner"];
@@ -103,7 +103,7 @@ impl Doctor {
     /// What the other servers say, as long as they are heard; only an elector hears them. `accepted` frames may have come on a
     /// link that is well while another one is down.
     fn clients(&self, accepted: u64, silence: Span) -> Option<Clients> {
-        let now = lease::now();
+        let now = farm_lease::now();
         let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         let heard = heard.values().filter(|o| now.since(o.heard.at) < silence);
         let said: BTreeMap<NodeId, Reach> =

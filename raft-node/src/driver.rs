@@ -7,6 +7,7 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use farm_consensus::{Handle, Role};
 use farm_core::command::{Body, Command};
 use farm_core::controller::{Controller, Effect, Input, Observed};
 use farm_core::id::{Leadership, NodeId};
@@ -14,11 +15,10 @@ use farm_core::lease::Timing;
 use farm_core::model::Profile;
 use farm_core::state::Snapshot;
 use farm_core::time::{BootTime, Span};
+use farm_lease::{HeardBy, Observation, now};
 use tokio::sync::mpsc;
 
 use crate::effects::{Effects, Feedback};
-use crate::lease::{HeardBy, Observation, now};
-use crate::raft::{Handle, Role};
 
 /// Answers that may wait for the driver: expiry reports of five electors for a handful of entries, drains of all nodes.
 pub const INPUTS_MAX: usize = 1024;

@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
+use farm_consensus::{Endpoint, Handle, PeerClients};
 use farm_core::command::Command;
 use farm_core::controller::{DrainState, Effect, Input, Notice};
 use farm_core::id::{Leadership, NodeId};
 use farm_core::lease::{Ask, Expiry};
 use farm_core::model::ModuleName;
+use farm_lease::LeaseHandle;
 use farm_telemetry::journal::Journal;
 use tokio::sync::mpsc;
-
-use crate::lease::{self, LeaseHandle};
-use crate::raft::{Endpoint, Handle, PeerClients};
 
 /// What reaches the driver besides state, role and observations.
 #[derive(Debug)]
@@ -114,7 +113,7 @@ impl Means {
             self.peers.expiry(elector, ask).await
         };
         // Counted from receipt.
-        let received = lease::now();
+        let received = farm_lease::now();
         let input = match answer {
             Some(Expiry::Remaining(left)) => Input::Expiry { elector, ask, expires_at: received + left },
             Some(Expiry::NotFenced) | None => Input::ExpiryUnknown { elector, ask },

@@ -21,6 +21,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use farm_consensus::{Cluster, Endpoint, Handle, PeerClients, ProposeError, Proposed, Proposer, Role};
 use farm_core::Problem;
 use farm_core::command::{Body, Command};
 use farm_core::condition::Absence;
@@ -28,9 +29,12 @@ use farm_core::id::{ClusterId, Generation, NodeId};
 use farm_core::lease::Heard;
 use farm_core::model::{ModuleName, Node, VirtualIp};
 use farm_core::state::{ClusterState, Snapshot};
+use farm_lease::{HeardBy, LeaseHandle, Observation, Order};
 use farm_proto::v1;
 use farm_store::Store;
+use farm_supervisor::Modules;
 use farm_telemetry::journal::Journal;
+use farm_traffic::{FilterHost, Follower, HostView};
 use futures::FutureExt;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
@@ -42,22 +46,17 @@ use self::assembly::{
 use self::fencing::{Fencing, Flushes};
 use crate::api::peer::{Lost, Serving};
 use crate::collect::Collector;
-use crate::condition;
 use crate::config::Config;
 use crate::doctor::Doctor;
 use crate::drill::{self, Conductor};
 use crate::driver::{Driver, INPUTS_MAX};
 use crate::effects::{Effects, Feedback, Means};
 use crate::http::Listening;
-use crate::lease::{self, HeardBy, LeaseHandle, Observation, Order};
 use crate::look::{Mirror, Told};
-use crate::modules::{self, Modules};
-use crate::node::{self, FilterHost, Follower, HostView};
-use crate::notify;
-use crate::raft::{self, Cluster, Endpoint, Handle, PeerClients, ProposeError, Proposed, Proposer, Role};
 use crate::replace::Program;
 use crate::restart::{Replace, Restarts};
 use crate::secret::Secret;
+use crate::{condition, notify};
 
 /// How long a planned stop waits for its buckets and flows to go elsewhere; then it stops anyway and says so. Shorter
 /// than the service manager waits before it kills.
@@ -92,7 +91,7 @@ pub struct Setup {
     /// Generation that the cluster named when this node joined.
     pub generation: Generation,
     /// Election times until the log says which.
-    pub timing: Option<raft::Timing>,
+    pub timing: Option<farm_consensus::Timing>,
     /// The cluster secret.
     pub secret: Secret,
     /// The journal.
@@ -137,7 +136,7 @@ pub struct Member {
     pub(crate) raft: Handle,
     proposer: Proposer,
     heard: HeardBy,
-    duplicates: Arc<node::Duplicates>,
+    duplicates: Arc<farm_traffic::Duplicates>,
     pub(crate) mirror: Mirror,
     /// Last entry of the log when this run began.
     found: u64,
@@ -184,7 +183,7 @@ impl Member {
         let heard = HeardBy::default();
         let of = heard.clone();
         let cluster =
-            Cluster::new(&raft, Arc::new(move |id| lock(&of).get(&id).map(|o| o.heard)), lease::now);
+            Cluster::new(&raft, Arc::new(move |id| lock(&of).get(&id).map(|o| o.heard)), farm_lease::now);
         let mirror = Mirror::new(run, lease.clone(), host.view(), setup.store.gauge());
         let (drills, rehearsed) = mpsc::channel(drill::CALLS_MAX);
         let collector = Arc::new(new_collector(&setup, &raft, &mirror, heard.clone()));
@@ -195,7 +194,7 @@ impl Member {
             drills: drills.clone(),
             collector: collector.clone(),
             appended: appended_seen,
-            lost: Lost { me, raft: raft.clone(), heard: heard.clone(), since: lease::now() },
+            lost: Lost { me, raft: raft.clone(), heard: heard.clone(), since: farm_lease::now() },
         };
         raft.serve(listeners, Arc::new(serving)).await.map_err(|e| {
             Problem::new("bind_failed", format!("cannot answer peers: {e}"), "farmctl cluster status")
@@ -261,11 +260,11 @@ impl Member {
         tasks.spawn_on(vital("driver", driver.run(observations, inputs)), control);
         // A survey walks every socket of the host: it must not go before ordinary work.
         tasks.spawn(self.clone().survey(feedback));
-        tasks.spawn(node::watch_host(alarm));
+        tasks.spawn(farm_traffic::watch_host(alarm));
         let (lease, journal) = (self.lease.clone(), self.journal.clone());
         let elsewhere = self.host.elsewhere.clone();
         tasks.spawn(self.mirror.spreads.clone().run(self.me, self.raft.state(), elsewhere.clone()));
-        tasks.spawn(node::watch_sockets(self.me, lease, self.raft.state(), elsewhere, journal));
+        tasks.spawn(farm_traffic::watch_sockets(self.me, lease, self.raft.state(), elsewhere, journal));
         tasks.spawn(self.clone().keep_dates());
         tasks.spawn(self.clone().note_outages());
         tasks.spawn(notify::run(self.clone()));
@@ -285,7 +284,7 @@ impl Member {
         tasks.spawn(self.clone().ask_routers());
         tasks.spawn(self.clone().keep_vigil());
         for link in 0..self.config.links.len() {
-            let watcher = node::DuplicatesWatcher {
+            let watcher = farm_traffic::DuplicatesWatcher {
                 link,
                 vlan: self.config.links[link].vlan,
                 host: self.host.clone(),
@@ -299,15 +298,13 @@ impl Member {
     }
 
     /// What applications need of this member.
-    fn context(&self) -> modules::Context {
-        modules::Context {
+    fn context(&self) -> farm_supervisor::Context {
+        farm_supervisor::Context {
             cluster: self.cluster.clone(),
             proposer: self.proposer.clone(),
             journal: self.journal.clone(),
-            lease: self.lease.clone(),
-            host: self.host.clone(),
-            config: self.config.clone(),
-            program: self.program.clone(),
+            network: Arc::new(assembly::ModuleNetwork { lease: self.lease.clone(), host: self.host.clone() }),
+            settings: self.config.supervisor(&self.program),
         }
     }
 
@@ -328,7 +325,8 @@ impl Member {
         };
         let drains = self.mirror.drains.clone();
         let elsewhere = self.host.elsewhere.clone();
-        node::report_drains(self.me, self.lease.clone(), self.raft.state(), drains, elsewhere, tell).await;
+        farm_traffic::report_drains(self.me, self.lease.clone(), self.raft.state(), drains, elsewhere, tell)
+            .await;
     }
 
     /// The applied state.
@@ -391,7 +389,7 @@ impl Member {
 
     /// How connections of `module` lie over this node's buckets; none before they were counted.
     #[must_use]
-    pub fn spread(&self, module: &ModuleName) -> Option<node::Spread> {
+    pub fn spread(&self, module: &ModuleName) -> Option<farm_traffic::Spread> {
         self.mirror.spreads.of(module)
     }
 

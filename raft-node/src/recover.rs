@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
 
+use farm_consensus::{Held, TakeOver};
 use farm_core::Problem;
 use farm_core::id::NodeId;
 use farm_telemetry::journal::Journal;
 
 use crate::config::Config;
-use crate::raft::{Held, TakeOver};
 use crate::secret::random;
 use crate::store::{open, set_aside};
 

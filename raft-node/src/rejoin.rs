@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use farm_consensus::{Denied, Endpoint};
 use farm_core::Problem;
 use farm_core::id::NodeId;
 use farm_host::file;
@@ -20,7 +21,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::daemon::Daemon;
 use crate::member::Member;
-use crate::raft::{Denied, Endpoint};
 
 /// Between two rounds of asking. A member may have to wait for what the node held before.
 const ASK_EVERY: Duration = Duration::from_secs(1);

@@ -17,7 +17,6 @@ use farm_core::time::{BootTime, Span};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::lease;
 use crate::member::Member;
 use crate::replace::Program;
 
@@ -84,14 +83,14 @@ impl Restarts {
 
     /// Returns when the lease lasts for at least so long.
     async fn lease_of(&self, least: Span) {
-        while BootTime(self.member.lease.deadline()).since(lease::now()) < least {
+        while BootTime(self.member.lease.deadline()).since(farm_lease::now()) < least {
             sleep(LEASE_EVERY).await;
         }
     }
 
     /// Returns when every node that is heard has asked this elector for a lease of that length, which it grants by now.
     async fn all_have(&self, lease: Span) {
-        let (member, since) = (&self.member, lease::now());
+        let (member, since) = (&self.member, farm_lease::now());
         let has = |node| member.heard(node).is_some_and(|h| h.at > since && h.lease >= lease);
         let waits = |node| node != member.me && member.absence(node).is_none() && !has(node);
         while member.snapshot().state.nodes.keys().any(|node| waits(*node)) {

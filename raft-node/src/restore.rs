@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use farm_consensus::Endpoint;
 use farm_core::Problem;
 use farm_core::apply::Anew;
 use farm_core::id::{ClusterId, NodeId};
@@ -12,7 +13,6 @@ use farm_telemetry::journal::Journal;
 
 use crate::backup::Backup;
 use crate::config::Config;
-use crate::raft::{self, Endpoint};
 use crate::recover::confirm;
 use crate::secret::{Secret, random};
 use crate::store::{open, options, set_aside};
@@ -50,7 +50,7 @@ pub fn restore(config: &Path, file: &Path, sure: bool) -> Result<(), Problem> {
 
 fn refuse_member(config: &Config) -> Result<(), Problem> {
     let dir = config.store_dir();
-    if !dir.exists() || raft::owner(&open(config)?).is_none() {
+    if !dir.exists() || farm_consensus::owner(&open(config)?).is_none() {
         return Ok(());
     }
     let fact = format!("{} already belongs to a cluster, which a restore does not overwrite", config.name);
@@ -93,7 +93,7 @@ fn found(config: &Config, me: NodeId, state: &ClusterState) -> Result<(), Proble
         std::fs::remove_dir_all(&fresh).map_err(|e| failed(&e))?;
     }
     let (store, _) = Store::open(&fresh, &options()).map_err(|e| failed(&e))?;
-    raft::found(&store, me, state).map_err(|e| failed(&e))?;
+    farm_consensus::found(&store, me, state).map_err(|e| failed(&e))?;
     drop(store);
     if dir.exists() {
         farm_store::quarantine(&dir).map_err(|e| failed(&e))?;

@@ -1,7 +1,7 @@
 //! Wires the shells to the core; the one place that starts runtimes.
 //!
 //! Three worlds share the process and wait for each other as little as can be: the lease thread (real time),
-//! Raft (its own runtime, inside [`crate::raft`]) and everything else (this runtime).
+//! Raft (its own runtime, inside [`farm_consensus`]) and everything else (this runtime).
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use farm_core::Problem;
 use farm_core::model::Role;
 use farm_dataplane::realtime;
+use farm_lease::socket::{LeaseSockets, refused};
 use farm_proto::MESSAGE_MAX;
 use farm_proto::v1::farm_server::FarmServer;
 use futures::Stream;
@@ -27,7 +28,6 @@ use crate::api::{Access, Api};
 use crate::backup::Copies;
 use crate::config::{Config, RoleName};
 use crate::daemon::Daemon;
-use crate::lease::socket::{LeaseSockets, refused};
 use crate::replace::Program;
 use crate::restart::Replace;
 use crate::socket;
@@ -77,7 +77,7 @@ fn init_logs() {
 async fn serve(config: Config, program: Program) -> Result<(), Problem> {
     let mut stop = signals()?;
     // A program that waits for the socket takes it for a daemon that runs.
-    crate::node::check_links(&config).await?;
+    farm_traffic::check_links(&config.links).await?;
     let unix = socket::bind(&config.socket).await?;
     let unix = socket::incoming(unix, config.socket.clone());
     let tcp = bind_tcp(&config).await?;

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use farm_consensus::Proposed;
 use farm_core::command::{Body, Command};
 use farm_core::id::NodeId;
 use farm_core::model::{Maintenance, Mode, ModuleName, Node, Profile, Service, VirtualIp, Weight};
@@ -15,7 +16,6 @@ use tonic::Status;
 
 use super::refuse::{self, invalid, status};
 use crate::member::Member;
-use crate::raft::Proposed;
 use crate::store::set_aside;
 
 /// How long an address probe waits for a holder's answer: a few round trips of a busy LAN (RFC 5227 §1.1 waits 1 s per probe).

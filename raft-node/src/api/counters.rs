@@ -5,11 +5,10 @@ use tonic::Status;
 
 use super::refuse::invalid;
 use crate::member::Member;
-use crate::node;
 
 /// Every counter of this node's filter.
 pub(super) fn counters(member: &Member) -> Result<v1::CountersResponse, Status> {
-    let read = node::counters(&member.host).map_err(|e| {
+    let read = farm_traffic::counters(&member.host).map_err(|e| {
         invalid("counters_unread", format!("the filter's counters cannot be read: {e}"), "farmctl events")
     })?;
     Ok(v1::CountersResponse {

@@ -143,7 +143,7 @@ fn preserved(member: &Member, service: SocketAddr, protocol: Protocol) -> &'stat
     let elsewhere = &member.host.elsewhere;
     if elsewhere.trouble().is_some() {
         "; connections without a socket on this node are cut when their clients are moved to another node (farmctl cluster status)"
-    } else if elsewhere.has(&crate::node::service(service, protocol)) {
+    } else if elsewhere.has(&farm_traffic::service(service, protocol)) {
         "; no socket on this node serves it, so the filter remembers the connections that it accepted"
     } else {
         ""

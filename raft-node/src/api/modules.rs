@@ -10,6 +10,7 @@ use farm_core::state::ClusterState;
 use farm_host::syntax::{is_python, mistake};
 use farm_module::{Definition, Effect, FILES, Files, Finding, TEMPLATES, diff};
 use farm_proto::v1;
+use farm_supervisor::Verb;
 use futures::future::join_all;
 use tonic::{Code, Status};
 
@@ -17,7 +18,6 @@ use super::changes::{ask, done, named_or_all, refuse_foreign_holder};
 use super::files;
 use super::refuse::{self, invalid, status};
 use crate::member::Member;
-use crate::modules::Verb;
 
 pub(super) async fn apply(
     member: &Member,

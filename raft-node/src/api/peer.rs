@@ -3,6 +3,7 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use farm_consensus::{Caller, Handle, PeerHandler, ProposeError, Proposed, Proposer};
 use farm_core::Problem;
 use farm_core::command::{Body, Command};
 use farm_core::controller::{DrainState, Patience};
@@ -10,6 +11,7 @@ use farm_core::id::{Epoch, FeatureLevel, Leadership, NodeId};
 use farm_core::lease::{Ask, Expiry};
 use farm_core::model::{BucketSet, ModuleName, Node};
 use farm_core::time::BootTime;
+use farm_lease::HeardBy;
 use farm_proto::v1;
 use farm_wire::{Wire, WireError, problem_to_wire};
 use tokio::sync::{mpsc, watch};
@@ -17,14 +19,10 @@ use tonic::{Code, Status};
 
 use super::refuse::status;
 use crate::collect::Collector;
-use crate::drill;
 use crate::effects::Feedback;
-use crate::lease::{self, HeardBy};
 use crate::look::Mirror;
-use crate::modules;
-use crate::newcomer;
-use crate::raft::{Caller, Handle, PeerHandler, ProposeError, Proposed, Proposer};
 use crate::tiebreak::Trial;
+use crate::{drill, newcomer};
 
 /// How long an elector waits for an entry that it is asked about before it says that it has no fence for it.
 const FENCE_WAIT: Duration = Duration::from_millis(200);
@@ -67,7 +65,7 @@ impl Lost {
         let (state, electors) = (&snapshot.state, snapshot.state.electors.all());
         let id = state.nodes.values().find(|n| n.name == name && n.membership.stays())?.id;
         let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner).get(&id).map(|o| o.heard.at);
-        let silent = lease::now().since(heard.unwrap_or(self.since));
+        let silent = farm_lease::now().since(heard.unwrap_or(self.since));
         let votes = self.raft.role().borrow().voters.contains(&id);
         let tells = electors.contains(&self.me) && silent >= Patience::default().evict;
         (tells && !votes && !electors.contains(&id)).then_some(id)
@@ -136,7 +134,7 @@ impl PeerHandler for Serving {
     }
 
     async fn drain(&self, _: Caller, report: v1::DrainReport) -> Result<v1::DrainAck, Status> {
-        let at = lease::now();
+        let at = farm_lease::now();
         for module in report.modules {
             let state = DrainState {
                 epoch: Epoch(report.epoch),
@@ -204,7 +202,7 @@ impl PeerHandler for Serving {
     }
 
     async fn log(&self, _: Caller, request: v1::LogRequest) -> Result<v1::ModuleLogLines, Status> {
-        let lines = modules::log(&self.collector.config.data_dir, request).await;
+        let lines = farm_supervisor::log(&self.collector.config.data_dir, request).await;
         lines.map_err(|p| status(Code::Internal, &p))
     }
 }

@@ -1,10 +1,9 @@
 //! How a refusal travels: gRPC status with the fact as message and code and cure as metadata.
 
+use farm_consensus::{ProposeError, no_leader};
 use farm_core::Problem;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
-
-use crate::raft::{ProposeError, no_leader};
 
 /// Metadata key of the stable code.
 pub const CODE: &str = "farm-code";

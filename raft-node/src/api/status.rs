@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use farm_consensus::SILENT;
 use farm_core::condition::Absence;
 use farm_core::id::NodeId;
 use farm_core::lease::Timing;
@@ -13,6 +14,7 @@ use farm_core::state::ClusterState;
 use farm_core::time::Span;
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
+use farm_traffic::no_filter;
 use farm_wire::{Wire, maintenance_to_wire};
 use futures::future::join_all;
 use tokio_stream::StreamExt;
@@ -21,10 +23,7 @@ use tokio_stream::wrappers::IntervalStream;
 use super::reach::{self, Reached};
 use super::{Streamed, applications};
 use crate::daemon::Daemon;
-use crate::lease;
 use crate::member::Member;
-use crate::node::no_filter;
-use crate::raft::SILENT;
 
 /// Pace of `watch`: what a person can follow.
 const WATCH_EVERY: Duration = Duration::from_millis(250);
@@ -102,7 +101,8 @@ pub(crate) async fn of(member: &Member) -> v1::StatusResponse {
 /// Nodes that renewed their leases a moment ago, and answer no call: the log may not reach them either.
 fn unanswered(member: &Member, state: &ClusterState, looks: &Looks) -> Vec<v1::Condition> {
     let recently = Timing::of(state.profile).silence();
-    let renews = |id: NodeId| member.heard(id).is_some_and(|heard| lease::now().since(heard.at) < recently);
+    let renews =
+        |id: NodeId| member.heard(id).is_some_and(|heard| farm_lease::now().since(heard.at) < recently);
     let expected = |n: &&Node| n.membership == Membership::Member && state.restarting(n.id).is_none();
     let others = state.nodes.values().filter(|n| n.id != member.me && !looks.contains_key(&n.id));
     let silent = others.filter(expected).filter(|n| renews(n.id));
@@ -124,7 +124,7 @@ fn node(
     reach: Option<&Reachability>,
 ) -> v1::NodeStatus {
     let heard = member.heard(id);
-    let silent = heard.map(|h| lease::now().since(h.at));
+    let silent = heard.map(|h| farm_lease::now().since(h.at));
     let buckets = || state.modules.values().flat_map(|m| &m.assignment);
     v1::NodeStatus {
         node: state.nodes.get(&id).map(Wire::to_wire),

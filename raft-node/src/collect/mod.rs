@@ -7,23 +7,21 @@ mod redact;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use farm_consensus::Role;
 use farm_core::model::{BucketState, Module, ModuleName};
 use farm_core::state::{ClusterState, Snapshot};
 use farm_module::Files;
 use farm_proto::v1;
 use farm_telemetry::journal::{Journal, KEPT};
+use farm_traffic::counters;
 use farm_view::Stamped;
+pub use redact::redact;
 use serde::Serialize;
 use tokio::sync::watch;
 
 use crate::config::Config;
 use crate::doctor::Doctor;
 use crate::look::Mirror;
-use crate::modules;
-use crate::node::counters;
-use crate::raft::Role;
-
-pub use redact::redact;
 
 /// Bytes of a piece; of a longer one the end is told, which is the newest of a log.
 const PIECE_MAX: usize = 2 << 20;
@@ -118,7 +116,7 @@ impl Collector {
         let module = state.modules.get(&name).ok_or_else(gone)?;
         if piece == "log.txt" {
             let request = v1::LogRequest { module: name.0, last: LINES, ..v1::LogRequest::default() };
-            let log = modules::log(&self.config.data_dir, request).await.map_err(|p| p.fact)?;
+            let log = farm_supervisor::log(&self.config.data_dir, request).await.map_err(|p| p.fact)?;
             return Ok((log.lines.join("\n") + "\n").into_bytes());
         }
         let path = piece.strip_prefix("files/").ok_or_else(gone)?;

@@ -6,6 +6,7 @@ mod foresight;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
+use farm_consensus::no_leader;
 use farm_core::condition::{self, Absence, Condition, Since};
 use farm_core::id::NodeId;
 use farm_core::state::ClusterState;
@@ -13,9 +14,7 @@ use farm_core::time::BootTime;
 use farm_proto::v1;
 use farm_wire::condition;
 
-use crate::lease;
 use crate::member::Member;
-use crate::raft::no_leader;
 
 /// When each condition was first seen. The state has no clock, so the reader keeps the time.
 #[derive(Default)]
@@ -50,7 +49,7 @@ impl Dated {
 /// Everything that is not green.
 #[must_use]
 pub fn conditions(member: &Member, dated: &Dated) -> Vec<v1::Condition> {
-    let (snapshot, now) = (member.snapshot(), lease::now());
+    let (snapshot, now) = (member.snapshot(), farm_lease::now());
     let state = &snapshot.state;
     let others = state.nodes.keys().filter(|id| **id != member.me);
     let absent = others.filter_map(|id| Some((*id, member.absence(*id)?))).collect();

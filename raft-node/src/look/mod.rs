@@ -11,14 +11,12 @@ use farm_core::id::Incarnation;
 use farm_core::model::ModuleName;
 use farm_core::notice::Open;
 use farm_core::time::BootTime;
+use farm_lease::LeaseHandle;
 use farm_proto::v1;
 use farm_store::{DiskPressure, Gauge};
+use farm_supervisor::Modules;
+use farm_traffic::{Drains, HostView, Spreads};
 use farm_wire::condition;
-
-use crate::lease::{self, LeaseHandle};
-use crate::modules::Modules;
-use crate::node::{Drains, HostView, Spreads};
-
 pub use routers::Routers;
 pub use sight::{Seen, Sight};
 pub use told::Told;
@@ -75,7 +73,7 @@ impl Mirror {
         };
         let sight = self.sight.get();
         v1::LookResponse {
-            lease_left_ms: BootTime(self.lease.deadline()).since(lease::now()).as_millis(),
+            lease_left_ms: BootTime(self.lease.deadline()).since(farm_lease::now()).as_millis(),
             filter_ok: self.host.sound(),
             applied: self.lease.applied().0,
             feature_level: LEVEL.0,

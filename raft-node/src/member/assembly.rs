@@ -4,11 +4,18 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use farm_common::layout;
+use farm_consensus::Handle;
 use farm_core::Problem;
 use farm_core::apply::LEVEL;
 use farm_core::id::Incarnation;
+use farm_core::model::ModuleName;
 use farm_dataplane::realtime;
+use farm_lease::datagram::Sealer;
+use farm_lease::socket::{LeaseSockets, refused};
+use farm_lease::{HeardBy, LeaseHandle, Observation, Order};
 use farm_store::LogStore;
+use farm_traffic::{FilterHost, HostView};
+use futures::future::BoxFuture;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
@@ -17,12 +24,7 @@ use super::{Belonging, Setup};
 use crate::collect::Collector;
 use crate::config::Config;
 use crate::doctor::Doctor;
-use crate::lease::datagram::Sealer;
-use crate::lease::socket::{LeaseSockets, refused};
-use crate::lease::{self, HeardBy, LeaseHandle, Observation, Order};
 use crate::look::Mirror;
-use crate::node::FilterHost;
-use crate::raft::{self, Handle};
 use crate::secret::random;
 
 /// One for the driver, one for the follower, which may wait for nft.
@@ -32,7 +34,7 @@ pub(super) fn new_host(setup: &Setup) -> Result<FilterHost, Problem> {
     let Belonging { cluster, node } = setup.belonging;
     let identity =
         layout::Identity { cluster: cluster.0, node: node.0, layout: layout::LAYOUT_VERSION, reserved: 0 };
-    FilterHost::new(&setup.config, identity)
+    FilterHost::new(&setup.config.traffic(), identity)
         .map_err(|e| Problem::new("no_netlink", e.to_string(), "systemctl start farmd"))
 }
 
@@ -80,8 +82,8 @@ pub(super) fn start_lease(
 ) -> Result<(LeaseHandle, mpsc::Receiver<Observation>), Problem> {
     let sockets = LeaseSockets::bind(&setup.config.addresses, setup.config.ports.lease)?;
     let identity =
-        lease::Identity { cluster: setup.belonging.cluster, me: setup.belonging.node, incarnation };
-    lease::spawn(identity, setup.secret.lease_key(), sockets).map_err(|e| {
+        farm_lease::Identity { cluster: setup.belonging.cluster, me: setup.belonging.node, incarnation };
+    farm_lease::spawn(identity, setup.secret.lease_key(), sockets).map_err(|e| {
         Problem::new(
             "no_lease_thread",
             format!("cannot start the lease thread: {e}"),
@@ -92,7 +94,7 @@ pub(super) fn start_lease(
 
 pub(super) async fn start_raft(setup: &Setup, watch: Arc<Fencing>) -> Result<Handle, Problem> {
     let lease = watch.lease.clone();
-    let options = raft::Options {
+    let options = farm_consensus::Options {
         me: setup.belonging.node,
         cluster: setup.belonging.cluster,
         level: LEVEL,
@@ -102,6 +104,7 @@ pub(super) async fn start_raft(setup: &Setup, watch: Arc<Fencing>) -> Result<Han
         yields: setup.config.role == farm_core::model::Role::Witness,
         store: Arc::new(setup.store.clone()) as Arc<dyn LogStore>,
         watch,
+        on_thread_start: realtime::prefer,
         fatal: Arc::new(|reason| {
             // The lease closes what this process served; a half-working Raft must not keep it open.
             tracing::error!("{reason}");
@@ -114,7 +117,32 @@ pub(super) async fn start_raft(setup: &Setup, watch: Arc<Fencing>) -> Result<Han
     lease.give(Order::Generation(raft.gate().generation()));
     if let Some(own) = raft.gate().runs().own() {
         // Opened once: a daemon that joins anew has another thread.
-        let _ = lease.store.set(own.clone());
+        let own = own.clone();
+        let _ = lease.store.set(Box::new(move || own.mark()));
     }
     Ok(raft)
+}
+
+/// Connects the supervisor to the lease thread and to the virtual IPs.
+pub(super) struct ModuleNetwork {
+    pub lease: LeaseHandle,
+    pub host: Arc<HostView>,
+}
+
+impl farm_supervisor::Network for ModuleNetwork {
+    fn has_lease(&self) -> bool {
+        self.lease.lasts()
+    }
+
+    fn add_addresses<'a>(&'a self, module: &'a ModuleName) -> BoxFuture<'a, ()> {
+        Box::pin(self.host.hosted.prepare(module))
+    }
+
+    fn keep_addresses(&self, module: &ModuleName) {
+        self.host.hosted.add(module);
+    }
+
+    fn release_addresses(&self, module: &ModuleName) {
+        self.host.hosted.remove(module);
+    }
 }

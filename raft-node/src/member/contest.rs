@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use farm_consensus::{PeerClients, TakeOver};
 use farm_core::condition::Absence;
 use farm_core::id::{Decided, NodeId};
 use farm_core::lease::Timing;
@@ -15,14 +16,13 @@ use farm_core::tiebreak::{Mac, TieBreak};
 use farm_core::time::Span;
 use farm_host::router::{Place, Plain, Port};
 use farm_host::{Netlink, links};
+use farm_lease::{Order, PeerWatch};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 
 use super::Member;
-use crate::lease::Order;
-use crate::lease::contest::{Contest, Decision, Router};
-use crate::raft::{PeerClients, TakeOver};
 use crate::secret::random;
+use crate::tiebreak::watch::{Contest, Decision, Router};
 
 /// Interval between two checks of the links to the routers: an interface may come up late, be created again, or get another
 /// MAC address.
@@ -252,9 +252,9 @@ impl Member {
     }
 
     /// Neither the real-time thread nor the assignment of clients may wait for the kernel.
-    fn replace(&self, next: Option<Box<Contest>>) {
+    fn replace(&self, next: Option<Box<dyn PeerWatch>>) {
         let (back, former) = oneshot::channel();
-        self.lease.give(Order::Contest(next, back));
+        self.lease.give(Order::Watch(next, back));
         tokio::task::spawn(async move {
             if let Ok(Some(former)) = former.await {
                 tokio::task::spawn_blocking(move || drop(former));

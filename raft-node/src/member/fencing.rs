@@ -3,15 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use farm_consensus::LogWatch;
 use farm_core::command::{Command, Trait};
 use farm_core::id::EntryId;
 use farm_core::lease::AppliedFences;
 use farm_core::state::Snapshot;
+use farm_lease::{LeaseHandle, Order};
 use farm_telemetry::histogram::SharedHistogram;
 use tokio::sync::watch;
-
-use crate::lease::{LeaseHandle, Order};
-use crate::raft::LogWatch;
 
 /// Bounds in seconds: what a good disk takes, up to where a leader loses its lead.
 const FLUSHES: [f64; 12] = [0.0001, 0.0003, 0.001, 0.003, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 3.0];

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use farm_core::id::NodeId;
 use farm_core::lease::Timing;
+use farm_lease::now;
 
 use super::Member;
-use crate::lease::now;
 
 impl Member {
     /// Stands for election whenever it is this node's turn. Ends with Raft.

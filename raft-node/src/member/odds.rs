@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use farm_consensus::Denied;
 use farm_core::id::NodeId;
 use farm_core::state::Snapshot;
+use farm_lease::Order;
 use futures::future::join_all;
 
 use super::Member;
-use crate::lease::Order;
-use crate::raft::Denied;
 
 /// Between two tries to say it: a fraction of what a client notices.
 const SAY_AGAIN: Duration = Duration::from_millis(5);

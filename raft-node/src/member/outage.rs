@@ -14,7 +14,6 @@ use farm_core::time::BootTime;
 use farm_telemetry::journal::{Journal, KEPT, Record, now_ms};
 
 use super::Member;
-use crate::lease;
 
 /// Pace of the looks: how exact the length of an outage is.
 const LOOK: Duration = Duration::from_millis(100);
@@ -36,14 +35,14 @@ impl Member {
         let (lost, mut noted) = left_open(&self.journal, self.me);
         let mut leases = LeaseWatch::new(lost.is_some());
         let mut services = ServiceWatch::new(noted.keys().cloned().collect());
-        let mut loss = lost.map(|event| Loss { event, at: lease::now(), time_unix_ms: now_ms() });
+        let mut loss = lost.map(|event| Loss { event, at: farm_lease::now(), time_unix_ms: now_ms() });
         loop {
             let snapshot = self.snapshot();
             let look = self.look_at_lease(&snapshot.state);
             let (now, leased) = (look.now, look.deadline > look.now);
             for (at, change) in leases.look(look) {
                 let cause = loss.take().map(|loss| loss.event).unwrap_or_default();
-                let time_unix_ms = now_ms().saturating_sub(lease::now().since(at).as_millis());
+                let time_unix_ms = now_ms().saturating_sub(farm_lease::now().since(at).as_millis());
                 let event = self.note_change(time_unix_ms, &change, leased, &cause);
                 let is_lost = !matches!(change, Change::LeaseRegained { .. });
                 loss = is_lost.then_some(Loss { event, at, time_unix_ms });
@@ -73,7 +72,7 @@ impl Member {
     }
 
     fn look_at_lease(&self, state: &ClusterState) -> Look {
-        let now = lease::now();
+        let now = farm_lease::now();
         let silence = Timing::of(state.profile).silence();
         let heard = |node| node == self.me || self.heard(node).is_some_and(|h| now.since(h.at) <= silence);
         let missing: BTreeSet<NodeId> =

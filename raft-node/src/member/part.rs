@@ -1,5 +1,6 @@
 //! What a member asks of a node, be it itself or another: of its parts of modules, and what happened there.
 
+use farm_consensus::no_leader;
 use farm_core::Problem;
 use farm_core::condition::Absence;
 use farm_core::id::NodeId;
@@ -8,8 +9,6 @@ use farm_proto::v1;
 
 use super::Member;
 use crate::drill;
-use crate::modules;
-use crate::raft::no_leader;
 
 impl Member {
     /// Starts or stops `node`'s part of a module, or switches one of its checks.
@@ -90,7 +89,7 @@ impl Member {
     /// That it cannot be read, or does not answer.
     pub async fn applog(&self, node: NodeId, request: v1::LogRequest) -> Result<v1::ModuleLogLines, Problem> {
         if node == self.me {
-            return modules::log(&self.config.data_dir, request).await;
+            return farm_supervisor::log(&self.config.data_dir, request).await;
         }
         self.proposer.peers.log(node, request).await
     }

@@ -19,6 +19,7 @@ use farm_core::table::virtual_mac;
 use farm_host::links::{self, LinkInfo};
 use farm_host::reach::{Answer, Echoes, Request};
 use farm_host::{Mac, random};
+use farm_lease::Order;
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_wire::Wire;
@@ -27,7 +28,6 @@ use tokio::time::{Instant, sleep_until};
 use self::targets::{Place, Targets, Way, targets, trouble};
 use super::Member;
 use super::macs::event;
-use crate::lease::Order;
 use crate::look::Seen;
 
 /// The links are looked at again after so many renewals, also when no event came.

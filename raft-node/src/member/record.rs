@@ -8,7 +8,6 @@ use farm_telemetry::journal::{Journal, Record};
 use tokio::sync::watch;
 
 use super::Member;
-use crate::raft;
 
 impl Member {
     /// Writes what the log makes happen from now on into the journal of this node.
@@ -19,7 +18,7 @@ impl Member {
 
 async fn follow(
     me: NodeId,
-    mut events: tokio::sync::broadcast::Receiver<raft::Happened>,
+    mut events: tokio::sync::broadcast::Receiver<farm_consensus::Happened>,
     state: watch::Receiver<Arc<Snapshot>>,
     journal: Arc<Journal>,
 ) {
@@ -38,8 +37,8 @@ async fn follow(
     }
 }
 
-fn record(me: NodeId, happened: &raft::Happened, epoch: u64) -> Record {
-    let raft::Happened { entry, event, at_ms, late, .. } = happened;
+fn record(me: NodeId, happened: &farm_consensus::Happened, epoch: u64) -> Record {
+    let farm_consensus::Happened { entry, event, at_ms, late, .. } = happened;
     Record {
         id: format!("log-{}.{}", entry.index, happened.position),
         time_unix_ms: *at_ms,

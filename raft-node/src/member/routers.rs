@@ -7,10 +7,10 @@ use std::time::Duration;
 use farm_core::model::Role;
 use farm_core::state::ClusterState;
 use farm_host::check;
+use farm_supervisor::verdict;
 use futures::future::join_all;
 
 use super::Member;
-use crate::modules::verdict;
 
 /// Between two questions.
 const ASK_EVERY: Duration = Duration::from_secs(5);

@@ -15,10 +15,10 @@ use farm_core::tiebreak::start_alone::{Turn, Vigil};
 use farm_core::tiebreak::{Mac, START_ALONE_MIN, TieBreak};
 use farm_core::time::{BootTime, Span};
 use farm_host::router::{Heard, Port};
+use farm_lease::now;
 
 use super::Member;
 use super::contest::place;
-use crate::lease::now;
 
 /// Between two turns.
 const TURN: Duration = Duration::from_secs(1);

@@ -14,7 +14,6 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::api::{events, status};
 use crate::channels::{Late, Said};
-use crate::lease;
 use crate::member::Member;
 
 /// How often it is looked whether something is not green.
@@ -68,17 +67,17 @@ pub async fn run(member: Arc<Member>) {
             if !spoke {
                 notices.adopt(told_by_others(&member).await);
             }
-            notices.look(lease::now(), &open);
+            notices.look(farm_lease::now(), &open);
         } else {
             notices.listen(&open);
         }
         spoke = speaks;
-        if let Some(message) = notices.due(lease::now()) {
+        if let Some(message) = notices.due(farm_lease::now()) {
             tell(&member, &mut notices, &message, &mut late).await;
         }
-        if let Some(due) = late.take_if(|late| late.is_due(lease::now())) {
+        if let Some(due) = late.take_if(|late| late.is_due(farm_lease::now())) {
             let subject = due.subject().to_owned();
-            let (said, left) = due.again(lease::now()).await;
+            let (said, left) = due.again(farm_lease::now()).await;
             report(&member, &subject, &[said]);
             late = left;
         }
@@ -121,7 +120,7 @@ async fn tell(member: &Member, notices: &mut Notices, message: &Message, late: &
     let subject = message.subject(&cluster);
     let body = message.body(&member.config.name, &story.unwrap_or_default());
     let said = member.config.notify.deliver(&subject, &body).await;
-    let now = lease::now();
+    let now = farm_lease::now();
     // One successful channel is enough; the others do not get everything twice.
     if said.iter().any(|(_, told)| told.as_ref().err().is_none_or(|missed| !missed.wholly)) {
         notices.delivered(now, message);

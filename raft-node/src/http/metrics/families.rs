@@ -4,13 +4,13 @@
 use std::fmt::Error;
 
 use farm_proto::v1;
+use farm_traffic::Spread;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::registry::Unit;
 
 use super::sample::{Lease, Part, Raft, Sample, Seen};
 use super::table::{Family, Page};
-use crate::node::Spread;
 
 /// States of an application.
 const PLACES: [(v1::Place, &str); 3] =

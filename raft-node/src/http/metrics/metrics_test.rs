@@ -2,12 +2,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use farm_proto::v1;
+use farm_supervisor::Of;
 use farm_telemetry::histogram::Histogram;
+use farm_traffic::Spread;
+use sample::{Lease, Part, Raft, Seen};
 
 use super::*;
-use crate::modules::Of;
-use crate::node::Spread;
-use sample::{Lease, Part, Raft, Seen};
 
 const BOUNDS: [f64; 2] = [0.0, 0.5];
 

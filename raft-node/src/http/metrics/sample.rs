@@ -7,14 +7,13 @@ use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Phase};
 use farm_core::time::BootTime;
 use farm_proto::v1;
+use farm_supervisor::Of;
 use farm_telemetry::histogram::Histogram;
+use farm_traffic::Spread;
 
 use crate::api::{reach, status};
 use crate::http::ready;
-use crate::lease;
 use crate::member::Member;
-use crate::modules::Of;
-use crate::node::{self, Spread};
 
 /// This node at one moment.
 #[derive(Debug, Default)]
@@ -118,7 +117,7 @@ impl Seen {
         let snapshot = member.snapshot();
         let (state, look, role) = (&snapshot.state, member.look_here(), member.role());
         // Counters that cannot be read now are left out, as in `node counters`.
-        let packets = node::counters(&member.host).ok().flatten().unwrap_or_default();
+        let packets = farm_traffic::counters(&member.host).ok().flatten().unwrap_or_default();
         let mut conditions = BTreeMap::new();
         let looks = BTreeMap::from([(member.me, look.clone())]);
         // One node cannot know whether a check fails on every node.
@@ -153,7 +152,7 @@ impl Seen {
 impl Lease {
     fn of(member: &Member) -> Self {
         let readings = &member.lease.readings;
-        let left = BootTime(member.lease.deadline()).since(lease::now());
+        let left = BootTime(member.lease.deadline()).since(farm_lease::now());
         Self {
             left: std::time::Duration::from_nanos(left.0).as_secs_f64(),
             margins: readings.margins.read(),

@@ -8,8 +8,7 @@ use farm_core::model::{Link, Membership, Mode, Node, Role, VirtualIp};
 use farm_core::state::ClusterState;
 use farm_host::Mac;
 use farm_host::links::LinkInfo;
-
-use crate::node::is_local;
+use farm_traffic::is_local;
 
 /// A virtual IP on one of this node's links.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

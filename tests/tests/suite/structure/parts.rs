@@ -9,7 +9,7 @@ use super::{Source, architecture, sources};
 const FOLDER: &str = "raft-node/src/";
 /// What a part still imports although it does not stand below it. An entry that is not needed any more fails the test,
 /// so that the list only gets shorter.
-const EXCEPTIONS: [(&str, &[&str]); 12] = [
+const EXCEPTIONS: [(&str, &[&str]); 9] = [
     ("api", &["daemon", "member"]),
     ("http", &["api", "daemon", "member"]),
     ("backup", &["daemon", "member"]),
@@ -19,9 +19,6 @@ const EXCEPTIONS: [(&str, &[&str]); 12] = [
     ("rejoin", &["daemon", "member"]),
     ("restart", &["member"]),
     ("tiebreak", &["member"]),
-    ("modules", &["config"]),
-    ("node", &["config"]),
-    ("lease", &["raft"]),
 ];
 
 /// One path in the code that leads from a part of the daemon to another one.

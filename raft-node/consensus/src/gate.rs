@@ -1,0 +1,543 @@
+//! Authentication between nodes: cluster, generation and knowledge of the secret, checked on every message and every answer.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use farm_core::id::{ClusterId, FeatureLevel, Generation, NodeId};
+use farm_core::run::{Extent, Mark, Run};
+use tokio::sync::watch;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::{Code, Request, Status};
+
+use crate::runs::{Own, Runs};
+
+const CLUSTER: &str = "farm-cluster";
+const GENERATION: &str = "farm-generation";
+const NODE: &str = "farm-node";
+/// Which run of its store it is in.
+const RUN: &str = "farm-run";
+/// With what that run began.
+const BEGAN: &str = "farm-began";
+/// What its store holds for good by now.
+const HOLDS: &str = "farm-holds";
+/// The node that a message is for.
+const TO: &str = "farm-to";
+/// The newest run of that node that the sender has seen.
+const TO_RUN: &str = "farm-to-run";
+/// A run of that node that does not count for the sender.
+const NOT_RUN: &str = "farm-not-run";
+const LEVEL: &str = "farm-level";
+const PROOF: &str = "farm-proof";
+/// Stable code of a refusal, beside its text.
+const REFUSAL: &str = "farm-refusal";
+
+/// Why a message or answer is not accepted.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Denied {
+    /// The sender does not know the cluster's secret.
+    #[error("the peer has another secret than this node; copy the secret file from a member")]
+    WrongProof,
+    /// The sender belongs to another cluster.
+    #[error(
+        "the peer belongs to cluster {theirs}, this node to {ours}; remove its address here, or let it join this cluster"
+    )]
+    WrongCluster {
+        /// Its cluster.
+        theirs: String,
+        /// Ours.
+        ours: String,
+    },
+    /// The message is for another node, or the answer comes from another node than the one that was asked: a machine left
+    /// and rejoined under another id, or has the address of another one.
+    #[error(
+        "the message was for node {meant}, but this is node {ours}: another node has the address now, or the node has rejoined under a new id"
+    )]
+    WrongNode {
+        /// The node that the message is for.
+        meant: NodeId,
+        /// The node that received it.
+        ours: NodeId,
+    },
+    /// Votes and entries may be missing in the store of that node: another copy of it has run since, or runs.
+    #[error(
+        "the data directory of node {node} is a copy, or older than what the node had acknowledged: it may have forgotten what it agreed to"
+    )]
+    Copied {
+        /// The node.
+        node: NodeId,
+    },
+    /// A survivor has taken over since the sender was cut off.
+    #[error("the peer has generation {theirs}, this node has {ours}: the peer must rejoin")]
+    LowerGeneration {
+        /// Its generation.
+        theirs: Generation,
+        /// Ours.
+        ours: Generation,
+    },
+    /// A survivor has taken over since this node was cut off.
+    #[error("the peer has generation {theirs}, this node has {ours}: this node must rejoin")]
+    HigherGeneration {
+        /// Its generation.
+        theirs: Generation,
+        /// Ours.
+        ours: Generation,
+    },
+    /// A metadata field is missing or not readable.
+    #[error("{field} is missing or not readable; upgrade the peer")]
+    Unreadable {
+        /// The field.
+        field: &'static str,
+    },
+}
+
+impl Denied {
+    /// Stable name, for logs and tests.
+    #[must_use]
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::WrongProof => "wrong_proof",
+            Self::WrongCluster { .. } => "wrong_cluster",
+            Self::WrongNode { .. } => "wrong_node",
+            Self::Copied { .. } => "store_copied",
+            Self::LowerGeneration { .. } => "generation_lower",
+            Self::HigherGeneration { .. } => "generation_higher",
+            Self::Unreadable { .. } => "metadata_unreadable",
+        }
+    }
+
+    fn status(&self) -> Status {
+        let code = match self {
+            Self::WrongProof => Code::Unauthenticated,
+            Self::WrongCluster { .. }
+            | Self::WrongNode { .. }
+            | Self::Copied { .. }
+            | Self::LowerGeneration { .. }
+            | Self::HigherGeneration { .. } => Code::FailedPrecondition,
+            Self::Unreadable { .. } => Code::InvalidArgument,
+        };
+        let mut metadata = MetadataMap::new();
+        metadata.insert(REFUSAL, MetadataValue::from_static(self.code()));
+        Status::with_metadata(code, self.to_string(), metadata)
+    }
+}
+
+/// Stable code of a refusal by the peer's gate, if `status` is one.
+#[must_use]
+pub fn refusal(status: &Status) -> Option<&str> {
+    status.metadata().get(REFUSAL)?.to_str().ok()
+}
+
+/// The sender of an admitted message. `cluster` is set unless the sender is about to join.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Caller {
+    /// The sender; `None` before it is a member.
+    pub node: Option<NodeId>,
+    /// Newest feature level it knows.
+    pub level: FeatureLevel,
+    /// Whether it named this cluster (and generation).
+    pub member: bool,
+}
+
+/// What a node says of itself, and what it asks of others. Clones share the generation.
+#[derive(Clone)]
+pub struct Gate {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    me: Option<NodeId>,
+    cluster: Option<ClusterId>,
+    level: FeatureLevel,
+    proof: String,
+    generation: watch::Sender<Generation>,
+    runs: Runs,
+    trouble: watch::Sender<Option<Denied>>,
+    /// The address of a caller that showed a higher generation.
+    told_by: Mutex<Option<IpAddr>>,
+    /// The members that have checked this run of the own store, and accept it.
+    believers: watch::Sender<BTreeSet<NodeId>>,
+    /// Set while this node looks for a way to go on without its peer: no answer of Raft's leaves.
+    hushed: AtomicBool,
+    /// The same for one that started alone.
+    vigil: AtomicBool,
+    refused: AtomicU64,
+    /// The last entry of the log that was committed before this node had it, or before it started.
+    late: AtomicU64,
+}
+
+impl Gate {
+    /// For a member. `proof` is derived from the cluster secret; printable ASCII.
+    #[must_use]
+    pub fn new(
+        me: NodeId,
+        cluster: ClusterId,
+        level: FeatureLevel,
+        proof: String,
+        generation: Generation,
+        runs: Runs,
+    ) -> Self {
+        Self::with(Some(me), Some(cluster), level, proof, generation, runs)
+    }
+
+    /// For a node that asks to join: it names no cluster, and may call `Join` only.
+    #[must_use]
+    pub fn outsider(level: FeatureLevel, proof: String) -> Self {
+        Self::with(None, None, level, proof, Generation::default(), Runs::default())
+    }
+
+    fn with(
+        me: Option<NodeId>,
+        cluster: Option<ClusterId>,
+        level: FeatureLevel,
+        proof: String,
+        generation: Generation,
+        runs: Runs,
+    ) -> Self {
+        let (generation, _) = watch::channel(generation);
+        let (trouble, _) = watch::channel(None);
+        Self {
+            inner: Arc::new(Inner {
+                me,
+                cluster,
+                level,
+                proof,
+                generation,
+                runs,
+                trouble,
+                told_by: Mutex::default(),
+                believers: watch::Sender::default(),
+                hushed: AtomicBool::new(false),
+                vigil: AtomicBool::new(false),
+                refused: AtomicU64::new(0),
+                late: AtomicU64::new(0),
+            }),
+        }
+    }
+
+    /// The cluster; `None` for a node that asks to join.
+    #[must_use]
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.inner.cluster
+    }
+
+    /// The generation that is spoken for.
+    #[must_use]
+    pub fn generation(&self) -> Generation {
+        *self.inner.generation.borrow()
+    }
+
+    /// Speaks for `generation` from now on, if it is higher. It must be durable already.
+    pub(crate) fn raise(&self, generation: Generation) {
+        self.inner.generation.send_if_modified(|now| {
+            let higher = generation > *now;
+            if higher {
+                *now = generation;
+            }
+            higher
+        });
+    }
+
+    /// Others have applied the log up to `index` by now: this node applies it late.
+    pub(crate) fn catch_up_to(&self, index: u64) {
+        self.inner.late.fetch_max(index, Ordering::Relaxed);
+    }
+
+    /// Whether the entry with this index is applied later than by others, or again.
+    pub(crate) fn is_late(&self, index: u64) -> bool {
+        index <= self.inner.late.load(Ordering::Relaxed)
+    }
+
+    /// From now on (`true`) no answer of Raft's leaves this node. What a peer may count as kept here was in the log before.
+    pub fn hush(&self, hushed: bool) {
+        self.inner.hushed.store(hushed, Ordering::SeqCst);
+    }
+
+    /// As [`Gate::hush`], for a node that started alone and is about to serve; a contest that is not open changes nothing
+    /// about it.
+    pub fn keep_vigil(&self, hushed: bool) {
+        self.inner.vigil.store(hushed, Ordering::SeqCst);
+    }
+
+    /// Whether the answers of Raft are held back, because a tie-break is being decided.
+    #[must_use]
+    pub fn is_hushed(&self) -> bool {
+        self.inner.hushed.load(Ordering::SeqCst) || self.inner.vigil.load(Ordering::SeqCst)
+    }
+
+    /// The log of `node` has gone back in time while it ran: nothing that it says counts any more, and it is told.
+    pub(crate) fn disown(&self, node: NodeId) {
+        tracing::error!(%node, "the log of this node lost entries that it had acknowledged: it must rejoin");
+        self.inner.runs.disown(node);
+    }
+
+    /// The runs of the members' stores.
+    #[must_use]
+    pub fn runs(&self) -> &Runs {
+        &self.inner.runs
+    }
+
+    /// What a peer showed or said that keeps this node from taking part (a higher generation, a copied
+    /// store): it must close.
+    #[must_use]
+    pub fn trouble(&self) -> watch::Receiver<Option<Denied>> {
+        self.inner.trouble.subscribe()
+    }
+
+    /// The address from which a member of a higher generation has called. It may be one that this node did not know.
+    #[must_use]
+    pub fn told_by(&self) -> Option<IpAddr> {
+        *self.inner.told_by.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The members that have checked this run of the own store and accept it: they have called it by its number, or answered
+    /// it.
+    #[must_use]
+    pub fn believers(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+        self.inner.believers.subscribe()
+    }
+
+    /// Writes the identity of this node into the metadata of a message or answer.
+    pub(crate) fn stamp(&self, metadata: &mut MetadataMap) {
+        let inner = &self.inner;
+        let mut put = |key: &'static str, text: String| {
+            metadata.insert(key, text.parse().expect("hex, digits and the proof are printable ASCII"));
+        };
+        if let Some(cluster) = inner.cluster {
+            put(CLUSTER, hex(&cluster));
+            put(GENERATION, generation_text(self.generation()));
+        }
+        if let Some(me) = inner.me {
+            put(NODE, me.to_string());
+        }
+        if let Some(Mark { run, began, holds }) = inner.runs.own().map(Own::mark) {
+            put(RUN, run.to_string());
+            put(BEGAN, began.to_string());
+            put(HOLDS, holds.to_string());
+        }
+        put(LEVEL, inner.level.to_string());
+        put(PROOF, inner.proof.clone());
+    }
+
+    /// Judges the metadata of a message or answer.
+    ///
+    /// # Errors
+    /// [`Denied`]; a higher generation is also shown by [`Gate::trouble`].
+    pub(crate) fn check(&self, metadata: &MetadataMap) -> Result<Caller, Denied> {
+        self.check_call(metadata, None)
+    }
+
+    /// The same of a call that came `from` there.
+    fn check_call(&self, metadata: &MetadataMap, from: Option<SocketAddr>) -> Result<Caller, Denied> {
+        let verdict = self.judge(metadata);
+        if let Err(denied @ Denied::HigherGeneration { .. }) = &verdict {
+            if let Some(from) = from {
+                *self.inner.told_by.lock().unwrap_or_else(PoisonError::into_inner) = Some(from.ip());
+            }
+            self.inner.trouble.send_replace(Some(denied.clone()));
+        }
+        verdict
+    }
+
+    /// Judges the metadata of an answer to what was meant for `to`.
+    ///
+    /// # Errors
+    /// As [`Gate::check`], or [`Denied::WrongNode`].
+    pub(crate) fn check_answer(&self, to: Option<NodeId>, metadata: &MetadataMap) -> Result<(), Denied> {
+        let caller = self.check(metadata)?;
+        same_node(to, caller.node)?;
+        // What was asked named the own run.
+        self.believed(&caller);
+        Ok(())
+    }
+
+    /// The answer to a refused caller. A caller that knows the secret is also told which generation it met.
+    fn refuse(&self, denied: &Denied) -> Status {
+        let mut status = denied.status();
+        match denied {
+            Denied::WrongProof => {}
+            Denied::WrongCluster { .. }
+            | Denied::WrongNode { .. }
+            | Denied::Copied { .. }
+            | Denied::LowerGeneration { .. }
+            | Denied::HigherGeneration { .. }
+            | Denied::Unreadable { .. } => self.stamp(status.metadata_mut()),
+        }
+        status
+    }
+
+    /// A refused peer comes back every 50 ms: the 1st, 2nd, 4th, 8th ... refusal is logged.
+    fn log_refused(&self, denied: &Denied, from: Option<SocketAddr>) {
+        let count = self.inner.refused.fetch_add(1, Ordering::Relaxed) + 1;
+        if count.is_power_of_two() {
+            tracing::warn!(code = denied.code(), ?from, count, "the peer was refused: {denied}");
+        }
+    }
+
+    fn judge(&self, metadata: &MetadataMap) -> Result<Caller, Denied> {
+        let proof = text(metadata, PROOF)?.ok_or(Denied::WrongProof)?;
+        // Compared as hashes: in a time that does not depend on where they differ.
+        if blake3::hash(proof.as_bytes()) != blake3::hash(self.inner.proof.as_bytes()) {
+            return Err(Denied::WrongProof);
+        }
+        let level = number(metadata, LEVEL)?.and_then(|n| u32::try_from(n).ok());
+        let node = number(metadata, NODE)?.map(NodeId);
+        let member = self.judge_cluster(metadata)?;
+        if let Some(node) = node.filter(|_| member) {
+            self.judge_run(node, metadata)?;
+        }
+        Ok(Caller { node, level: FeatureLevel(level.ok_or(Denied::Unreadable { field: LEVEL })?), member })
+    }
+
+    /// Older builds do not say it.
+    fn judge_run(&self, node: NodeId, metadata: &MetadataMap) -> Result<(), Denied> {
+        let Some(run) = text(metadata, RUN)? else { return Ok(()) };
+        let run = run.parse().map_err(|()| Denied::Unreadable { field: RUN })?;
+        let extent = |field: &'static str| {
+            let extent = text(metadata, field)?.map(str::parse::<Extent>).transpose();
+            extent.map_err(|()| Denied::Unreadable { field })
+        };
+        let (me, runs) = (self.inner.me, &self.inner.runs);
+        let admitted = match (extent(BEGAN)?, extent(HOLDS)?) {
+            (Some(began), Some(holds)) => runs.hear(me, node, &Mark { run, began, holds }),
+            (began, _) => runs.admits(me, node, run, began),
+        };
+        if admitted { Ok(()) } else { Err(Denied::Copied { node }) }
+    }
+
+    /// The sender has seen another copy of this node's store, or more in it than there is: nothing that this one agreed to
+    /// would count.
+    fn is_meant(&self, caller: &Caller, metadata: &MetadataMap) -> Result<(), Denied> {
+        let run = |field: &'static str| {
+            let run = text(metadata, field)?.map(str::parse::<Run>).transpose();
+            run.map_err(|()| Denied::Unreadable { field })
+        };
+        let (newest, refused) = (run(TO_RUN)?, run(NOT_RUN)?);
+        let (Some(node), Some(own)) = (self.inner.me, self.inner.runs.own().map(|own| own.mark().run)) else {
+            return Ok(());
+        };
+        let replaced = newest.is_some_and(|run| run != own && run.number >= own.number);
+        if replaced || refused == Some(own) {
+            self.inner.trouble.send_replace(Some(Denied::Copied { node }));
+            return Err(Denied::Copied { node });
+        }
+        if newest == Some(own) {
+            self.believed(caller);
+        }
+        Ok(())
+    }
+
+    /// It has judged this run, and has not refused it.
+    fn believed(&self, by: &Caller) {
+        if let Some(node) = by.node.filter(|_| by.member) {
+            self.inner.believers.send_if_modified(|believers| believers.insert(node));
+        }
+    }
+
+    /// A peer that belongs to this cluster has refused this node, with that code.
+    pub(crate) fn refused(&self, code: &str, metadata: &MetadataMap) {
+        // What matters of it, a higher generation, is kept.
+        let known = self.check(metadata).is_ok_and(|peer| peer.member);
+        let Some(node) = self.inner.me.filter(|_| known) else { return };
+        let copied = Denied::Copied { node };
+        if code == copied.code() {
+            self.inner.trouble.send_replace(Some(copied));
+        }
+    }
+
+    fn judge_cluster(&self, metadata: &MetadataMap) -> Result<bool, Denied> {
+        let (Some(ours), Some(theirs)) = (self.inner.cluster.as_ref().map(hex), text(metadata, CLUSTER)?)
+        else {
+            // One of the two is about to join.
+            return Ok(false);
+        };
+        if ours != theirs {
+            return Err(Denied::WrongCluster { theirs: theirs.to_owned(), ours });
+        }
+        let theirs = text(metadata, GENERATION)?.and_then(parse_generation);
+        same_generation(self.generation(), theirs.ok_or(Denied::Unreadable { field: GENERATION })?)?;
+        Ok(true)
+    }
+}
+
+fn same_generation(ours: Generation, theirs: Generation) -> Result<(), Denied> {
+    match theirs.cmp(&ours) {
+        std::cmp::Ordering::Less => Err(Denied::LowerGeneration { theirs, ours }),
+        std::cmp::Ordering::Greater => Err(Denied::HigherGeneration { theirs, ours }),
+        std::cmp::Ordering::Equal => Ok(()),
+    }
+}
+
+impl Interceptor for Gate {
+    /// On a server: admits or refuses. [`Caller`] is added to the extensions of what is admitted.
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        let admitted = self.check_call(request.metadata(), request.remote_addr()).and_then(|caller| {
+            let meant = number(request.metadata(), TO)?.map(NodeId);
+            same_node(meant, self.inner.me)?;
+            self.is_meant(&caller, request.metadata()).map(|()| caller)
+        });
+        let caller = admitted.map_err(|denied| {
+            self.log_refused(&denied, request.remote_addr());
+            self.refuse(&denied)
+        })?;
+        request.extensions_mut().insert(caller);
+        Ok(request)
+    }
+}
+
+/// A message without an addressee is for any node.
+fn same_node(meant: Option<NodeId>, ours: Option<NodeId>) -> Result<(), Denied> {
+    match (meant, ours) {
+        (Some(meant), Some(ours)) if meant != ours => Err(Denied::WrongNode { meant, ours }),
+        _ => Ok(()),
+    }
+}
+
+/// On a client: adds the identity of this node, and the node that is meant.
+#[derive(Clone)]
+pub struct Stamp {
+    pub(crate) gate: Gate,
+    pub(crate) to: Option<NodeId>,
+}
+
+impl Interceptor for Stamp {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        self.gate.stamp(request.metadata_mut());
+        if let Some(to) = self.to {
+            request.metadata_mut().insert(TO, MetadataValue::from(to.0));
+            let runs = &self.gate.inner.runs;
+            for (key, run) in [(TO_RUN, runs.newest(to)), (NOT_RUN, runs.lacking(to))] {
+                let text = run.map(|run| run.to_string().parse().expect("digits are printable ASCII"));
+                text.and_then(|text| request.metadata_mut().insert(key, text));
+            }
+        }
+        Ok(request)
+    }
+}
+
+fn text<'a>(metadata: &'a MetadataMap, key: &'static str) -> Result<Option<&'a str>, Denied> {
+    metadata.get(key).map(|v| v.to_str().map_err(|_| Denied::Unreadable { field: key })).transpose()
+}
+
+fn number(metadata: &MetadataMap, key: &'static str) -> Result<Option<u64>, Denied> {
+    text(metadata, key)?.map(|t| t.parse().map_err(|_| Denied::Unreadable { field: key })).transpose()
+}
+
+fn hex(cluster: &ClusterId) -> String {
+    cluster.0.iter().map(|b| format!("{b:02x}")).collect()
+}
+
+fn generation_text(g: Generation) -> String {
+    format!("{}.{}.{}.{:x}", g.number, g.lonely, g.survivor.0, g.nonce)
+}
+
+fn parse_generation(text: &str) -> Option<Generation> {
+    let mut parts = text.splitn(4, '.');
+    let number = parts.next()?.parse().ok()?;
+    let lonely = parts.next()?.parse().ok()?;
+    let survivor = NodeId(parts.next()?.parse().ok()?);
+    let nonce = u64::from_str_radix(parts.next()?, 16).ok()?;
+    Some(Generation { number, lonely, survivor, nonce })
+}

@@ -1,0 +1,301 @@
+//! openraft's way to the peers.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use farm_core::id::NodeId;
+use farm_proto::v1;
+use farm_wire::WireError;
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::network::v2::RaftNetworkV2;
+use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+
+use crate::codec::{RaftWire, transfer_from_wire};
+use crate::gate::Gate;
+use crate::link::{CallError, Client, Link};
+use crate::machine::Published;
+use crate::store::Kept;
+use crate::takeover::Overruled;
+use crate::types::{Endpoint, RaftSnapshot, Types, Vote};
+
+/// Between two tries to reach a peer that does not answer: short, so that one that comes back is used at once.
+const BACKOFF: Duration = Duration::from_millis(50);
+/// Part of a snapshot per message.
+const CHUNK: usize = 256 << 10;
+
+/// Makes the connections.
+pub(crate) struct Network {
+    pub(crate) me: u64,
+    pub(crate) gate: Gate,
+    /// How long an append with entries may take. openraft offers the heartbeat interval, which a slow fsync of the
+    /// follower exceeds; each miss sends all entries again.
+    pub(crate) append_timeout: Duration,
+    /// The state, which knows where a member is now.
+    pub(crate) published: Published,
+    /// The node that this node votes for itself.
+    pub(crate) overruled: Overruled,
+    /// How far each log has come.
+    pub(crate) matched: Matched,
+    /// How far this node's own one is durable.
+    pub(crate) kept: Kept,
+}
+
+/// How far the log of each peer is known to be this leader's, under the vote that this leader sent by. Within one
+/// leadership that cannot shrink: a peer that says otherwise has lost what it had acknowledged, and Raft must not be told,
+/// which takes it for a fault of its own and ends.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Matched(Arc<Mutex<BTreeMap<u64, (Vote, u64)>>>);
+
+impl Matched {
+    /// `node` has all up to `index`.
+    fn reached(&self, node: u64, vote: &Vote, index: u64) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = all.entry(node).or_insert((*vote, index));
+        *known = if known.0 == *vote { (*vote, known.1.max(index)) } else { (*vote, index) };
+    }
+
+    /// Whether `node` has said that it has the entry at `index`.
+    fn has_reached(&self, node: u64, vote: &Vote, index: u64) -> bool {
+        // A panic elsewhere leaves the map whole.
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.get(&node).is_some_and(|known| known.0 == *vote && index <= known.1)
+    }
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = PeerNetwork;
+
+    // Heartbeats and snapshots get connections of their own from this, too (openraft asks once for each).
+    async fn new_client(&mut self, target: u64, endpoint: &Endpoint) -> PeerNetwork {
+        PeerNetwork {
+            me: self.me,
+            target,
+            link: Link::new(self.gate.clone(), Some(NodeId(target)), endpoint.clone()),
+            joined_at: endpoint.clone(),
+            append_timeout: self.append_timeout,
+            published: self.published.clone(),
+            overruled: self.overruled.clone(),
+            matched: self.matched.clone(),
+            kept: self.kept.clone(),
+        }
+    }
+}
+
+/// One connection of openraft to one peer.
+pub(crate) struct PeerNetwork {
+    me: u64,
+    target: u64,
+    link: Link,
+    /// Where the peer was when it joined: all that Raft's own membership knows.
+    joined_at: Endpoint,
+    append_timeout: Duration,
+    published: Published,
+    overruled: Overruled,
+    matched: Matched,
+    kept: Kept,
+}
+
+impl PeerNetwork {
+    /// One call to where the peer is now.
+    async fn call<T, F, Fut>(&mut self, timeout: Duration, call: F) -> Result<T, CallError>
+    where
+        F: FnOnce(Client) -> Fut,
+        Fut: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    {
+        let now = self.published.state.borrow().state.nodes.get(&NodeId(self.target)).map(Endpoint::of);
+        // A mistyped address must not cost the majority that it takes to correct it.
+        self.link.redirect(&now.unwrap_or_default().or(&self.joined_at));
+        self.link.call(timeout, call).await
+    }
+
+    fn failed(&self, action: RPCTypes, error: &CallError) -> RPCError<Types> {
+        tracing::debug!(target = self.target, ?action, "{error}");
+        match error {
+            CallError::Timeout { after, .. } => {
+                RPCError::Timeout(Timeout { action, id: self.me, target: self.target, timeout: *after })
+            }
+            CallError::Unreachable { .. }
+            | CallError::NoAddress
+            | CallError::Refused { .. }
+            | CallError::Answer { .. } => RPCError::Unreachable(Unreachable::new(error)),
+            CallError::Status { .. } => RPCError::Network(NetworkError::new(error)),
+        }
+    }
+}
+
+fn garbled(error: WireError) -> RPCError<Types> {
+    RPCError::Unreachable(Unreachable::new(&error))
+}
+
+/// What the peer itself is asked.
+impl PeerNetwork {
+    async fn ask_to_append(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let beat = request.entries.is_empty();
+        let timeout = if beat { option.soft_ttl() } else { self.append_timeout };
+        let (vote, from) = (request.vote, request.prev_log_id.map(|id| id.index));
+        let last = request.entries.last().map(|entry| entry.log_id.index).or(from);
+        let message = request.to_wire();
+        let answer = self.call(timeout, |mut c| async move { c.append(message).await }).await;
+        let answer = answer.map_err(|e| self.failed(RPCTypes::AppendEntries, &e))?;
+        if self.link.gate().is_hushed() {
+            // While this node decides whether to continue without its peer, no answer of the peer may count: a change of
+            // voters or electors could be committed after this node has checked its own log.
+            let error = io::Error::other("this node is deciding whether to continue alone");
+            return Err(RPCError::Unreachable(Unreachable::new(&error)));
+        }
+        let answer = AppendEntriesResponse::from_wire(answer).map_err(garbled)?;
+        let reached = match &answer {
+            AppendEntriesResponse::Success => last,
+            AppendEntriesResponse::PartialSuccess(matching) => matching.map(|id| id.index),
+            AppendEntriesResponse::Conflict => {
+                if from.is_some_and(|index| self.matched.has_reached(self.target, &vote, index)) {
+                    self.link.gate().disown(NodeId(self.target));
+                    let error = io::Error::other("its log lost entries that it had acknowledged");
+                    return Err(RPCError::Unreachable(Unreachable::new(&error)));
+                }
+                None
+            }
+            AppendEntriesResponse::HigherVote(_) => None,
+        };
+        if let Some(index) = reached {
+            self.matched.reached(self.target, &vote, index);
+        }
+        Ok(answer)
+    }
+
+    /// For its vote, or whether it would give it.
+    async fn ask_to_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+        pre_vote: bool,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let message = request.to_wire();
+        let call = |mut c: Client| async move {
+            if pre_vote { c.pre_vote(message).await } else { c.vote(message).await }
+        };
+        let answer = self.call(option.soft_ttl(), call).await;
+        VoteResponse::from_wire(answer.map_err(|e| self.failed(RPCTypes::Vote, &e))?).map_err(garbled)
+    }
+
+    /// This node gives the vote of one that it overrules to itself.
+    async fn obtain_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+        pre_vote: bool,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let (overruled, target) = (self.overruled.clone(), NodeId(self.target));
+        let own = ready(Ok(VoteResponse::new(request.vote, None, true)));
+        overruled.answer_for(target, own, self.ask_to_vote(request, option, pre_vote)).await
+    }
+
+    async fn send_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: RaftSnapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let chunks = futures::stream::iter(chunks(&vote, snapshot));
+        let call = self.call(option.soft_ttl(), |mut c| async move { c.snapshot(chunks).await });
+        let answer = tokio::select! {
+            answer = call => answer,
+            closed = cancel => return Err(closed.into()),
+        };
+        let answer = answer.map_err(|e| self.failed(RPCTypes::InstallSnapshot, &e))?;
+        Ok(SnapshotResponse::from_wire(answer).map_err(garbled)?)
+    }
+}
+
+/// What is asked of a peer that this node overrules, this node answers: it has kept what it sends, and votes for itself.
+impl RaftNetworkV2<Types> for PeerNetwork {
+    type SnapshotData = Vec<u8>;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let (overruled, target, kept) = (self.overruled.clone(), NodeId(self.target), self.kept.clone());
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let own = async {
+            // Two of three that this node answers for would be a majority before anything is on a disk.
+            kept.reaches(last.map_or(0, |id| id.index)).await;
+            Ok(AppendEntriesResponse::Success)
+        };
+        overruled.answer_for(target, own, self.ask_to_append(request, option)).await
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.obtain_vote(request, option, false).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.obtain_vote(request, option, true).await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: RaftSnapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let (overruled, target) = (self.overruled.clone(), NodeId(self.target));
+        let own = ready(Ok(SnapshotResponse::new(vote)));
+        overruled.answer_for(target, own, self.send_snapshot(vote, snapshot, cancel, option)).await
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let message = request.to_wire();
+        let answer =
+            self.call(option.soft_ttl(), |mut c| async move { c.transfer_leader(message).await }).await;
+        let answer = answer.map_err(|e| self.failed(RPCTypes::TransferLeader, &e))?;
+        transfer_from_wire(answer, &request).map_err(garbled)
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(BACKOFF)))
+    }
+}
+
+/// The first chunk carries vote and description, every chunk a part of the data. An empty snapshot is one chunk.
+fn chunks(vote: &Vote, snapshot: RaftSnapshot) -> impl Iterator<Item = v1::SnapshotChunk> + Send + use<> {
+    let head = v1::SnapshotChunk {
+        vote: Some(vote.to_wire()),
+        meta: Some(snapshot.meta.to_wire()),
+        data: prost::bytes::Bytes::new(),
+    };
+    let data = prost::bytes::Bytes::from(snapshot.snapshot);
+    let starts = (0..data.len()).step_by(CHUNK);
+    let rest = starts.map(move |at| v1::SnapshotChunk {
+        vote: None,
+        meta: None,
+        data: data.slice(at..data.len().min(at + CHUNK)),
+    });
+    std::iter::once(head).chain(rest)
+}

@@ -1,0 +1,346 @@
+//! Calls to other nodes besides Raft itself: propose, join, expiry reports, drain reports.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use farm_core::Problem;
+use farm_core::apply::LEVEL;
+use farm_core::command::Command;
+use farm_core::controller::DrainState;
+use farm_core::id::{Epoch, NodeId};
+use farm_core::lease::{Ask, Expiry};
+use farm_core::model::{ModuleName, Node};
+use farm_core::state::Snapshot;
+use farm_core::time::Span;
+use farm_proto::v1;
+use farm_wire::{Wire, problem_from_wire, problem_to_wire};
+use tokio::sync::watch;
+use tonic::{Code, Response, Status};
+
+use crate::{Applied, CallError, Client, Denied, Endpoint, Gate, Link};
+
+/// A newcomer waits this long for the member it asks, which may have to find the leader first.
+const JOIN_WAIT: Duration = Duration::from_secs(15);
+/// A forwarded command waits this long for its commit; then its fate is unknown to the caller.
+const PROPOSE_WAIT: Duration = Duration::from_secs(5);
+/// An elector that does not answer within this is asked again; it covers the elector's own wait for the entry.
+const ASK_WAIT: Duration = Duration::from_millis(300);
+
+/// A node that does not say within this how it is is shown without: a person waits for the answer.
+const LOOK_WAIT: Duration = Duration::from_millis(250);
+
+/// A node that does not do within this what its part of a module is asked for is one that does not answer.
+const CONTROL_WAIT: Duration = Duration::from_secs(2);
+/// A part of a module that has just been applied may still be on its way to a busy node's disk.
+const PART_WAIT: Duration = Duration::from_secs(8);
+/// A contest that is tried lasts as long as a real one, which may have to be learnt of first.
+const TRIAL_WAIT: Duration = Duration::from_secs(5);
+
+/// A node that is examined looks at its machine and at every peer, each for a bounded time; these add up to less.
+const EXAMINE_WAIT: Duration = Duration::from_secs(20);
+
+/// What came of a command.
+#[derive(Clone, Debug)]
+pub struct Proposed {
+    /// Index of its entry.
+    pub index: u64,
+    /// Epoch after it; 0 when it changed nothing.
+    pub epoch: Epoch,
+    /// The node that it admitted.
+    pub node: Option<NodeId>,
+    /// Set when it changed nothing.
+    pub refused: Option<Problem>,
+}
+
+impl Proposed {
+    /// Not even tried.
+    #[must_use]
+    pub fn refused(why: Problem) -> Self {
+        Self { index: 0, epoch: Epoch(0), node: None, refused: Some(why) }
+    }
+
+    fn from_wire(answer: v1::ProposeResponse) -> Self {
+        let refused = answer.refused.map(problem_from_wire);
+        let node = (answer.node != 0).then_some(NodeId(answer.node));
+        Self { index: answer.index, epoch: Epoch(answer.epoch), node, refused }
+    }
+
+    /// The answer to a forwarded command.
+    #[must_use]
+    pub fn into_wire(self) -> v1::ProposeResponse {
+        v1::ProposeResponse {
+            index: self.index,
+            epoch: self.epoch.0,
+            node: self.node.map_or(0, |n| n.0),
+            refused: self.refused.map(problem_to_wire),
+        }
+    }
+}
+
+impl From<&Applied> for Proposed {
+    fn from(applied: &Applied) -> Self {
+        let done = applied.outcome.result.as_ref().ok();
+        Self {
+            index: applied.entry.index,
+            epoch: done.map_or(Epoch(0), |done| done.epoch),
+            node: done.and_then(|done| done.node),
+            refused: applied.outcome.refusal().cloned(),
+        }
+    }
+}
+
+/// Whether a failed call to the leader certainly left nothing in the log.
+#[must_use]
+pub fn surely_not_proposed(error: &CallError) -> bool {
+    match error {
+        CallError::NoAddress | CallError::Refused { .. } => true,
+        CallError::Status { status, .. } => status.code() == Code::FailedPrecondition,
+        CallError::Timeout { .. } | CallError::Unreachable { .. } | CallError::Answer { .. } => false,
+    }
+}
+
+/// What a call is for. Each has its own connection, so that a slow one never holds up another kind.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Purpose {
+    Propose,
+    Expiry,
+    Drain,
+    Look,
+    Modules,
+    Examine,
+}
+
+/// Connections to the other members, made when first used.
+#[derive(Clone)]
+pub struct PeerClients {
+    gate: Gate,
+    state: watch::Receiver<Arc<Snapshot>>,
+    links: Arc<Mutex<Links>>,
+}
+
+type Links = BTreeMap<(NodeId, Purpose), Arc<tokio::sync::Mutex<Link>>>;
+
+impl PeerClients {
+    /// Finds members in `state`.
+    #[must_use]
+    pub fn new(gate: Gate, state: watch::Receiver<Arc<Snapshot>>) -> Self {
+        Self { gate, state, links: Arc::default() }
+    }
+
+    /// One call to where `node` is now.
+    async fn call<T, F, Fut>(&self, to: (NodeId, Purpose), wait: Duration, call: F) -> Result<T, CallError>
+    where
+        F: FnOnce(Client) -> Fut,
+        Fut: Future<Output = Result<Response<T>, Status>>,
+    {
+        let link = self.link(to);
+        let mut link = link.lock().await;
+        let now = self.state.borrow().state.nodes.get(&to.0).map(Endpoint::of);
+        link.redirect(&now.unwrap_or_default());
+        link.call(wait, call).await
+    }
+
+    fn link(&self, to: (NodeId, Purpose)) -> Arc<tokio::sync::Mutex<Link>> {
+        // A panic while the map was held leaves it whole: inserting is one step.
+        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let link = || Link::new(self.gate.clone(), Some(to.0), Endpoint::default());
+        let fresh = || Arc::new(tokio::sync::Mutex::new(link()));
+        links.entry(to).or_insert_with(fresh).clone()
+    }
+
+    /// Asks `elector`; `None` when it does not answer.
+    pub async fn expiry(&self, elector: NodeId, ask: Ask) -> Option<Expiry> {
+        let request = v1::ExpiryRequest {
+            entry: Some(ask.entry.to_wire()),
+            node: ask.node.0,
+            leader_term: ask.leadership.term,
+            leader: ask.leadership.leader.0,
+        };
+        let call = |mut client: Client| async move { client.expiry(request).await };
+        let answer: v1::ExpiryResponse = self.call((elector, Purpose::Expiry), ASK_WAIT, call).await.ok()?;
+        Some(match answer.result? {
+            v1::expiry_response::Result::RemainingNs(ns) => Expiry::Remaining(Span(ns)),
+            v1::expiry_response::Result::NotFenced(_) => Expiry::NotFenced,
+        })
+    }
+
+    /// Hands `command` to the leader.
+    ///
+    /// # Errors
+    /// When the leader does not answer, or is none any more: the command's fate is then unknown.
+    pub async fn propose(&self, leader: NodeId, command: &Command) -> Result<Proposed, CallError> {
+        let request = v1::ProposeRequest { command: Some(command.to_wire()) };
+        let call = |mut client: Client| async move { client.propose(request).await };
+        let answer: v1::ProposeResponse = self.call((leader, Purpose::Propose), PROPOSE_WAIT, call).await?;
+        Ok(Proposed::from_wire(answer))
+    }
+
+    /// Tells the leader about this node's sockets; what is lost is repeated by the next survey.
+    pub async fn drain(&self, leader: NodeId, me: NodeId, module: &ModuleName, state: &DrainState) {
+        let drain = v1::ModuleDrain {
+            module: module.0.clone(),
+            requests: state.requests.as_bytes().to_vec().into(),
+            established: state.established.as_bytes().to_vec().into(),
+            datagrams: state.datagrams.as_bytes().to_vec().into(),
+            sockets: state.sockets,
+        };
+        let report = v1::DrainReport { node: me.0, epoch: state.epoch.0, modules: vec![drain] };
+        let call = |mut client: Client| async move { client.drain(report).await };
+        let sent: Result<v1::DrainAck, CallError> = self.call((leader, Purpose::Drain), ASK_WAIT, call).await;
+        if let Err(error) = sent {
+            tracing::debug!(%error, "drain report not delivered");
+        }
+    }
+}
+
+impl PeerClients {
+    /// Asks `node` how it is; `None` when it does not answer at once.
+    pub async fn look(&self, node: NodeId) -> Option<v1::LookResponse> {
+        let call = |mut client: Client| async move { client.look(v1::LookRequest {}).await };
+        self.call((node, Purpose::Look), LOOK_WAIT, call).await.ok()
+    }
+
+    /// Starts or stops `node`'s part of a module.
+    ///
+    /// # Errors
+    /// Its refusal, or `node_silent`.
+    pub async fn control(&self, node: NodeId, request: v1::ControlRequest) -> Result<(), Problem> {
+        let call = |mut client: Client| async move { client.control(request).await };
+        let answer = self.call((node, Purpose::Modules), PART_WAIT, call).await;
+        granted(answer.map_err(|error| silent(&error))?.refused)
+    }
+
+    /// Asks the leader for a drill.
+    ///
+    /// # Errors
+    /// Its refusal, or `node_silent`.
+    pub async fn drill(
+        &self,
+        leader: NodeId,
+        request: v1::DrillRequest,
+    ) -> Result<v1::DrillResponse, Problem> {
+        let call = |mut client: Client| async move { client.drill(request).await };
+        let answer = self.call((leader, Purpose::Modules), CONTROL_WAIT, call).await;
+        let v1::PeerDrillResponse { drill, refused } = answer.map_err(|error| silent(&error))?;
+        granted(refused).map(|()| drill.unwrap_or_default())
+    }
+
+    /// Freezes the daemon of `node`.
+    ///
+    /// # Errors
+    /// Its refusal, or `node_silent`.
+    pub async fn pause(&self, node: NodeId, request: v1::PauseRequest) -> Result<(), Problem> {
+        let call = |mut client: Client| async move { client.pause(request).await };
+        let answer = self.call((node, Purpose::Modules), CONTROL_WAIT, call).await;
+        granted(answer.map_err(|error| silent(&error))?.refused)
+    }
+
+    /// The last events of `node`.
+    ///
+    /// # Errors
+    /// `node_silent`.
+    pub async fn tail(&self, node: NodeId, last: u64) -> Result<Vec<v1::Event>, Problem> {
+        let request = v1::TailRequest { last };
+        let call = |mut client: Client| async move { client.tail(request).await };
+        let answer = self.call((node, Purpose::Modules), CONTROL_WAIT, call).await;
+        answer.map(|tail| tail.events).map_err(|error| silent(&error))
+    }
+
+    /// What keeps `node` from working well.
+    ///
+    /// # Errors
+    /// `node_silent`.
+    pub async fn examine(&self, node: NodeId) -> Result<v1::ExamineResponse, Problem> {
+        let call = |mut client: Client| async move { client.examine(v1::ExamineRequest {}).await };
+        let ask = || self.call((node, Purpose::Examine), EXAMINE_WAIT, call);
+        let answer = match ask().await {
+            // It takes seconds, in which a connection may break; and another address may be reached.
+            Err(CallError::Unreachable { .. }) => ask().await,
+            answer => answer,
+        };
+        answer.map_err(|error| silent(&error))
+    }
+
+    /// Has `node` send echoes as the address of the tie-break; whether they are answered.
+    ///
+    /// # Errors
+    /// `node_silent`, or what keeps it from sending.
+    pub async fn echoes(&self, node: NodeId, request: v1::EchoesRequest) -> Result<bool, Problem> {
+        let call = |mut client: Client| async move { client.echoes(request).await };
+        let answer = self.call((node, Purpose::Examine), TRIAL_WAIT, call).await;
+        let v1::EchoesResponse { answered, problem } = answer.map_err(|error| silent(&error))?;
+        if problem.is_empty() { Ok(answered) } else { Err(Problem::new("tie_break", problem, "ip route")) }
+    }
+
+    /// A piece of what support needs to know of `node`, or the names of all.
+    ///
+    /// # Errors
+    /// `node_silent`.
+    pub async fn piece(&self, node: NodeId, name: &str) -> Result<v1::PieceResponse, Problem> {
+        let request = v1::PieceRequest { name: name.to_owned() };
+        let call = |mut client: Client| async move { client.piece(request).await };
+        self.call((node, Purpose::Examine), EXAMINE_WAIT, call).await.map_err(|error| silent(&error))
+    }
+
+    /// The last lines of a module's application log on `node`, or what follows.
+    ///
+    /// # Errors
+    /// `node_silent`.
+    pub async fn log(&self, node: NodeId, request: v1::LogRequest) -> Result<v1::ModuleLogLines, Problem> {
+        let call = |mut client: Client| async move { client.log(request).await };
+        let answer = self.call((node, Purpose::Modules), CONTROL_WAIT, call).await;
+        answer.map_err(|error| silent(&error))
+    }
+}
+
+fn granted(refused: Option<v1::Refusal>) -> Result<(), Problem> {
+    refused.map_or(Ok(()), |refused| Err(problem_from_wire(refused)))
+}
+
+fn silent(error: &CallError) -> Problem {
+    Problem::new("node_silent", format!("the node does not respond: {error}"), "farmctl node list")
+}
+
+/// Asks the cluster behind `peer` for membership; `former`: the id that it had, if it comes back by itself, else 0.
+///
+/// # Errors
+/// `peer_unreachable` with what was tried, `peer_refused`, or the refusal of the peer's gate.
+pub async fn ask_to_join(
+    gate: Gate,
+    peer: SocketAddr,
+    node: &Node,
+    former: NodeId,
+    secret_file: &Path,
+) -> Result<v1::JoinResponse, Problem> {
+    let mut link = Link::new(gate, None, [peer].into_iter().collect());
+    let request = v1::JoinRequest { node: Some(node.to_wire()), feature_level: LEVEL.0, former: former.0 };
+    let call = |mut client: Client| async move { client.join(request).await };
+    let joined: Result<v1::JoinResponse, CallError> = link.call(JOIN_WAIT, call).await;
+    joined.map_err(|error| match error {
+        CallError::Status { status, .. } => {
+            let fact = format!("{peer} could not add this node: {}", status.message());
+            Problem::new("not_joined", fact, format!("farmctl node join {peer}"))
+        }
+        CallError::Refused { code, .. } if code == Denied::WrongProof.code() => {
+            let shown = secret_file.display();
+            let fact = format!("{peer} refuses this node: {shown} differs from the cluster's secret");
+            Problem::new("peer_refused", fact, format!("scp {}:{shown} {shown}", bracketed(peer.ip())))
+        }
+        CallError::Refused { code, reason, .. } => {
+            let fact = format!("{peer} refuses this node ({code}): {reason}");
+            Problem::new("peer_refused", fact, format!("farmctl help {code}"))
+        }
+        other => {
+            let fact = format!("no member responds at {peer}: {other}");
+            Problem::new("peer_unreachable", fact, "farmd doctor")
+        }
+    })
+}
+
+/// As scp wants it before a colon.
+pub fn bracketed(ip: IpAddr) -> String {
+    if ip.is_ipv4() { ip.to_string() } else { format!("[{ip}]") }
+}

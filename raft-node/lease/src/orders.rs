@@ -1,0 +1,315 @@
+//! What the rest of the daemon asks of the real-time thread, and what it learns from it.
+//!
+//! One bounded queue leads to the thread (a byte on a socket pair wakes it), one bounded queue and a few atomics lead
+//! back. The thread never waits for anybody; who asks for an answer waits for the thread.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{SyncSender, TrySendError};
+use std::sync::{Arc, Mutex, OnceLock, mpsc};
+
+use farm_common::image::Image;
+use farm_core::command::Command;
+use farm_core::electors::Electors;
+use farm_core::id::{ClusterId, EntryId, Epoch, Generation, Incarnation, NodeId};
+use farm_core::lease::{AppliedFences, Ask, Expiry, Heard, Timing};
+use farm_core::reach::Reach;
+use farm_core::restart::Restarts;
+use farm_core::run::Mark;
+use farm_core::time::{BootTime, Span};
+use farm_dataplane::clock::boot_now;
+use farm_dataplane::sink::TableSink;
+use farm_telemetry::histogram::SharedHistogram;
+use tokio::sync::{mpsc as tokio_mpsc, oneshot};
+
+use crate::PeerWatch;
+use crate::datagram::Aside;
+use crate::paths::Paths;
+
+/// Orders that may wait: a burst of appended Moves plus a few tables. Senders block beyond it.
+pub const ORDERS_MAX: usize = 256;
+/// Observations that may wait for the driver: a second of renewals of 32 nodes at 25 ms. Older ones are superseded anyway.
+pub const OBSERVATIONS_MAX: usize = 1280;
+
+/// Where each member's lease port is, per network.
+pub type Routes = BTreeMap<NodeId, BTreeMap<String, SocketAddr>>;
+
+/// Reports what this node's store holds. It must not block.
+pub type StoreMark = Box<dyn Fn() -> Mark + Send + Sync>;
+
+/// Who this node is; given once, when it is a member.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// This node.
+    pub me: NodeId,
+    /// This run of the daemon.
+    pub incarnation: Incarnation,
+}
+
+/// The part of the replicated state that leases depend on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseState {
+    /// Who grants.
+    pub electors: Electors,
+    /// Where they and all other members are.
+    pub routes: Routes,
+    /// Lengths.
+    pub timing: Timing,
+    /// Fences of the applied state.
+    pub fences: AppliedFences,
+    /// The cluster's generation.
+    pub generation: Generation,
+    /// Longest lease that the profiles ever allowed (L8).
+    pub bound: Span,
+    /// Planned restarts, with what longer leases they allow.
+    pub restarts: Restarts,
+}
+
+/// An order to the thread.
+pub enum Order {
+    /// The node became a member: start to renew, and to grant with these fences.
+    Begin(Box<LeaseState>),
+    /// This node has decided to go on alone in this generation, which the state may not know yet: lower ones are over.
+    Generation(Generation),
+    /// The applied state changed.
+    State(Box<LeaseState>),
+    /// The filter is attached (or taken up): write to it from now on.
+    Filter(Box<dyn TableSink>),
+    /// What an earlier run left in the filter, if anything, has been taken up, and the state has come to its epoch: this
+    /// run goes on with its lease. Before that no deadline is written.
+    Inherited,
+    /// Others have judged the store of this run, and count on it: it may grant leases.
+    Believed,
+    /// This run knows a leader: it may ask for leases also where it goes on with none.
+    Led,
+    /// Publish this table: flip, grace period, and only then report its epoch.
+    Publish(Image),
+    /// This node's table needs nothing of the filter: the epoch counts as applied.
+    Idle(Epoch),
+    /// An entry is durable in this node's log; its fences hold before the append is acknowledged.
+    Appended {
+        /// The entry.
+        entry: EntryId,
+        /// Who loses buckets, and the target epoch.
+        fences: Vec<(NodeId, Epoch)>,
+        /// What it says, where that changes the leases that may be granted once it applies.
+        leases: Option<Box<Command>>,
+        /// Told when the fences hold.
+        done: mpsc::SyncSender<()>,
+    },
+    /// The log was cut after this index.
+    Truncated(u64),
+    /// A snapshot is durable and stands for the log: its fences hold before it is acknowledged.
+    Installed {
+        /// Fences of the snapshot.
+        fences: AppliedFences,
+        /// Told when they hold.
+        done: mpsc::SyncSender<()>,
+    },
+    /// From now on routers decide if the one other voter is lost; or they do not any more. The one before comes back: to
+    /// close its sockets takes as long as the kernel likes.
+    Watch(Option<Box<dyn PeerWatch>>, oneshot::Sender<Option<Box<dyn PeerWatch>>>),
+    /// What the tie-break decided is written down.
+    Recorded,
+    /// Nothing is written down: it must not be decided, or is taken back.
+    Refused,
+    /// When does the last grant below the fence of an entry run out?
+    Expiry(Ask, oneshot::Sender<Expiry>),
+    /// Whom this node reaches: told with every renewal from now on.
+    Reach(Reach),
+    /// Whether this node can serve clients. Without a filter it says that it holds no lease, and gets none of them.
+    Able(bool),
+    /// Close (`true`) or reopen the filter: the guard is missing, or the filter was found detached.
+    Shut(bool),
+    /// Close for good and end the thread.
+    End,
+}
+
+/// One renewal that an elector heard.
+#[derive(Clone, Debug)]
+pub struct Observation {
+    /// Who.
+    pub node: NodeId,
+    /// What.
+    pub heard: Heard,
+    /// What it said beside.
+    pub aside: Aside,
+}
+
+/// Latest observations by node.
+pub type HeardBy = Arc<Mutex<BTreeMap<NodeId, Observation>>>;
+
+/// Bounds of the margins in seconds: fine where a lease of the profile `fast` ends, coarse where one of `virtual` does. At
+/// the first one the lease had run out.
+const MARGINS: [f64; 16] =
+    [0.0, 0.01, 0.02, 0.03, 0.04, 0.05, 0.06, 0.075, 0.1, 0.2, 0.3, 0.4, 0.5, 1.0, 1.5, 2.0];
+
+/// What the thread publishes about itself.
+#[derive(Debug)]
+pub struct LeaseReadings {
+    /// Boot-clock deadline of this node's lease, ns.
+    pub deadline: AtomicU64,
+    /// Epoch of the filter, after the grace period.
+    pub applied: AtomicU64,
+    /// What was left (deadline minus now) each time a grant extended the lease.
+    pub margins: SharedHistogram<{ MARGINS.len() }>,
+    /// Times the lease was found run out when a grant arrived.
+    pub lapses: AtomicU64,
+    /// Grants received.
+    pub grants: AtomicU64,
+    /// Datagrams that were refused: malformed, forged, foreign.
+    pub refused: AtomicU64,
+    /// Where the others were heard.
+    pub paths: Paths,
+}
+
+impl Default for LeaseReadings {
+    fn default() -> Self {
+        Self {
+            deadline: AtomicU64::new(0),
+            applied: AtomicU64::new(0),
+            margins: SharedHistogram::new(&MARGINS),
+            lapses: AtomicU64::new(0),
+            grants: AtomicU64::new(0),
+            refused: AtomicU64::new(0),
+            paths: Paths::default(),
+        }
+    }
+}
+
+/// Until when a server that went on alone serves without taking the lock of the tie-break back: after that another one may,
+/// where servers may start alone. Whoever stood still for longer finds it ended, before anything else is done.
+#[derive(Debug, Default)]
+pub struct Licence(AtomicU64);
+
+impl Licence {
+    /// It ends then; `None`: never, for nobody else could have started.
+    pub fn set(&self, end: Option<BootTime>) {
+        self.0.store(end.map_or(0, |end| end.0.max(1)), Ordering::Release);
+    }
+
+    /// When it ends, if ever.
+    #[must_use]
+    pub fn end(&self) -> Option<BootTime> {
+        let end = self.0.load(Ordering::Acquire);
+        (end != 0).then_some(BootTime(end))
+    }
+
+    /// Whether it has ended.
+    #[must_use]
+    pub fn is_over(&self, now: BootTime) -> bool {
+        self.end().is_some_and(|end| end < now)
+    }
+}
+
+/// The way to the thread. Clones share it.
+#[derive(Clone)]
+pub struct LeaseHandle {
+    orders: SyncSender<Order>,
+    wake: Arc<UnixStream>,
+    /// What the thread says of itself.
+    pub readings: Arc<LeaseReadings>,
+    /// This node's store, once it is open: the thread tells of it with every renewal.
+    pub store: Arc<OnceLock<StoreMark>>,
+    /// Without it the thread asks for no lease.
+    pub licence: Arc<Licence>,
+}
+
+/// The thread's end of the queues.
+pub(crate) struct ThreadEnd {
+    pub orders: mpsc::Receiver<Order>,
+    pub wake: UnixStream,
+    pub readings: Arc<LeaseReadings>,
+    pub store: Arc<OnceLock<StoreMark>>,
+    pub licence: Arc<Licence>,
+    pub observations: tokio_mpsc::Sender<Observation>,
+}
+
+/// Makes the queues.
+pub(crate) fn queues() -> std::io::Result<(LeaseHandle, ThreadEnd, tokio_mpsc::Receiver<Observation>)> {
+    let (orders, receiver) = mpsc::sync_channel(ORDERS_MAX);
+    let (observations, observed) = tokio_mpsc::channel(OBSERVATIONS_MAX);
+    let (wake, woken) = UnixStream::pair()?;
+    wake.set_nonblocking(true)?;
+    woken.set_nonblocking(true)?;
+    let readings = Arc::<LeaseReadings>::default();
+    let store = Arc::<OnceLock<StoreMark>>::default();
+    let licence = Arc::<Licence>::default();
+    let end = ThreadEnd {
+        orders: receiver,
+        wake: woken,
+        readings: readings.clone(),
+        store: store.clone(),
+        licence: licence.clone(),
+        observations,
+    };
+    Ok((LeaseHandle { orders, wake: Arc::new(wake), readings, store, licence }, end, observed))
+}
+
+impl LeaseHandle {
+    /// Gives an order. Blocks while the queue is full: the thread empties it within microseconds.
+    pub fn give(&self, order: Order) {
+        let full = match self.orders.try_send(order) {
+            Ok(()) => None,
+            Err(TrySendError::Full(order)) => Some(order),
+            // The thread has ended: the daemon is going down and the lease with it.
+            Err(TrySendError::Disconnected(_)) => return,
+        };
+        self.wake();
+        if let Some(order) = full {
+            let _ = self.orders.send(order);
+            self.wake();
+        }
+    }
+
+    /// Installs the fences of a durable entry; returns when they hold.
+    pub fn fence(&self, entry: EntryId, fences: Vec<(NodeId, Epoch)>, leases: Option<Command>) {
+        let (done, wait) = mpsc::sync_channel(1);
+        self.give(Order::Appended { entry, fences, leases: leases.map(Box::new), done });
+        // An error means the thread has ended, and with it all granting.
+        let _ = wait.recv();
+    }
+
+    /// Installs the fences of a durable snapshot; returns when they hold.
+    pub fn install(&self, fences: AppliedFences) {
+        let (done, wait) = mpsc::sync_channel(1);
+        self.give(Order::Installed { fences, done });
+        // As above.
+        let _ = wait.recv();
+    }
+
+    /// Asks the elector of this node for an expiry report.
+    pub async fn expiry(&self, ask: Ask) -> Option<Expiry> {
+        let (reply, answer) = oneshot::channel();
+        self.give(Order::Expiry(ask, reply));
+        answer.await.ok()
+    }
+
+    /// Boot-clock deadline of this node's lease in ns; 0 = none.
+    #[must_use]
+    pub fn deadline(&self) -> u64 {
+        self.readings.deadline.load(Ordering::Relaxed)
+    }
+
+    /// Whether this node has a lease now.
+    #[must_use]
+    pub fn lasts(&self) -> bool {
+        self.deadline() > boot_now()
+    }
+
+    /// Epoch that the filter works with.
+    #[must_use]
+    pub fn applied(&self) -> Epoch {
+        Epoch(self.readings.applied.load(Ordering::Acquire))
+    }
+
+    fn wake(&self) {
+        // A full socket means that the thread is being woken already.
+        let _ = (&*self.wake).write(&[1]);
+    }
+}

@@ -1,0 +1,41 @@
+//! Compares `farmd.toml` with the machine, before anything is changed.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use farm_core::Problem;
+use farm_host::Netlink;
+use farm_host::links::{self, LinkInfo};
+use farm_lease::socket::refused;
+
+use crate::config::Config;
+
+/// Refuses links that differ from their configuration, and addresses and interfaces that this machine does not have.
+///
+/// # Errors
+/// The first that is wrong, and the command that helps.
+pub async fn check_machine(config: &Config) -> Result<(), Problem> {
+    farm_traffic::check_links(&config.links).await?;
+    let unknown = |e: farm_host::Error| Problem::new("unknown_interface", e.to_string(), "ip -brief link");
+    let netlink = Netlink::open().map_err(unknown)?;
+    let all = links::list(&netlink).await.map_err(unknown)?;
+    if let Some(ip) = config.addresses.values().find(|ip| !has(&all, **ip)) {
+        return Err(refused(*ip, config.ports.peer, "tcp", &io::ErrorKind::AddrNotAvailable.into()));
+    }
+    let listen = config.http.iter().map(SocketAddr::ip);
+    let mut specific = listen.filter(|ip| !ip.is_unspecified() && !ip.is_loopback());
+    if let Some(ip) = specific.find(|ip| !has(&all, *ip)) {
+        let fact =
+            format!("{ip} is not an address of this machine, but [http] listen in farmd.toml names it");
+        return Err(Problem::new("address_missing", fact, "ip -brief address"));
+    }
+    let names = config.links.iter().flat_map(|link| [&link.device, &link.filter]);
+    let missing = names.into_iter().find(|name| all.iter().all(|link| link.name != **name));
+    missing.map_or(Ok(()), |name| Err(unknown(farm_host::Error::NoSuchInterface(name.clone()))))
+}
+
+/// Of a loopback interface all addresses of the subnet are there.
+fn has(all: &[LinkInfo], ip: IpAddr) -> bool {
+    let nets = all.iter().flat_map(|link| link.addresses.iter().map(|net| (link.loopback, net)));
+    nets.into_iter().any(|(loopback, net)| net.addr() == ip || (loopback && net.contains(&ip)))
+}

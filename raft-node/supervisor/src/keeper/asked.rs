@@ -1,0 +1,109 @@
+//! What people, rules and scripts ask of a module.
+
+use farm_core::Problem;
+use farm_core::life::{By, Input, Request};
+use farm_core::time::UnixTime;
+use farm_proto::v1;
+use farm_telemetry::journal::now_ms;
+use tokio::sync::oneshot;
+
+use super::{Kept, limit, sentence};
+use crate::scripts::Verb;
+use crate::{Call, Want};
+
+impl Kept {
+    pub(super) fn take(&mut self, call: Call) {
+        match call {
+            Call::Want(want, answer) => {
+                let taken = self.want(want);
+                // Who asks looks at once, and is to see it on its way.
+                let _ = self.settle();
+                self.show();
+                // The client may be gone.
+                let _ = answer.send(taken);
+            }
+            Call::Script(verb, answer) => self.said(verb, answer),
+        }
+    }
+
+    fn want(&mut self, want: Want) -> Result<(), Problem> {
+        match want {
+            Want::Life(request, by) => {
+                (self.shut, self.asked) = (false, true);
+                self.handle(Input::Ask(request, by));
+                Ok(())
+            }
+            Want::ShutDown => {
+                // Said twice, it is on its way down the second time.
+                self.shut |= self.life.is_wanted();
+                self.handle(Input::Ask(Request::Stop, By::Hand));
+                Ok(())
+            }
+            Want::Off(resource, until) => {
+                let known = self.supervision.switch_off(&resource, until);
+                self.switched(&resource, known, "check_off", "the check was disabled")
+            }
+            Want::On(resource) => {
+                let known = self.supervision.switch_on(&resource);
+                self.switched(&resource, known, "check_on", "the check was enabled")
+            }
+            Want::Kill => self.kill_as_a_failure_would(),
+        }
+    }
+
+    /// A drill: the checks of the processes find them gone.
+    fn kill_as_a_failure_would(&self) -> Result<(), Problem> {
+        let name = &self.keeper.name;
+        let refused =
+            |fact: String| Problem::new("nothing_to_kill", fact, format!("farmctl module show {name}"));
+        let failed =
+            |error: std::io::Error| refused(format!("the processes of {name} cannot be killed: {error}"));
+        if !self.group.is_populated().map_err(failed)? {
+            return Err(refused(format!(
+                "{name} has no processes in Farm's control group: a container engine or systemd runs them"
+            )));
+        }
+        self.keeper.note("drill_began", &format!("drill: the processes of {name} are killed"));
+        self.group.kill().map_err(failed)
+    }
+
+    fn switched(&self, resource: &str, known: bool, kind: &str, text: &str) -> Result<(), Problem> {
+        if known {
+            self.keeper.note(kind, &format!("{resource}: {text}"));
+            return Ok(());
+        }
+        let names: Vec<&str> = self.supervision.names().collect();
+        let names = if names.is_empty() { "nothing".into() } else { names.join(", ") };
+        let name = &self.keeper.name;
+        let fact = format!("{name} does not check {resource:?}; it checks {names}");
+        Err(Problem::new("unknown_resource", fact, format!("farmctl module show {name}")))
+    }
+
+    fn said(&mut self, verb: Verb, answer: oneshot::Sender<v1::ScriptResponse>) {
+        match verb {
+            Verb::Log(text) => {
+                self.stage().log_line("farmctl", &text, &self.running.definition);
+                if self.chatter.allows(UnixTime(now_ms())) {
+                    self.keeper.note("script_log", &sentence(&text));
+                }
+            }
+            Verb::Error(text) => {
+                self.stage().log_line("farmctl", &text, &self.running.definition);
+                self.keeper.note("script_error", &sentence(&text));
+            }
+            Verb::Ask(request) => {
+                self.why = format!("a script of {} asked for it", self.keeper.name);
+                self.handle(Input::Ask(request, By::Automatism));
+            }
+            Verb::CountLoop => {
+                self.life.count_loop(UnixTime(now_ms()));
+            }
+            Verb::CheckLoop => {}
+            Verb::ResetLoop => self.life.reset_loops(),
+        }
+        let loops = self.life.loops().counted(limit(&self.newest.definition), UnixTime(now_ms()));
+        let limit_reached = loops >= self.newest.definition.maxloop;
+        // The script may have ended meanwhile.
+        let _ = answer.send(v1::ScriptResponse { limit_reached, loops });
+    }
+}

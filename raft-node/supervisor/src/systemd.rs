@@ -1,0 +1,107 @@
+//! What systemd does for applications: it leaves them a control group, and stops the units of a module only after its
+//! connections have ended. Where `farmd.toml` names a control group, systemd has no part in it: so it is in labs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use farm_core::model::{ModuleName, Readiness};
+use farm_host::cgroup::Cgroup;
+use farm_host::systemd::{self, Held};
+use farm_module::{Definition, Files, What};
+use tokio::sync::watch;
+
+use crate::{Context, Settings};
+
+/// Where applications run without systemd, and where earlier releases started them.
+const PLAIN: &str = "farm";
+
+/// The control group for all applications of this node.
+pub(crate) async fn root(settings: &Settings) -> String {
+    if let Some(name) = &settings.cgroup {
+        return name.clone();
+    }
+    if !systemd::manages() {
+        return PLAIN.into();
+    }
+    systemd::delegated().await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "systemd provides no control group for applications: Farm creates one outside of systemd's groups");
+        PLAIN.into()
+    })
+}
+
+/// The control group of a module below `root`; `said` is what `farmd.toml` says. What an earlier release has started stays
+/// where it is.
+pub(crate) fn group(said: Option<&str>, root: &str, name: &ModuleName) -> std::io::Result<Cgroup> {
+    let at = |root: &str| format!("{root}/modules/{name}");
+    let former = Cgroup::existing(&at(PLAIN)).ok().filter(|_| said.is_none());
+    match former.filter(|former| former.is_populated().unwrap_or(false)) {
+        Some(former) => Ok(former),
+        None => Cgroup::open(&at(root)),
+    }
+}
+
+/// Holds the units of a module for as long as it `wants` to have clients here. Ends with its keeper.
+pub(crate) async fn hold_units(
+    context: Arc<Context>,
+    name: ModuleName,
+    mut wants: watch::Receiver<Option<Readiness>>,
+) {
+    let serves = |wanted: &Option<Readiness>| matches!(wanted, Some(Readiness::Open | Readiness::Closing));
+    if context.settings.cgroup.is_some() || !systemd::manages() {
+        return;
+    }
+    while wants.wait_for(serves).await.is_ok() {
+        let units = units(&context, &name);
+        let held = if units.is_empty() { None } else { hold(&context, &name, &units).await };
+        let ended = wants.wait_for(|wanted| !serves(wanted)).await.is_err();
+        drop(held);
+        if ended {
+            return;
+        }
+    }
+}
+
+async fn hold(context: &Context, name: &ModuleName, units: &[String]) -> Option<Held> {
+    let lock = context.settings.socket.with_file_name(format!("drain-{name}"));
+    let held = Held::new(&name.0, &lock, units).await;
+    held.inspect_err(|error| {
+        tracing::warn!(%error, module = %name, "at shutdown, its units will be stopped before its connections have ended");
+    })
+    .ok()
+}
+
+/// Those that its newest definition watches.
+fn units(context: &Context, name: &ModuleName) -> Vec<String> {
+    let snapshot = context.cluster.snapshot();
+    let definition = snapshot.state.modules.get(name).and_then(|module| module.definition.as_ref());
+    let files = definition.and_then(|d| Files::unpack(&d.revisions.last()?.content).ok());
+    let processes = files.and_then(|files| Definition::parse(&name.0, files).ok()).map(|d| d.processes);
+    let units = processes.into_iter().flatten().filter_map(|process| match process.what {
+        What::Unit(unit) => Some(unit),
+        What::Command(..) | What::Regex(..) => None,
+    });
+    units.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_an_earlier_release_started_stays_in_its_group() {
+        let id = std::process::id();
+        let (name, root) = (ModuleName(format!("earlier-{id}")), format!("farm-test-root-{id}"));
+        let former = Cgroup::open(&format!("{PLAIN}/modules/{name}")).unwrap();
+        let found = |said| group(said, &root, &name).unwrap();
+        assert_ne!(found(None), former, "nothing runs there");
+        let mut application = std::process::Command::new("sleep").arg("600").spawn().unwrap();
+        std::fs::write(former.path().join("cgroup.procs"), application.id().to_string()).unwrap();
+        let (kept, of_a_lab) = (found(None), found(Some(&root)));
+        application.kill().unwrap();
+        application.wait().unwrap();
+        former.remove().unwrap();
+        Cgroup::existing(&root).unwrap().remove().unwrap();
+        assert_eq!(kept, former);
+        assert_ne!(of_a_lab, former, "it is another farm's");
+    }
+}

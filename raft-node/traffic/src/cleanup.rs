@@ -1,0 +1,36 @@
+//! `farmd cleanup`: removes what a daemon that was killed has left in the kernel. One that stops in order leaves nothing.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use farm_core::Problem;
+use farm_dataplane::attach;
+use farm_dataplane::guard::Guard;
+use farm_host::{Netlink, address};
+
+use crate::HostError;
+use crate::sysctls::Sysctls;
+
+/// Removes filter, virtual IPs and guard, and puts the kernel's settings back.
+///
+/// # Errors
+/// What could not be removed. The virtual IPs are then still closed.
+pub async fn cleanup(pin_dir: &Path, table: &str, socket: &Path) -> Result<(), Problem> {
+    let failed = |fact: String, cure| {
+        Problem::new("cleanup_failed", format!("not everything was removed: {fact}"), cure)
+    };
+    remove(pin_dir, table).await.map_err(|error| failed(error.to_string(), error.cure()))?;
+    Sysctls::beside(socket).restore().map_err(|error| failed(error.to_string(), "farmd doctor".into()))
+}
+
+/// The guard goes last: it keeps the virtual IPs closed when the filter is gone. The filter goes first, because its lock
+/// tells whether a daemon runs.
+async fn remove(pin_dir: &Path, table: &str) -> Result<(), HostError> {
+    attach::remove(pin_dir)?;
+    let Some(rules) = Guard::left_behind(table)? else { return Ok(()) };
+    let netlink = Netlink::open()?;
+    for vip in rules.vips {
+        address::remove_virtual(&netlink, vip).await?;
+    }
+    Ok(Guard::take_up(table, BTreeSet::new())?.remove()?)
+}

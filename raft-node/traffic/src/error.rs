@@ -1,0 +1,64 @@
+//! Why the host is not as it should be, and what to do about it.
+
+use std::net::IpAddr;
+
+use crate::network::LinkMismatch;
+
+/// Why the host could not be brought into the wanted state.
+#[derive(Debug, thiserror::Error)]
+pub enum HostError {
+    /// The guard.
+    #[error(transparent)]
+    Guard(#[from] farm_dataplane::guard::GuardError),
+    /// The filter.
+    #[error(transparent)]
+    Attach(#[from] farm_dataplane::attach::AttachError),
+    /// The state cannot be made a table.
+    #[error("cannot render the filter's table: {0}")]
+    Table(#[from] farm_core::table::RenderError),
+    /// Links and addresses.
+    #[error(transparent)]
+    Host(#[from] farm_host::Error),
+    /// Sysctls of the interface that the virtual IP needs.
+    #[error(transparent)]
+    Sysctl(farm_host::Error),
+    /// The last try to attach the filter failed for this reason, and it is too early for another one.
+    #[error("{0}")]
+    Paused(String),
+    /// A link is not what the configuration says.
+    #[error("{0}; see: {cure}", cure = .0.cure())]
+    Link(LinkMismatch),
+    /// Somebody else configured a virtual IP on this node.
+    #[error("{vip} is configured on {device}; remove it there: ip address del {vip} dev {device}")]
+    HeldElsewhere {
+        /// The virtual IP.
+        vip: IpAddr,
+        /// The device.
+        device: String,
+    },
+}
+
+impl HostError {
+    /// Whether it was found before the filter's program was loaded.
+    pub(crate) fn is_cheap(&self) -> bool {
+        match self {
+            Self::Attach(error) => error.is_cheap(),
+            Self::Guard(_) | Self::Table(_) | Self::Host(_) | Self::Link(_) | Self::HeldElsewhere { .. } => {
+                true
+            }
+            Self::Sysctl(_) | Self::Paused(_) => false,
+        }
+    }
+
+    /// The command that fixes it, or says more.
+    pub(crate) fn cure(&self) -> String {
+        match self {
+            Self::Attach(error) => error.cure(),
+            Self::Link(wrong) => wrong.cure(),
+            Self::HeldElsewhere { vip, device } => format!("ip address del {vip} dev {device}"),
+            Self::Guard(_) | Self::Table(_) | Self::Host(_) | Self::Sysctl(_) | Self::Paused(_) => {
+                "farmd doctor".into()
+            }
+        }
+    }
+}

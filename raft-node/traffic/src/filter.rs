@@ -1,0 +1,453 @@
+//! The host around the filter: guard → filter with deadline 0 → sysctls → virtual IP; in reverse to stop.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
+use farm_common::layout;
+use farm_core::id::Epoch;
+use farm_core::model::{Mode, Role, VirtualIp};
+use farm_dataplane::attach::{self, AttachError, Filter, Loaded, Options};
+use farm_dataplane::bpffs;
+use farm_dataplane::guard::{Guard, GuardError, GuardState, Rules};
+use farm_host::links::LinkInfo;
+use farm_host::{address, fdb};
+use farm_lease::{LeaseHandle, Order};
+use tokio::time::Instant;
+
+use crate::Settings;
+use crate::desired::Carried;
+use crate::discovery::{Announcement, Discovery};
+use crate::error::HostError;
+use crate::news::Means;
+use crate::sysctls::Sysctls;
+use crate::unattached::Unattached;
+use crate::view::HostView;
+use crate::watch::Alarm;
+
+/// Owns filter, guard and addresses.
+pub struct FilterHost {
+    view: Arc<HostView>,
+    role: Role,
+    options: Options,
+    /// Loaded to see whether the kernel takes it, until there is something to serve.
+    loaded: Option<Loaded>,
+    table: String,
+    guard: Option<Guard>,
+    /// What the guard protects, or will as soon as it is ours.
+    vips: BTreeSet<IpAddr>,
+    sysctls: Sysctls,
+    discovery: Discovery,
+    links: Vec<LinkInfo>,
+    /// Whether there was a filter: then one that is not there is lost.
+    attached_once: bool,
+    /// Epoch of the table that was found when the filter was taken up.
+    pinned: Epoch,
+}
+
+impl FilterHost {
+    /// Nothing is touched yet.
+    ///
+    /// # Errors
+    /// When netlink cannot be opened.
+    pub fn new(settings: &Settings, identity: layout::Identity) -> Result<Self, farm_host::Error> {
+        let mode = settings.xdp_mode;
+        Ok(Self {
+            view: Arc::new(HostView::new(settings)?),
+            role: settings.role,
+            options: Options { pin_dir: settings.pin_dir.clone(), identity, ports: Vec::new(), mode },
+            loaded: None,
+            table: settings.guard_table.clone(),
+            guard: None,
+            vips: BTreeSet::new(),
+            sysctls: Sysctls::beside(&settings.socket),
+            discovery: Discovery::default(),
+            links: Vec::new(),
+            attached_once: false,
+            pinned: Epoch(0),
+        })
+    }
+
+    /// What others may see.
+    #[must_use]
+    pub fn view(&self) -> Arc<HostView> {
+        self.view.clone()
+    }
+
+    /// Whether a filter is attached.
+    #[must_use]
+    pub fn attached(&self) -> bool {
+        self.view.attached()
+    }
+
+    /// Whether guard or filter were lost, and have not been mended.
+    #[must_use]
+    pub fn lost(&self) -> bool {
+        self.view.lost()
+    }
+
+    /// Finds out whether the filter could be attached, unless one is in force here that waits to be taken up.
+    pub async fn look_ahead(&mut self) {
+        if self.role == Role::Server && bpffs::left_behind(&self.options.pin_dir).is_ok_and(|found| !found) {
+            let tried = self.try_out().await;
+            self.remember(tried.as_ref().err());
+        }
+    }
+
+    /// Takes over what a daemon that died left here, wanted or not, before any epoch counts as applied: its table may still
+    /// hold a lease, and only the owner of the filter can answer for that. Virtual IPs that are no longer wanted are removed
+    /// with the next [`FilterHost::after`].
+    ///
+    /// Returns the epoch of the table that was found: a state before it knows less than the table.
+    ///
+    /// # Errors
+    /// [`HostError`]; try again before anything else is done here.
+    pub async fn inherit(&mut self, lease: &LeaseHandle) -> Result<Epoch, HostError> {
+        let inherited = self.take_over(lease).await;
+        // Where there was nothing to take up, what `look_ahead` found still holds.
+        if inherited.is_err() || self.attached() {
+            self.remember(inherited.as_ref().err());
+        }
+        inherited
+    }
+
+    async fn take_over(&mut self, lease: &LeaseHandle) -> Result<Epoch, HostError> {
+        // A witness may ask neither nft nor the kernel, and there is nothing.
+        if self.role == Role::Witness {
+            return Ok(self.pinned);
+        }
+        if Guard::left_behind(&self.table)?.is_some() {
+            self.guard_also(BTreeSet::new())?;
+        }
+        let pins = &self.options.pin_dir;
+        let unread = |error| AttachError::Pin { pin: pins.display().to_string(), error };
+        if !self.attached() && bpffs::left_behind(pins).map_err(unread)? {
+            self.attach(lease).await?;
+        }
+        Ok(self.pinned)
+    }
+
+    /// Adds virtual IPs again that were removed from `lo`; returns them.
+    ///
+    /// # Errors
+    /// [`HostError`].
+    pub async fn restore_addresses(
+        &self,
+        carried: &BTreeMap<VirtualIp, Carried>,
+    ) -> Result<Vec<IpAddr>, HostError> {
+        let mut restored = Vec::new();
+        for vip in carried.iter().filter(|(_, c)| c.local).map(|(vip, _)| vip.ip) {
+            if !address::virtual_present(&self.view.netlink, vip).await? {
+                address::add_virtual(&self.view.netlink, vip).await?;
+                restored.push(vip);
+            }
+        }
+        Ok(restored)
+    }
+
+    /// Makes guard and filter ready for `wanted`, before a table opens any of it. Where nothing is wanted yet, only finds out
+    /// whether the filter could be attached: a node that cannot must get no clients.
+    ///
+    /// # Errors
+    /// [`HostError`]; nothing is open that was not before.
+    pub async fn before(
+        &mut self,
+        wanted: &BTreeMap<VirtualIp, Carried>,
+        lease: &LeaseHandle,
+    ) -> Result<(), HostError> {
+        if self.role == Role::Witness {
+            return Ok(());
+        }
+        let ready = self.make_ready(wanted, lease).await;
+        self.remember(ready.as_ref().err());
+        ready
+    }
+
+    async fn make_ready(
+        &mut self,
+        wanted: &BTreeMap<VirtualIp, Carried>,
+        lease: &LeaseHandle,
+    ) -> Result<(), HostError> {
+        if wanted.is_empty() {
+            return if self.attached() { Ok(()) } else { self.try_out().await };
+        }
+        for vip in addresses(wanted) {
+            if let Some(device) = address::held_elsewhere(&self.view.netlink, vip).await? {
+                return Err(HostError::HeldElsewhere { vip, device });
+            }
+        }
+        self.guard_also(addresses(wanted))?;
+        if !self.attached() {
+            self.attach(lease).await?;
+        }
+        Ok(())
+    }
+
+    /// Brings addresses from `old` to `new`, after the table that serves them is in force.
+    ///
+    /// # Errors
+    /// [`HostError`] of the first step that failed.
+    pub async fn after(
+        &mut self,
+        old: &BTreeMap<VirtualIp, Carried>,
+        new: &BTreeMap<VirtualIp, Carried>,
+    ) -> Result<(), HostError> {
+        let wanted = addresses(new);
+        if old == new && self.vips == wanted {
+            return Ok(());
+        }
+        for inherited in self.vips.difference(&wanted).filter(|ip| !addresses(old).contains(ip)) {
+            address::remove_virtual(&self.view.netlink, *inherited).await?;
+        }
+        for (vip, carried) in old {
+            if new.get(vip) != Some(carried) {
+                self.withdraw(*vip, carried, new).await?;
+            }
+        }
+        for (vip, carried) in new {
+            self.carry(*vip, carried).await?;
+        }
+        *self.view.carried.lock().unwrap_or_else(PoisonError::into_inner) =
+            new.iter().map(|(vip, c)| (*vip, c.link)).collect();
+        self.guard_exactly(wanted)
+    }
+
+    /// Where it is carried already nothing happens.
+    async fn carry(&mut self, vip: VirtualIp, carried: &Carried) -> Result<(), HostError> {
+        if carried.mode == Mode::Flood {
+            fdb::add_unicast(&self.view.netlink, &carried.interface, carried.vmac).await?;
+        }
+        if carried.local {
+            // A node that serves may have to answer ARP requests.
+            if let Some(link) = self.links.get(carried.link) {
+                self.discovery.join(link, vip)?;
+            }
+            address::add_virtual(&self.view.netlink, vip.ip).await?;
+        }
+        Ok(())
+    }
+
+    /// The address stays on `lo` where another VLAN's virtual IP has it too.
+    async fn withdraw(
+        &mut self,
+        vip: VirtualIp,
+        old: &Carried,
+        all: &BTreeMap<VirtualIp, Carried>,
+    ) -> Result<(), HostError> {
+        let new = all.get(&vip);
+        if old.local && !new.is_some_and(|n| n.local) {
+            self.discovery.leave(vip);
+            if !all.iter().any(|(other, n)| n.local && other.ip == vip.ip) {
+                address::remove_virtual(&self.view.netlink, vip.ip).await?;
+            }
+        }
+        let floods = |c: &Carried| c.mode == Mode::Flood;
+        if floods(old) && !new.is_some_and(floods) {
+            fdb::del_unicast(&self.view.netlink, &old.interface, old.vmac).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes the host back to where it was: addresses, filter, sysctls, guard.
+    pub async fn take_down(mut self, carried: &BTreeMap<VirtualIp, Carried>) {
+        let mut gone = true;
+        for (vip, carried) in carried {
+            gone &= done("virtual IP", self.withdraw(*vip, carried, &BTreeMap::new()).await);
+        }
+        for inherited in self.vips.difference(&addresses(carried)) {
+            gone &= done("virtual IP", address::remove_virtual(&self.view.netlink, *inherited).await);
+        }
+        gone &= match self.view.exchange(None) {
+            Some(filter) => done("filter", filter.detach_and_unpin()),
+            None if self.role == Role::Witness => true,
+            None => done("filter", attach::remove(&self.options.pin_dir)),
+        };
+        if !gone {
+            tracing::error!(
+                "keeping the sysctls and the guard, because they block what could not be removed"
+            );
+            return;
+        }
+        done("sysctls", self.sysctls.restore());
+        if let Some(guard) = self.guard.take() {
+            done("guard", guard.remove());
+        }
+    }
+
+    /// The guard as it should be; asking about it and putting it back may take long, and is for others.
+    #[must_use]
+    pub fn guard(&self) -> Option<Guard> {
+        self.guard.clone()
+    }
+
+    /// What is wrong with the guard, in words, given its own listing `asked`. A guard that was replaced in the meantime says
+    /// nothing. If the state is unknown, Farm relies on the filter alone: the virtual IPs are open only if both are lost.
+    #[must_use]
+    pub fn judge_guard(&self, asked: &Guard, state: Result<GuardState, GuardError>) -> Option<String> {
+        if self.guard.as_ref().is_none_or(|guard| guard.rules() != asked.rules()) {
+            return None;
+        }
+        let trouble = state.as_ref().err().map(ToString::to_string);
+        *self.view.unasked.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+        let found = match state {
+            Ok(GuardState::Intact { .. }) | Err(_) => return None,
+            Ok(GuardState::Missing) => "the guard's nftables table is gone".to_owned(),
+            Ok(GuardState::Altered { what }) => format!("the guard's nftables table was changed: {what}"),
+        };
+        tracing::warn!(found, "the guard is not in place");
+        self.view.sound.store(false, Ordering::Relaxed);
+        Some(found)
+    }
+
+    /// What else is not as it should be, in words; asked of the kernel, and only about what raised the alarm.
+    pub async fn inspect(&self, alarm: Alarm) -> Vec<String> {
+        let mut found = Vec::new();
+        match self.view.filter().as_ref() {
+            _ if alarm == Alarm::Ruleset => {}
+            Some(filter) => found.extend(filter.verify().iter().map(ToString::to_string)),
+            None if self.attached_once => found.push("the filter is not attached".into()),
+            None => {}
+        }
+        // An interface that cannot be asked is the filter's finding.
+        let mismatches =
+            if self.attached_once { self.view.mismatches().await.unwrap_or_default() } else { Vec::new() };
+        found.extend(mismatches.iter().map(ToString::to_string));
+        if !found.is_empty() {
+            tracing::warn!(?alarm, ?found, "the filter is not in place");
+            self.view.sound.store(false, Ordering::Relaxed);
+        }
+        found
+    }
+
+    /// Puts the filter back, and what goes with it, after the guard.
+    ///
+    /// # Errors
+    /// [`HostError`]; the lease stays closed.
+    pub async fn repair(
+        &mut self,
+        carried: &BTreeMap<VirtualIp, Carried>,
+        lease: &LeaseHandle,
+    ) -> Result<(), HostError> {
+        let repaired = self.put_back(carried, lease).await;
+        if let Err(error) = &repaired {
+            self.remember(Some(error));
+        }
+        repaired
+    }
+
+    async fn put_back(
+        &mut self,
+        carried: &BTreeMap<VirtualIp, Carried>,
+        lease: &LeaseHandle,
+    ) -> Result<(), HostError> {
+        if let Some(wrong) = self.view.mismatches().await?.into_iter().next() {
+            return Err(HostError::Link(wrong));
+        }
+        let sound = self.view.filter().as_ref().is_some_and(|f| f.verify().is_empty());
+        if self.attached_once && !sound {
+            drop(self.view.exchange(None));
+            self.attach(lease).await?;
+        }
+        self.guard_exactly(addresses(carried))?;
+        // A link that was created again has lost its settings.
+        for (vip, carried) in carried {
+            self.carry(*vip, carried).await?;
+        }
+        self.view.sound.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Without a filter, `error` is why.
+    fn remember(&self, error: Option<&HostError>) {
+        let refused = match error.filter(|_| !self.attached()) {
+            Some(HostError::Paused(_)) => return,
+            Some(error) => Some(Unattached::after(self.view.unattached().as_ref(), error, Instant::now())),
+            None => None,
+        };
+        self.view.set_unattached(refused);
+    }
+
+    /// Finds the interfaces, unless it is too early for another try.
+    async fn find_ports(&mut self) -> Result<(), HostError> {
+        if let Some(refused) = self.view.unattached().filter(|refused| refused.pauses(Instant::now())) {
+            return Err(HostError::Paused(refused.cause));
+        }
+        if let Some(wrong) = self.view.mismatches().await?.into_iter().next() {
+            return Err(HostError::Link(wrong));
+        }
+        self.links = self.view.service_links().await?;
+        self.options.ports = self.view.ports(&self.links).await?;
+        Ok(())
+    }
+
+    async fn try_out(&mut self) -> Result<(), HostError> {
+        self.find_ports().await?;
+        Ok(attach::try_out(&self.options, &mut self.loaded)?)
+    }
+
+    async fn attach(&mut self, lease: &LeaseHandle) -> Result<(), HostError> {
+        self.find_ports().await?;
+        let (filter, found) = Filter::take_up_loaded(&self.options, &mut self.loaded)?;
+        self.pinned = Epoch(found.pinned_epoch);
+        for link in &self.links {
+            self.sysctls.prepare(&link.name).map_err(HostError::Sysctl)?;
+        }
+        let writer = filter.writer().expect("a filter that was just taken up still has its writer");
+        self.view.exchange(Some(filter));
+        self.attached_once = true;
+        self.view.set_unattached(None);
+        lease.give(Order::Filter(Box::new(writer)));
+        // From here on the guard lets through what carries the proof.
+        self.sync_guard()
+    }
+
+    fn guard_also(&mut self, vips: BTreeSet<IpAddr>) -> Result<(), HostError> {
+        self.vips.extend(vips);
+        if self.guard.is_none() {
+            // A predecessor that died left its guard: its proofs hold until the filter is taken up.
+            let guard = Guard::take_up(&self.table, self.vips.clone())?;
+            self.vips.clone_from(&guard.rules().vips);
+            self.guard = Some(guard);
+        } else if self.attached() {
+            self.sync_guard()?;
+        }
+        Ok(())
+    }
+
+    fn guard_exactly(&mut self, vips: BTreeSet<IpAddr>) -> Result<(), HostError> {
+        self.vips = vips;
+        self.sync_guard()
+    }
+
+    fn sync_guard(&mut self) -> Result<(), HostError> {
+        let proofs = self.view.filter().as_ref().map(Filter::proofs).unwrap_or_default();
+        let rules = Rules { vips: self.vips.clone(), proofs };
+        match &mut self.guard {
+            Some(guard) if *guard.rules() == rules => {}
+            Some(guard) => guard.update(rules)?,
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// What is needed to tell the hosts that asked; `None` if nothing can be sent.
+    pub fn means(&mut self, lease: &LeaseHandle) -> Option<Means> {
+        let announcer = self.discovery.announcer()?;
+        Some(Means { announcer, view: self.view(), lease: lease.clone(), links: self.links.clone() })
+    }
+
+    /// The announcements of all directed virtual IPs, naming this node.
+    pub fn announcements(&mut self, carried: &BTreeMap<VirtualIp, Carried>) -> Vec<Announcement> {
+        self.discovery.announcements(&self.links, carried)
+    }
+}
+
+/// What stands on `lo` and in the guard: there the VLAN does not matter.
+fn addresses(carried: &BTreeMap<VirtualIp, Carried>) -> BTreeSet<IpAddr> {
+    carried.keys().map(|vip| vip.ip).collect()
+}
+
+fn done<E: std::fmt::Display>(what: &str, result: Result<(), E>) -> bool {
+    result.inspect_err(|error| tracing::warn!(%error, "{what}: not removed")).is_ok()
+}

@@ -1,0 +1,48 @@
+//! What the daemon configures of this crate.
+
+use std::path::PathBuf;
+
+use farm_core::model::{Role, Vlan};
+use farm_dataplane::attach::XdpMode;
+
+/// Where and how the filter and the guard are installed.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// A witness installs nothing.
+    pub role: Role,
+    /// Interfaces that may carry virtual IPs.
+    pub links: Vec<LinkConfig>,
+    /// How the filter is attached.
+    pub xdp_mode: XdpMode,
+    /// Directory for pins in the host's bpffs.
+    pub pin_dir: PathBuf,
+    /// Name of the nftables guard table.
+    pub guard_table: String,
+    /// The daemon's Unix socket. The original values of changed sysctls are saved beside it.
+    pub socket: PathBuf,
+}
+
+/// An interface that may carry virtual IPs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LinkConfig {
+    /// Where the kernel gets the frames, and where the node has its addresses in that network.
+    pub device: String,
+    /// The VLAN of the network.
+    pub vlan: Vlan,
+    /// Where the filter sits: on the device itself, or on the interface below, where frames still carry the tags.
+    pub filter: String,
+}
+
+impl LinkConfig {
+    /// An interface without a VLAN.
+    #[must_use]
+    pub fn untagged(name: &str) -> Self {
+        Self { device: name.into(), vlan: Vlan::NONE, filter: name.into() }
+    }
+
+    /// The tags that the filter sees.
+    #[must_use]
+    pub fn tags(&self) -> Vlan {
+        if self.filter == self.device { Vlan::NONE } else { self.vlan }
+    }
+}

@@ -1,0 +1,107 @@
+//! A filter that is not attached although it should be: why, since when, and when it is tried again.
+
+use std::time::Duration;
+
+use farm_proto::v1;
+use farm_telemetry::journal::now_ms;
+use tokio::time::Instant;
+
+use crate::HostError;
+
+/// Pause before the next try: the first, and the longest. What failed before the program was loaded costs a question to
+/// the kernel and is asked again after the first; a load takes up to seconds of a core, so its pauses double.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+
+/// Why the filter is not attached.
+#[derive(Clone, Debug)]
+pub struct Unattached {
+    /// In a sentence.
+    pub cause: String,
+    /// The command that fixes it, or says more.
+    pub cure: String,
+    /// Since when, as Unix time.
+    pub since_ms: u64,
+    /// Loads that failed.
+    loads: u32,
+    due: Instant,
+}
+
+impl Unattached {
+    /// After a try that ended at `now` with `error`; `before`: after the last one.
+    pub(crate) fn after(before: Option<&Self>, error: &HostError, now: Instant) -> Self {
+        let loads = before.map_or(0, |before| before.loads).saturating_add(u32::from(!error.is_cheap()));
+        let pause = if error.is_cheap() { PAUSES.0 } else { pause(loads) };
+        Self {
+            cause: error.to_string(),
+            cure: error.cure(),
+            since_ms: before.map_or_else(now_ms, |before| before.since_ms),
+            loads,
+            due: now + pause,
+        }
+    }
+
+    /// For the others to show.
+    #[must_use]
+    pub fn to_wire(&self) -> v1::NoFilter {
+        v1::NoFilter { cause: self.cause.clone(), next: self.cure.clone(), since_ms: self.since_ms }
+    }
+
+    /// Whether it is too early for another try.
+    pub(crate) fn pauses(&self, now: Instant) -> bool {
+        now < self.due
+    }
+}
+
+/// What `cause` means for `node`, in a sentence.
+#[must_use]
+pub fn no_filter(node: &str, cause: &str) -> String {
+    format!("{node} accepts no clients, because its filter cannot be attached: {cause}")
+}
+
+fn pause(loads: u32) -> Duration {
+    let doubled = 2u32.saturating_pow(loads.saturating_sub(1));
+    PAUSES.0.saturating_mul(doubled).min(PAUSES.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use farm_dataplane::attach::AttachError;
+
+    use super::*;
+
+    fn refused() -> HostError {
+        AttachError::Refused { error: io::ErrorKind::PermissionDenied.into(), log: String::new() }.into()
+    }
+
+    fn foreign() -> HostError {
+        AttachError::Foreign { interface: "eth0".into(), id: 7, name: "name other".into() }.into()
+    }
+
+    #[test]
+    fn a_program_that_is_refused_is_loaded_less_and_less_often() {
+        let (now, mut last) = (Instant::now(), None);
+        let mut pauses = Vec::new();
+        for _ in 0..9 {
+            let next = Unattached::after(last.as_ref(), &refused(), now);
+            pauses.push((next.due - now).as_secs());
+            last = Some(next);
+        }
+        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60, 60]);
+        assert_eq!(pause(u32::MAX), PAUSES.1);
+    }
+
+    #[test]
+    fn somebody_elses_program_is_looked_for_every_second() {
+        let now = Instant::now();
+        let mut last = Unattached::after(None, &refused(), now);
+        for _ in 0..9 {
+            last = Unattached::after(Some(&last), &foreign(), now);
+        }
+        assert!(last.pauses(now) && !last.pauses(now + PAUSES.0));
+        assert_eq!(last.cure, "ip link set dev eth0 xdp off");
+        let next = Unattached::after(Some(&last), &refused(), now);
+        assert_eq!(next.due - now, PAUSES.0 * 2, "loads that failed before count");
+    }
+}

@@ -1,0 +1,194 @@
+//! What others may see of the filter and the host around it: status, explain, probes.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::time::Duration;
+
+use farm_common::layout;
+use farm_core::model::VirtualIp;
+use farm_dataplane::attach::{Filter, Port, PortConfig};
+use farm_dataplane::explain::Explained;
+use farm_host::links::LinkInfo;
+use farm_host::{Netlink, address, links, probe};
+
+use crate::hosted::Hosted;
+use crate::network::{LinkMismatch, mismatch};
+use crate::unattached::Unattached;
+use crate::{Elsewhere, LinkConfig, Settings};
+
+/// Shared with everybody who asks; [`super::FilterHost`] writes it.
+pub struct HostView {
+    pub(crate) netlink: Netlink,
+    config: Vec<LinkConfig>,
+    pub(crate) sound: AtomicBool,
+    /// Who only looks shares it: loading the probe of `explain` takes long.
+    filter: RwLock<Option<Filter>>,
+    /// Services without a socket on this node.
+    pub elsewhere: Arc<Elsewhere>,
+    /// Applications that need their addresses.
+    pub hosted: Hosted,
+    /// Link of each virtual IP.
+    pub(crate) carried: Mutex<BTreeMap<VirtualIp, usize>>,
+    /// Why it is not known whether the guard is in place.
+    pub(crate) unasked: Mutex<Option<String>>,
+    /// Why no filter is attached although there should be one.
+    unattached: Mutex<Option<Unattached>>,
+}
+
+impl HostView {
+    /// Of a host without a filter.
+    pub(crate) fn new(settings: &Settings) -> Result<Self, farm_host::Error> {
+        Ok(Self {
+            netlink: Netlink::open()?,
+            config: settings.links.clone(),
+            sound: AtomicBool::new(true),
+            filter: RwLock::new(None),
+            elsewhere: Arc::new(Elsewhere::new(settings.pin_dir.clone())),
+            hosted: Hosted::default(),
+            carried: Mutex::default(),
+            unasked: Mutex::default(),
+            unattached: Mutex::default(),
+        })
+    }
+
+    /// Whether guard and filter were in place when last looked at, or are not needed.
+    #[must_use]
+    pub fn sound(&self) -> bool {
+        !self.lost() && self.unattached().is_none()
+    }
+
+    /// Whether guard or filter were in place and are not any more.
+    #[must_use]
+    pub fn lost(&self) -> bool {
+        !self.sound.load(Ordering::Relaxed)
+    }
+
+    /// Why no filter is attached although there should be one.
+    #[must_use]
+    pub fn unattached(&self) -> Option<Unattached> {
+        self.unattached.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_unattached(&self, why: Option<Unattached>) {
+        *self.unattached.lock().unwrap_or_else(PoisonError::into_inner) = why;
+    }
+
+    /// Why it is not known whether the guard is in place; the filter was when last looked at.
+    #[must_use]
+    pub fn guard_trouble(&self) -> Option<String> {
+        self.unasked.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether a filter is attached.
+    #[must_use]
+    pub fn attached(&self) -> bool {
+        self.filter().is_some()
+    }
+
+    /// What the loaded program decides about `frame` on `link`; `None` without a filter.
+    ///
+    /// # Errors
+    /// Where the kernel refuses the run.
+    pub fn explain(&self, link: u8, frame: &[u8]) -> std::io::Result<Option<Explained>> {
+        self.filter().as_ref().map(|f| f.explain(link, frame)).transpose()
+    }
+
+    /// The filtered interface through which `vip` is reached.
+    #[must_use]
+    pub fn port_for(&self, vip: VirtualIp) -> Option<Port> {
+        let carried = self.carried.lock().unwrap_or_else(PoisonError::into_inner).get(&vip).copied()?;
+        self.filter().as_ref()?.ports().get(carried).cloned()
+    }
+
+    /// Frames by reason since the filter was attached; `None` without a filter.
+    ///
+    /// # Errors
+    /// Where the kernel refuses to read the map.
+    pub fn counters(&self) -> std::io::Result<Option<BTreeMap<&'static str, u64>>> {
+        self.filter().as_ref().map(Filter::counters).transpose()
+    }
+
+    /// Who has asked for a virtual IP; nobody without a filter.
+    ///
+    /// # Errors
+    /// Where the kernel refuses to read the map.
+    pub fn askers(&self) -> std::io::Result<Vec<(layout::Asker, layout::Asked)>> {
+        self.filter().as_ref().map_or_else(|| Ok(Vec::new()), Filter::askers)
+    }
+
+    /// Who else has `vip`: a device of this node or a host on the link; `None` when it is free.
+    ///
+    /// # Errors
+    /// When the question cannot be asked.
+    pub async fn holder_of(
+        &self,
+        vip: VirtualIp,
+        wait: Duration,
+    ) -> Result<Option<String>, farm_host::Error> {
+        if let Some(device) = address::held_elsewhere(&self.netlink, vip.ip).await? {
+            return Ok(Some(format!("configured on {device} of this node")));
+        }
+        let all = self.service_links().await?.into_iter().zip(&self.config);
+        let there: Vec<_> = all.filter(|(_, config)| config.vlan == vip.vlan).map(|(link, _)| link).collect();
+        let Some(link) = links::covering(&there, vip.ip) else { return Ok(None) };
+        let holder = probe::address_in_use(link.ifindex, link.mac, vip.ip, wait).await?;
+        Ok(holder.map(|mac| {
+            format!("{} answers for it on {}", farm_dataplane::guard::format_mac(&mac), link.name)
+        }))
+    }
+
+    /// The configured service interfaces, in the order of the configuration.
+    ///
+    /// # Errors
+    /// When one does not exist.
+    pub async fn service_links(&self) -> Result<Vec<LinkInfo>, farm_host::Error> {
+        let mut found = Vec::new();
+        for LinkConfig { device, .. } in &self.config {
+            found.push(links::by_name(&self.netlink, device).await?);
+        }
+        Ok(found)
+    }
+
+    /// Each configured service interface as it is; `None` for one that does not exist.
+    ///
+    /// # Errors
+    /// When the kernel cannot be asked.
+    pub async fn links(&self) -> Result<Vec<Option<LinkInfo>>, farm_host::Error> {
+        let all = links::list(&self.netlink).await?;
+        let of = |config: &LinkConfig| all.iter().find(|link| link.name == config.device).cloned();
+        Ok(self.config.iter().map(of).collect())
+    }
+
+    /// The links as the filter wants them; `links` are the interfaces, in the order of the configuration.
+    pub(crate) async fn ports(&self, links: &[LinkInfo]) -> Result<Vec<PortConfig>, farm_host::Error> {
+        let mut found = Vec::new();
+        for ((config, link), index) in self.config.iter().zip(links).zip(0u8..) {
+            let below = links::by_name(&self.netlink, &config.filter).await?;
+            let (device, vlan) = (link.name.clone(), config.tags());
+            let (ifindex, name, mac) = (below.ifindex, below.name, link.mac);
+            found.push(PortConfig { ifindex, name, vlan, device, mac, link: index });
+        }
+        Ok(found)
+    }
+
+    /// What of the links is not as configured.
+    pub(crate) async fn mismatches(&self) -> Result<Vec<LinkMismatch>, farm_host::Error> {
+        if self.config.iter().all(|link| link.vlan.is_none()) {
+            return Ok(Vec::new());
+        }
+        let all = links::list(&self.netlink).await?;
+        let found = self.config.iter().filter_map(|link| mismatch(link, &all).transpose());
+        found.collect()
+    }
+
+    pub(crate) fn filter(&self) -> RwLockReadGuard<'_, Option<Filter>> {
+        // A panic while asking the filter leaves it as it was.
+        self.filter.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Puts another filter, or none, in its place and gives the former one back.
+    pub(crate) fn exchange(&self, filter: Option<Filter>) -> Option<Filter> {
+        std::mem::replace(&mut *self.filter.write().unwrap_or_else(PoisonError::into_inner), filter)
+    }
+}
