@@ -12,8 +12,8 @@ use farm_core::model::Role;
 use farm_supervisor::LOG_LIMITS;
 
 use crate::config::{Config, RoleName, default_pin_dir, default_socket};
-use crate::recover::recover;
-use crate::restore::restore;
+use crate::operations::recover::recover;
+use crate::operations::restore::restore;
 use crate::run::run;
 
 /// What `--version` prints; `-V` prints the first line. Packages read the level.
@@ -135,7 +135,7 @@ fn ended(done: Result<ExitCode, Problem>) -> ExitCode {
 }
 
 fn doctor(asked: &Doctor, config: &Path, role: Option<RoleName>) -> Result<ExitCode, Problem> {
-    let plan = crate::doctor::plan(&Config::load(config, role)?);
+    let plan = crate::operations::doctor::plan(&Config::load(config, role)?);
     let runtime = crate::run::runtime()?;
     let facts = runtime.block_on(farm_doctor::look(&plan, Vec::new()));
     // A probe that hangs, as a disk does, must not keep what is known from being told.
@@ -216,7 +216,10 @@ mod tests {
         let installed = arguments.config.display().to_string();
         let stop = unit.lines().find_map(|line| line.strip_prefix("TimeoutStopSec=")?.strip_suffix('s'));
         let stop: u64 = stop.and_then(|s| s.parse().ok()).expect("seconds");
-        assert!(crate::member::HAND_OVER_MAX.as_secs() + 5 <= stop, "systemd would kill a hand-over");
+        assert!(
+            crate::membership::presence::HAND_OVER_MAX.as_secs() + 5 <= stop,
+            "systemd would kill a hand-over"
+        );
         assert!(!arguments.check && example.ends_with(&format!("; {installed}.")), "{installed}: {example}");
     }
 

@@ -6,7 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use farm_core::Problem;
 use farm_host::Netlink;
 use farm_host::links::{self, LinkInfo};
-use farm_lease::socket::refused;
+use farm_lease::socket::{LeaseSockets, refused};
+use tokio::net::TcpListener;
 
 use crate::config::Config;
 
@@ -38,4 +39,14 @@ pub async fn check_machine(config: &Config) -> Result<(), Problem> {
 fn has(all: &[LinkInfo], ip: IpAddr) -> bool {
     let nets = all.iter().flat_map(|link| link.addresses.iter().map(|net| (link.loopback, net)));
     nets.into_iter().any(|(loopback, net)| net.addr() == ip || (loopback && net.contains(&ip)))
+}
+
+/// Fails early, before anything is touched, when a port is taken or an address missing.
+pub async fn check_ports(config: &Config) -> Result<(), Problem> {
+    LeaseSockets::bind(&config.addresses, config.ports.lease)?;
+    for ip in config.addresses.values() {
+        let bound = TcpListener::bind((*ip, config.ports.peer)).await;
+        bound.map_err(|e| refused(*ip, config.ports.peer, "tcp", &e))?;
+    }
+    Ok(())
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use farm_core::Problem;
 use farm_core::model::Role;
 use farm_dataplane::realtime;
-use farm_lease::socket::{LeaseSockets, refused};
+use farm_lease::socket::refused;
 use farm_proto::MESSAGE_MAX;
 use farm_proto::v1::farm_server::FarmServer;
 use futures::Stream;
@@ -24,13 +24,11 @@ use tonic::service::RoutesBuilder;
 use tonic::transport::Server;
 
 use crate::api::standard::Standard;
-use crate::api::{Access, Api};
-use crate::backup::Copies;
+use crate::api::{Access, Api, socket};
 use crate::config::{Config, RoleName};
 use crate::daemon::Daemon;
-use crate::replace::Program;
-use crate::restart::Replace;
-use crate::socket;
+use crate::membership::program::Program;
+use crate::membership::restart::Replace;
 
 /// What is logged unless `FARM_LOG` says otherwise; openraft tells every timer at `info`.
 const DEFAULT_LOG: &str = "info,openraft=error";
@@ -81,15 +79,16 @@ async fn serve(config: Config, program: Program) -> Result<(), Problem> {
     let unix = socket::bind(&config.socket).await?;
     let unix = socket::incoming(unix, config.socket.clone());
     let tcp = bind_tcp(&config).await?;
-    preflight(&config).await?;
-    let (http, copies) = (config.http.clone(), Copies::of(&config));
+    crate::preflight::check_ports(&config).await?;
+    let http = config.http.clone();
     let (replace, mut replaced) = mpsc::channel(1);
     let daemon = Arc::new(Daemon::new(config, program.clone(), replace)?);
     daemon.resume().await?;
-    tokio::spawn(copies.follow(daemon.clone()));
     let standard = Standard::new().await;
     let mut apis = serve_apis(&daemon, &standard, unix, tcp)?;
-    apis.0.extend(crate::http::serve(&daemon, &http));
+    let api = Api::new(daemon.clone(), Access::ReadOnly);
+    let router = farm_web::router(api, daemon.journal(), crate::metrics::routes(daemon.clone()));
+    apis.0.extend(farm_web::serve(router, &http, &daemon.http()));
     tracing::info!("ready");
     let signal = loop {
         tokio::select! {
@@ -128,16 +127,6 @@ fn signals() -> Result<tokio::sync::mpsc::Receiver<&'static str>, Problem> {
         });
     }
     Ok(told)
-}
-
-/// Fails early, before anything is touched, when a port is taken or an address missing.
-async fn preflight(config: &Config) -> Result<(), Problem> {
-    LeaseSockets::bind(&config.addresses, config.ports.lease)?;
-    for ip in config.addresses.values() {
-        let bound = TcpListener::bind((*ip, config.ports.peer)).await;
-        bound.map_err(|e| refused(*ip, config.ports.peer, "tcp", &e))?;
-    }
-    Ok(())
 }
 
 async fn bind_tcp(config: &Config) -> Result<Vec<TcpListener>, Problem> {

@@ -69,16 +69,28 @@ impl Cluster {
         self.role.clone()
     }
 
+    /// Whether this node is the leader.
+    #[must_use]
+    pub fn leads(&self) -> bool {
+        self.role.borrow().leader == Some(self.me)
+    }
+
     /// When `node` was last heard by this node's elector.
     #[must_use]
     pub fn heard(&self, node: NodeId) -> Option<Heard> {
         (self.heard)(node)
     }
 
+    /// Why `node` cannot serve; see [`Cluster::absence_in`].
+    #[must_use]
+    pub fn absence(&self, node: NodeId) -> Option<Absence> {
+        self.absence_in(&self.snapshot().state, node)
+    }
+
     /// Why `node` cannot serve, by the state that the caller has; `None` when it can, or when this node's elector is not to
     /// hear it.
     #[must_use]
-    pub fn absence(&self, state: &ClusterState, node: NodeId) -> Option<Absence> {
+    pub fn absence_in(&self, state: &ClusterState, node: NodeId) -> Option<Absence> {
         if !state.electors.all().contains(&self.me) {
             return None;
         }

@@ -59,7 +59,7 @@ use machine::{Machine, Published};
 pub use members::MembersError;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
-pub use peers::{PeerClients, Proposed, ask_to_join, bracketed};
+pub use peers::{Peers, Proposed, ask_to_join, bracketed};
 pub use proposer::Proposer;
 pub use role::{Role, no_leader};
 pub use runs::{Own, Runs};

@@ -1,26 +1,27 @@
-//! Calls to other nodes besides Raft itself: propose, join, expiry reports, drain reports.
+//! Calls to nodes, other than those of Raft itself.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use farm_core::Problem;
 use farm_core::apply::LEVEL;
 use farm_core::command::Command;
+use farm_core::condition::Absence;
 use farm_core::controller::DrainState;
 use farm_core::id::{Epoch, NodeId};
 use farm_core::lease::{Ask, Expiry};
 use farm_core::model::{ModuleName, Node};
-use farm_core::state::Snapshot;
-use farm_core::time::Span;
+use farm_core::time::{BootTime, Span};
 use farm_proto::v1;
 use farm_wire::{Wire, problem_from_wire, problem_to_wire};
-use tokio::sync::watch;
 use tonic::{Code, Response, Status};
 
-use crate::{Applied, CallError, Client, Denied, Endpoint, Gate, Link};
+use crate::{
+    Applied, CallError, Caller, Client, Cluster, Denied, Endpoint, Gate, Link, PeerHandler, no_leader,
+};
 
 /// A newcomer waits this long for the member it asks, which may have to find the leader first.
 const JOIN_WAIT: Duration = Duration::from_secs(15);
@@ -113,21 +114,47 @@ enum Purpose {
     Examine,
 }
 
-/// Connections to the other members, made when first used.
+/// Calls any node of the cluster. A question to this node goes straight to its own [`PeerHandler`]. Connections to other
+/// nodes are opened when they are first used.
 #[derive(Clone)]
-pub struct PeerClients {
+pub struct Peers {
     gate: Gate,
-    state: watch::Receiver<Arc<Snapshot>>,
+    cluster: Cluster,
     links: Arc<Mutex<Links>>,
+    /// Weak, because the handler itself holds a `Peers`.
+    own: Arc<OnceLock<Weak<dyn PeerHandler>>>,
 }
 
 type Links = BTreeMap<(NodeId, Purpose), Arc<tokio::sync::Mutex<Link>>>;
 
-impl PeerClients {
-    /// Finds members in `state`.
+/// Makes the call `$call` on a node: on the own handler, or over the network.
+macro_rules! ask {
+    ($peers:ident, $node:ident, $call:ident($request:ident), $purpose:expr, $timeout:expr) => {
+        if let Some((own, from)) = $peers.own($node) {
+            own.$call(from, $request).await.map_err(|status| silent(&status))
+        } else {
+            let call = |mut client: Client| async move { client.$call($request).await };
+            $peers.call(($node, $purpose), $timeout, call).await.map_err(|error| silent(&error))
+        }
+    };
+}
+
+impl Peers {
+    /// Finds the addresses of the nodes in `cluster`.
     #[must_use]
-    pub fn new(gate: Gate, state: watch::Receiver<Arc<Snapshot>>) -> Self {
-        Self { gate, state, links: Arc::default() }
+    pub fn new(gate: Gate, cluster: Cluster) -> Self {
+        Self { gate, cluster, links: Arc::default(), own: Arc::default() }
+    }
+
+    /// Sets the handler that answers for this node. Only the first call has an effect.
+    pub fn answer_with(&self, handler: &Arc<dyn PeerHandler>) {
+        self.own.get_or_init(|| Arc::downgrade(handler));
+    }
+
+    /// The own handler and this node as its caller, if `node` is this node.
+    fn own(&self, node: NodeId) -> Option<(Arc<dyn PeerHandler>, Caller)> {
+        let handler = self.own.get().filter(|_| node == self.cluster.me())?.upgrade()?;
+        Some((handler, Caller { node: Some(node), level: LEVEL, member: true }))
     }
 
     /// One call to where `node` is now.
@@ -138,7 +165,7 @@ impl PeerClients {
     {
         let link = self.link(to);
         let mut link = link.lock().await;
-        let now = self.state.borrow().state.nodes.get(&to.0).map(Endpoint::of);
+        let now = self.cluster.snapshot().state.nodes.get(&to.0).map(Endpoint::of);
         link.redirect(&now.unwrap_or_default());
         link.call(wait, call).await
     }
@@ -179,7 +206,8 @@ impl PeerClients {
     }
 
     /// Tells the leader about this node's sockets; what is lost is repeated by the next survey.
-    pub async fn drain(&self, leader: NodeId, me: NodeId, module: &ModuleName, state: &DrainState) {
+    pub async fn drain(&self, module: &ModuleName, state: &DrainState) {
+        let Some(leader) = self.cluster.role().leader else { return };
         let drain = v1::ModuleDrain {
             module: module.0.clone(),
             requests: state.requests.as_bytes().to_vec().into(),
@@ -187,18 +215,18 @@ impl PeerClients {
             datagrams: state.datagrams.as_bytes().to_vec().into(),
             sockets: state.sockets,
         };
-        let report = v1::DrainReport { node: me.0, epoch: state.epoch.0, modules: vec![drain] };
-        let call = |mut client: Client| async move { client.drain(report).await };
-        let sent: Result<v1::DrainAck, CallError> = self.call((leader, Purpose::Drain), ASK_WAIT, call).await;
-        if let Err(error) = sent {
-            tracing::debug!(%error, "drain report not delivered");
+        let report =
+            v1::DrainReport { node: self.cluster.me().0, epoch: state.epoch.0, modules: vec![drain] };
+        if let Err(problem) = ask!(self, leader, drain(report), Purpose::Drain, ASK_WAIT) {
+            tracing::debug!(error = problem.fact, "drain report not delivered");
         }
     }
-}
 
-impl PeerClients {
     /// Asks `node` how it is; `None` when it does not answer at once.
     pub async fn look(&self, node: NodeId) -> Option<v1::LookResponse> {
+        if let Some((own, from)) = self.own(node) {
+            return own.look(from).await.ok();
+        }
         let call = |mut client: Client| async move { client.look(v1::LookRequest {}).await };
         self.call((node, Purpose::Look), LOOK_WAIT, call).await.ok()
     }
@@ -208,23 +236,24 @@ impl PeerClients {
     /// # Errors
     /// Its refusal, or `node_silent`.
     pub async fn control(&self, node: NodeId, request: v1::ControlRequest) -> Result<(), Problem> {
-        let call = |mut client: Client| async move { client.control(request).await };
-        let answer = self.call((node, Purpose::Modules), PART_WAIT, call).await;
-        granted(answer.map_err(|error| silent(&error))?.refused)
+        // Do not wait for a dead node. One that was never heard has just joined.
+        let is_dead =
+            matches!(self.cluster.absence(node), Some(Absence::Silent(last)) if last != BootTime(0));
+        if is_dead && node != self.cluster.me() {
+            return Err(Problem::new("node_silent", "the node does not respond", "farmctl node list"));
+        }
+        let answer = ask!(self, node, control(request), Purpose::Modules, PART_WAIT);
+        granted(answer?.refused)
     }
 
     /// Asks the leader for a drill.
     ///
     /// # Errors
     /// Its refusal, or `node_silent`.
-    pub async fn drill(
-        &self,
-        leader: NodeId,
-        request: v1::DrillRequest,
-    ) -> Result<v1::DrillResponse, Problem> {
-        let call = |mut client: Client| async move { client.drill(request).await };
-        let answer = self.call((leader, Purpose::Modules), CONTROL_WAIT, call).await;
-        let v1::PeerDrillResponse { drill, refused } = answer.map_err(|error| silent(&error))?;
+    pub async fn drill(&self, request: v1::DrillRequest) -> Result<v1::DrillResponse, Problem> {
+        let leader = self.cluster.role().leader.ok_or_else(no_leader)?;
+        let answer = ask!(self, leader, drill(request), Purpose::Modules, CONTROL_WAIT);
+        let v1::PeerDrillResponse { drill, refused } = answer?;
         granted(refused).map(|()| drill.unwrap_or_default())
     }
 
@@ -233,9 +262,8 @@ impl PeerClients {
     /// # Errors
     /// Its refusal, or `node_silent`.
     pub async fn pause(&self, node: NodeId, request: v1::PauseRequest) -> Result<(), Problem> {
-        let call = |mut client: Client| async move { client.pause(request).await };
-        let answer = self.call((node, Purpose::Modules), CONTROL_WAIT, call).await;
-        granted(answer.map_err(|error| silent(&error))?.refused)
+        let answer = ask!(self, node, pause(request), Purpose::Modules, CONTROL_WAIT);
+        granted(answer?.refused)
     }
 
     /// The last events of `node`.
@@ -244,9 +272,8 @@ impl PeerClients {
     /// `node_silent`.
     pub async fn tail(&self, node: NodeId, last: u64) -> Result<Vec<v1::Event>, Problem> {
         let request = v1::TailRequest { last };
-        let call = |mut client: Client| async move { client.tail(request).await };
-        let answer = self.call((node, Purpose::Modules), CONTROL_WAIT, call).await;
-        answer.map(|tail| tail.events).map_err(|error| silent(&error))
+        let answer = ask!(self, node, tail(request), Purpose::Modules, CONTROL_WAIT);
+        answer.map(|tail| tail.events)
     }
 
     /// What keeps `node` from working well.
@@ -254,6 +281,9 @@ impl PeerClients {
     /// # Errors
     /// `node_silent`.
     pub async fn examine(&self, node: NodeId) -> Result<v1::ExamineResponse, Problem> {
+        if let Some((own, from)) = self.own(node) {
+            return own.examine(from).await.map_err(|status| silent(&status));
+        }
         let call = |mut client: Client| async move { client.examine(v1::ExamineRequest {}).await };
         let ask = || self.call((node, Purpose::Examine), EXAMINE_WAIT, call);
         let answer = match ask().await {
@@ -269,9 +299,8 @@ impl PeerClients {
     /// # Errors
     /// `node_silent`, or what keeps it from sending.
     pub async fn echoes(&self, node: NodeId, request: v1::EchoesRequest) -> Result<bool, Problem> {
-        let call = |mut client: Client| async move { client.echoes(request).await };
-        let answer = self.call((node, Purpose::Examine), TRIAL_WAIT, call).await;
-        let v1::EchoesResponse { answered, problem } = answer.map_err(|error| silent(&error))?;
+        let answer = ask!(self, node, echoes(request), Purpose::Examine, TRIAL_WAIT);
+        let v1::EchoesResponse { answered, problem } = answer?;
         if problem.is_empty() { Ok(answered) } else { Err(Problem::new("tie_break", problem, "ip route")) }
     }
 
@@ -281,8 +310,7 @@ impl PeerClients {
     /// `node_silent`.
     pub async fn piece(&self, node: NodeId, name: &str) -> Result<v1::PieceResponse, Problem> {
         let request = v1::PieceRequest { name: name.to_owned() };
-        let call = |mut client: Client| async move { client.piece(request).await };
-        self.call((node, Purpose::Examine), EXAMINE_WAIT, call).await.map_err(|error| silent(&error))
+        ask!(self, node, piece(request), Purpose::Examine, EXAMINE_WAIT)
     }
 
     /// The last lines of a module's application log on `node`, or what follows.
@@ -290,6 +318,9 @@ impl PeerClients {
     /// # Errors
     /// `node_silent`.
     pub async fn log(&self, node: NodeId, request: v1::LogRequest) -> Result<v1::ModuleLogLines, Problem> {
+        if let Some((own, from)) = self.own(node) {
+            return own.log(from, request).await;
+        }
         let call = |mut client: Client| async move { client.log(request).await };
         let answer = self.call((node, Purpose::Modules), CONTROL_WAIT, call).await;
         answer.map_err(|error| silent(&error))
@@ -300,7 +331,7 @@ fn granted(refused: Option<v1::Refusal>) -> Result<(), Problem> {
     refused.map_or(Ok(()), |refused| Err(problem_from_wire(refused)))
 }
 
-fn silent(error: &CallError) -> Problem {
+fn silent(error: &dyn std::fmt::Display) -> Problem {
     Problem::new("node_silent", format!("the node does not respond: {error}"), "farmctl node list")
 }
 

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use farm_core::Problem;
 use farm_core::command::{Body, Command, Trait};
-use farm_core::id::{FeatureLevel, NodeId};
+use farm_core::id::FeatureLevel;
 use farm_store::{DiskPressure, Gauge};
+use farm_telemetry::journal::Journal;
 
-use crate::peers::{PeerClients, Proposed, surely_not_proposed};
+use crate::peers::{Peers, Proposed, surely_not_proposed};
 use crate::{Handle, ProposeError};
 
 /// Pause before a command that found no leader is tried again: an election of the fastest profile takes longer.
@@ -21,17 +22,22 @@ const LEARN_MAX: Duration = Duration::from_secs(2);
 /// Puts commands into the log, here or through the leader.
 #[derive(Clone)]
 pub struct Proposer {
-    /// This node.
-    pub me: NodeId,
     /// The log.
-    pub raft: Handle,
+    raft: Handle,
     /// The way to a leader elsewhere.
-    pub peers: PeerClients,
+    peers: Peers,
     /// The log's disk: when it is full, commands that can wait are refused, so that the others still work.
-    pub disk: Gauge,
+    disk: Gauge,
+    journal: Journal,
 }
 
 impl Proposer {
+    /// Proposes to `raft`, or through `peers` if another node leads.
+    #[must_use]
+    pub fn new(raft: Handle, peers: Peers, disk: Gauge, journal: Journal) -> Self {
+        Self { raft, peers, disk, journal }
+    }
+
     /// Returns when `command` is committed and applied; waits for a leader for a while. What may be repeated is, where
     /// a leader dies over it.
     ///
@@ -42,7 +48,7 @@ impl Proposer {
         for _ in 0..TRIES {
             let leader = role.borrow_and_update().leader;
             match leader {
-                Some(leader) if leader == self.me => match self.propose_here(command.clone()).await {
+                Some(leader) if leader == self.raft.me() => match self.propose_here(command.clone()).await {
                     Err(ProposeError::NotLeader { .. }) => {}
                     Err(ProposeError::Unknown) if command.has(Trait::Repeatable) => {}
                     done => return done,
@@ -76,6 +82,18 @@ impl Proposer {
             );
         }
         Ok(proposed)
+    }
+
+    /// Retries until the command is applied or refused. A refusal is recorded as an event.
+    pub async fn insist(&self, body: Body) {
+        let command = Command::any(body);
+        loop {
+            match self.propose_and_learn(command.clone()).await {
+                Ok(Proposed { refused: None, .. }) => return,
+                Ok(Proposed { refused: Some(why), .. }) => return self.journal.note(&why.code, why.fact),
+                Err(error) => tracing::warn!(%error, "the command was not accepted yet; retrying"),
+            }
+        }
     }
 
     /// As [`Proposer::propose`], but only if this node leads.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use farm_core::Problem;
 use farm_proto::v1;
 use farm_wire::WireError;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
@@ -39,7 +40,7 @@ pub trait PeerHandler: Send + Sync + 'static {
     -> Result<v1::ControlResponse, Status>;
 
     /// The last lines of a module's application log on this node, or what follows.
-    async fn log(&self, from: Caller, request: v1::LogRequest) -> Result<v1::ModuleLogLines, Status>;
+    async fn log(&self, from: Caller, request: v1::LogRequest) -> Result<v1::ModuleLogLines, Problem>;
 
     /// The last events of this node.
     async fn tail(&self, from: Caller, request: v1::TailRequest) -> Result<v1::TailResponse, Status>;
@@ -186,7 +187,8 @@ impl v1::peer_server::Peer for PeerService {
 
     async fn look(&self, request: Request<v1::LookRequest>) -> Result<Response<v1::LookResponse>, Status> {
         let from = member(&request)?;
-        self.answer(self.handler.look(from).await?)
+        // A peer that gets this answer assumes that no tie-break is being decided here.
+        self.count(self.handler.look(from).await?)
     }
 
     async fn control(
@@ -199,7 +201,8 @@ impl v1::peer_server::Peer for PeerService {
 
     async fn log(&self, request: Request<v1::LogRequest>) -> Result<Response<v1::ModuleLogLines>, Status> {
         let from = member(&request)?;
-        self.answer(self.handler.log(from, request.into_inner()).await?)
+        let lines = self.handler.log(from, request.into_inner()).await;
+        self.answer(lines.map_err(|problem| Status::internal(problem.fact))?)
     }
 
     async fn drill(

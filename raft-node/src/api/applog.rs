@@ -15,7 +15,7 @@ use super::Streamed;
 use super::changes::named_or_own;
 use super::modules::module;
 use super::refuse::status;
-use crate::member::Member;
+use crate::handles::Handles;
 
 /// Lines to begin with where no number was named.
 const LINES: u64 = 100;
@@ -24,16 +24,16 @@ const AGAIN: Duration = Duration::from_millis(500);
 
 /// The stream a client asked for.
 pub(super) async fn stream(
-    member: Arc<Member>,
+    handles: Arc<Handles>,
     request: v1::ModuleApplogRequest,
 ) -> Result<Streamed<v1::ModuleLogLines>, Status> {
     let name = ModuleName(request.module.clone());
-    module(&member.snapshot().state, &name)?;
-    let node = named_or_own(&member, &request.node)?;
+    module(&handles.cluster.snapshot().state, &name)?;
+    let node = named_or_own(&handles, &request.node)?;
     let last = if request.last == 0 { LINES } else { request.last };
     let asked = v1::LogRequest { module: request.module, last, ..v1::LogRequest::default() };
-    let first = member.applog(node, asked.clone()).await.map_err(|p| status(Code::Unavailable, &p))?;
-    let follower = Follower { at: (first.file, first.offset), member, node, asked, answers: true };
+    let first = handles.peers.log(node, asked.clone()).await.map_err(|p| status(Code::Unavailable, &p))?;
+    let follower = Follower { at: (first.file, first.offset), handles, node, asked, answers: true };
     let begin = once(future::ready(Ok(first)));
     if !request.follow {
         return Ok(Box::pin(begin));
@@ -47,7 +47,7 @@ pub(super) async fn stream(
 
 /// Reads on where it was.
 struct Follower {
-    member: Arc<Member>,
+    handles: Arc<Handles>,
     node: NodeId,
     asked: v1::LogRequest,
     /// File and offset.
@@ -63,7 +63,7 @@ impl Follower {
             // Nothing was there yet: from the beginning.
             let (file, offset) = self.at;
             let request = v1::LogRequest { last: 0, file, offset, ..self.asked.clone() };
-            let answer = self.member.applog(self.node, request).await;
+            let answer = self.handles.peers.log(self.node, request).await;
             let answered = std::mem::replace(&mut self.answers, answer.is_ok());
             let told = match answer {
                 Ok(mut more) => {

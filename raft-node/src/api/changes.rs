@@ -15,7 +15,7 @@ use farm_wire::{Wire, WireError};
 use tonic::Status;
 
 use super::refuse::{self, invalid, status};
-use crate::member::Member;
+use crate::handles::Handles;
 use crate::store::set_aside;
 
 /// How long an address probe waits for a holder's answer: a few round trips of a busy LAN (RFC 5227 §1.1 waits 1 s per probe).
@@ -30,12 +30,12 @@ fn parsed<T>(result: Result<T, WireError>, cure: &str) -> Result<T, Status> {
 }
 
 /// Proposes `body` without a base epoch and answers with the epoch after it.
-pub(super) async fn propose(member: &Member, body: Body) -> Result<v1::Done, Status> {
-    done(ask(member, Command::any(body)).await?)
+pub(super) async fn propose(handles: &Handles, body: Body) -> Result<v1::Done, Status> {
+    done(ask(handles, Command::any(body)).await?)
 }
 
-pub(super) async fn ask(member: &Member, command: Command) -> Result<Proposed, Status> {
-    member.propose(command).await.map_err(|e| refuse::not_proposed(&e))
+pub(super) async fn ask(handles: &Handles, command: Command) -> Result<Proposed, Status> {
+    handles.proposer.propose_and_learn(command).await.map_err(|e| refuse::not_proposed(&e))
 }
 
 pub(super) fn done(proposed: Proposed) -> Result<v1::Done, Status> {
@@ -46,77 +46,77 @@ pub(super) fn done(proposed: Proposed) -> Result<v1::Done, Status> {
 }
 
 /// The member called `name`.
-pub(super) fn named(member: &Member, name: &str) -> Result<NodeId, Status> {
-    let found = member.snapshot().state.node_named(name);
+pub(super) fn named(handles: &Handles, name: &str) -> Result<NodeId, Status> {
+    let found = handles.cluster.snapshot().state.node_named(name);
     found.ok_or_else(|| invalid("unknown_node", format!("there is no node {name}"), "farmctl node list"))
 }
 
 /// The member called `name`, or all where no name is given.
-pub(super) fn named_or_all(member: &Member, name: &str) -> Result<Vec<NodeId>, Status> {
+pub(super) fn named_or_all(handles: &Handles, name: &str) -> Result<Vec<NodeId>, Status> {
     if name.is_empty() {
-        return Ok(member.snapshot().state.nodes.keys().copied().collect());
+        return Ok(handles.cluster.snapshot().state.nodes.keys().copied().collect());
     }
-    named(member, name).map(|node| vec![node])
+    named(handles, name).map(|node| vec![node])
 }
 
 /// The member called `name`, or this one where no name is given.
-pub(super) fn named_or_own(member: &Member, name: &str) -> Result<NodeId, Status> {
-    if name.is_empty() { Ok(member.me) } else { named(member, name) }
+pub(super) fn named_or_own(handles: &Handles, name: &str) -> Result<NodeId, Status> {
+    if name.is_empty() { Ok(handles.cluster.me()) } else { named(handles, name) }
 }
 
 pub(super) async fn maintenance_on(
-    member: &Member,
+    handles: &Handles,
     request: v1::MaintenanceOnRequest,
 ) -> Result<v1::Done, Status> {
-    let node = named_or_own(member, &request.node)?;
+    let node = named_or_own(handles, &request.node)?;
     let (since, until) = (UnixTime(now_ms()), request.until_ms.map(UnixTime));
     let maintenance = Maintenance { since, until, reason: request.reason };
-    propose(member, Body::MaintenanceOn { node, maintenance }).await
+    propose(handles, Body::MaintenanceOn { node, maintenance }).await
 }
 
 pub(super) async fn maintenance_off(
-    member: &Member,
+    handles: &Handles,
     request: v1::MaintenanceOffRequest,
 ) -> Result<v1::Done, Status> {
-    let node = named_or_own(member, &request.node)?;
-    propose(member, Body::MaintenanceOff { node, due: None }).await
+    let node = named_or_own(handles, &request.node)?;
+    propose(handles, Body::MaintenanceOff { node, due: None }).await
 }
 
 pub(super) async fn node_restart(
-    member: &Member,
+    handles: &Handles,
     request: v1::NodeRestartRequest,
 ) -> Result<v1::Done, Status> {
-    let node = named_or_own(member, &request.node)?;
+    let node = named_or_own(handles, &request.node)?;
     // A node that does not respond could not return in time, and the nodes that take over its clients would still wait for
     // it.
-    if member.look(node).await.is_none() {
+    if handles.peers.look(node).await.is_none() {
         let fact = format!("the daemon of {} does not respond, so it cannot be restarted", request.node);
         return Err(invalid("node_silent", fact, "farmctl node list"));
     }
-    let state = member.snapshot().state.clone();
-    let grants = |elector| elector != node && member.absence(elector).is_none();
+    let state = handles.cluster.snapshot().state.clone();
+    let grants = |elector| elector != node && handles.cluster.absence(elector).is_none();
     let everybody = !state.electors.majority(grants);
     // A server that starts alone in the meantime must find that the lease has ended.
     let lease = state.start_alone().map_or(RESTART_LEASE, |hold| RESTART_LEASE.min(Span(hold.0 / 2)));
     let body = Body::RestartBegin { node, lease, everybody };
     // A client that waits for the end of another restart keeps asking, which does not belong in the log.
     state.dry_run(&Command::any(body.clone())).map_err(|p| status(tonic::Code::FailedPrecondition, &p))?;
-    propose(member, body).await
+    propose(handles, body).await
 }
 
-pub(super) async fn leave(member: &Member, request: v1::LeaveRequest) -> Result<v1::Done, Status> {
-    let node = named_or_own(member, &request.node)?;
-    if member.snapshot().state.nodes.len() == 1 {
+pub(super) async fn leave(handles: &Handles, request: v1::LeaveRequest) -> Result<v1::Done, Status> {
+    let node = named_or_own(handles, &request.node)?;
+    if handles.cluster.snapshot().state.nodes.len() == 1 {
         let fact = "the last node cannot leave; to give up the cluster, stop farmd, set its log aside and start farmd \
                     again";
-        return Err(invalid("last_node", fact, set_aside(&member.config.store_dir())));
+        return Err(invalid("last_node", fact, set_aside(&handles.store_dir)));
     }
-    propose(member, Body::NodeLeave(node)).await
+    propose(handles, Body::NodeLeave(node)).await
 }
 
-pub(super) async fn node_set(member: &Member, request: v1::NodeSetRequest) -> Result<v1::Done, Status> {
-    let id = named(member, &request.node)?;
-    let snapshot = member.snapshot();
+pub(super) async fn node_set(handles: &Handles, request: v1::NodeSetRequest) -> Result<v1::Done, Status> {
+    let id = named(handles, &request.node)?;
+    let snapshot = handles.cluster.snapshot();
     // A daemon that tells its own addresses sends the same command, and may.
     snapshot.state.refuse_if_unsure().map_err(|problem| refuse::refused(&problem))?;
     let addresses = request.addresses.into_iter().map(parsed_address).collect::<Result<Vec<_>, _>>()?;
@@ -131,14 +131,14 @@ pub(super) async fn node_set(member: &Member, request: v1::NodeSetRequest) -> Re
         node.addresses.extend(addresses.iter().cloned());
         node.room = request.room.clone().unwrap_or_else(|| node.room.clone());
     };
-    let mut proposed = ask(member, changed_node(member, id, set)?).await?;
+    let mut proposed = ask(handles, changed_node(handles, id, set)?).await?;
     for _ in 0..STALE_TRIES {
         // The epoch changed between reading the node and writing it, and this node may not know that yet.
         if proposed.refused.as_ref().is_none_or(|problem| problem.code != "stale_epoch") {
             break;
         }
         tokio::time::sleep(STALE_PAUSE).await;
-        proposed = ask(member, changed_node(member, id, set)?).await?;
+        proposed = ask(handles, changed_node(handles, id, set)?).await?;
     }
     done(proposed)
 }
@@ -152,55 +152,61 @@ fn parsed_address(address: v1::Address) -> Result<(String, IpAddr), Status> {
 }
 
 /// The whole node is written, and must not undo another change that was made in the meantime.
-fn changed_node(member: &Member, id: NodeId, change: impl Fn(&mut Node)) -> Result<Command, Status> {
-    let snapshot = member.snapshot();
+fn changed_node(handles: &Handles, id: NodeId, change: impl Fn(&mut Node)) -> Result<Command, Status> {
+    let snapshot = handles.cluster.snapshot();
     let mut node = snapshot.state.nodes.get(&id).cloned().ok_or_else(refuse::not_member)?;
     change(&mut node);
     Ok(Command::at(snapshot.state.epoch, Body::NodeUpdate(node)))
 }
 
-pub(super) async fn service_add(member: &Member, request: v1::ServiceAddRequest) -> Result<v1::Done, Status> {
+pub(super) async fn service_add(
+    handles: &Handles,
+    request: v1::ServiceAddRequest,
+) -> Result<v1::Done, Status> {
     let cure = "farmctl service add --help";
     let service = parsed(required_service(request.service), cure)?;
     let mode = parsed(Mode::from_wire(request.mode), cure)?;
     let vip = service.vip;
     let body = Body::ServiceAdd { module: ModuleName(request.module), service, mode };
     // What the cluster refuses needs no look at the network.
-    let dry_run = member.snapshot().state.dry_run(&Command::any(body.clone()));
+    let dry_run = handles.cluster.snapshot().state.dry_run(&Command::any(body.clone()));
     dry_run.map_err(|p| status(tonic::Code::FailedPrecondition, &p))?;
-    refuse_foreign_holder(member, vip).await?;
-    propose(member, body).await
+    refuse_foreign_holder(handles, vip).await?;
+    propose(handles, body).await
 }
 
 pub(super) async fn service_remove(
-    member: &Member,
+    handles: &Handles,
     request: v1::ServiceRemoveRequest,
 ) -> Result<v1::Done, Status> {
     let service = parsed(required_service(request.service), "farmctl service remove --help")?;
-    propose(member, Body::ServiceRemove { module: ModuleName(request.module), service }).await
+    propose(handles, Body::ServiceRemove { module: ModuleName(request.module), service }).await
 }
 
 pub(super) async fn module_weight(
-    member: &Member,
+    handles: &Handles,
     request: v1::ModuleWeightRequest,
 ) -> Result<v1::Done, Status> {
-    let node = named(member, &request.node)?;
+    let node = named(handles, &request.node)?;
     let weight = u16::try_from(request.weight).map_err(|_| {
         let fact = format!("the weight {} is more than {}", request.weight, u16::MAX);
         invalid("bad_weight", fact, "farmctl module weight MODULE NODE 100")
     })?;
-    propose(member, Body::WeightSet { module: ModuleName(request.module), node, weight: Weight(weight) })
+    propose(handles, Body::WeightSet { module: ModuleName(request.module), node, weight: Weight(weight) })
         .await
 }
 
-pub(super) async fn module_set(member: &Member, request: v1::ModuleSetRequest) -> Result<v1::Done, Status> {
+pub(super) async fn module_set(handles: &Handles, request: v1::ModuleSetRequest) -> Result<v1::Done, Status> {
     let limit = Span::millis(request.drain_ms.min(Span::MAX_MILLIS));
-    propose(member, Body::DrainSet { module: ModuleName(request.module), limit }).await
+    propose(handles, Body::DrainSet { module: ModuleName(request.module), limit }).await
 }
 
-pub(super) async fn profile_set(member: &Member, request: v1::ProfileSetRequest) -> Result<v1::Done, Status> {
+pub(super) async fn profile_set(
+    handles: &Handles,
+    request: v1::ProfileSetRequest,
+) -> Result<v1::Done, Status> {
     let profile = parsed(Profile::from_wire(request.profile), "farmctl cluster profile fast")?;
-    propose(member, Body::ProfileSet(profile)).await
+    propose(handles, Body::ProfileSet(profile)).await
 }
 
 fn required_service(service: Option<v1::Service>) -> Result<Service, WireError> {
@@ -208,8 +214,8 @@ fn required_service(service: Option<v1::Service>) -> Result<Service, WireError> 
 }
 
 /// A new virtual IP must be an address that a host can have, and that no host has: the network is asked.
-pub(super) async fn refuse_foreign_holder(member: &Member, vip: VirtualIp) -> Result<(), Status> {
-    let snapshot = member.snapshot();
+pub(super) async fn refuse_foreign_holder(handles: &Handles, vip: VirtualIp) -> Result<(), Status> {
+    let snapshot = handles.cluster.snapshot();
     if snapshot.state.modules.values().any(|m| m.vips.contains_key(&vip)) {
         return Ok(());
     }
@@ -219,7 +225,7 @@ pub(super) async fn refuse_foreign_holder(member: &Member, vip: VirtualIp) -> Re
             format!("{vip} cannot be a virtual IP: it is the network or broadcast address of {ip}/{prefix}");
         return Err(invalid("vip_not_unicast", fact, "farmctl service add --help"));
     }
-    let holder = member.host.holder_of(vip, PROBE_WAIT).await.map_err(|error| {
+    let holder = handles.host.holder_of(vip, PROBE_WAIT).await.map_err(|error| {
         let fact = format!("cannot ask the network whether {vip} is in use: {error}");
         invalid("probe_failed", fact, "ip -brief link")
     })?;

@@ -8,10 +8,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use super::Streamed;
 use super::changes::named_or_all;
-use super::{Streamed, status};
-use crate::collect::{json, redact};
-use crate::member::Member;
+use crate::handles::Handles;
+use crate::operations::collect::{json, redact};
 
 /// Pieces that may wait for the client: each may be some MiB.
 const WAITING: usize = 4;
@@ -20,22 +20,22 @@ type Parts = mpsc::Sender<Result<v1::CollectedPart, Status>>;
 
 /// The pieces of one node or of all, as they come; those of a node in their order.
 pub(super) fn collect(
-    member: Arc<Member>,
+    handles: Arc<Handles>,
     request: v1::CollectRequest,
 ) -> Result<Streamed<v1::CollectedPart>, Status> {
-    let snapshot = member.snapshot();
-    let nodes = named_or_all(&member, &request.node)?;
+    let snapshot = handles.cluster.snapshot();
+    let nodes = named_or_all(&handles, &request.node)?;
     let (parts, stream) = mpsc::channel(WAITING);
-    tokio::spawn(of_cluster(member.clone(), parts.clone()));
+    tokio::spawn(of_cluster(handles.clone(), parts.clone()));
     for node in nodes {
         let name = snapshot.state.name_of(node);
-        tokio::spawn(of_node(member.clone(), node, name, parts.clone()));
+        tokio::spawn(of_node(handles.clone(), node, name, parts.clone()));
     }
     Ok(Box::pin(ReceiverStream::new(stream)))
 }
 
-async fn of_cluster(member: Arc<Member>, parts: Parts) {
-    let status = farm_view::Status::from(&status::of(&member).await);
+async fn of_cluster(handles: Arc<Handles>, parts: Parts) {
+    let status = farm_view::Status::from(&handles.health.status().await);
     let text = String::from_utf8_lossy(&json(&status)).into_owned();
     let part = v1::CollectedPart {
         path: "status.json".into(),
@@ -46,8 +46,8 @@ async fn of_cluster(member: Arc<Member>, parts: Parts) {
     let _ = parts.send(Ok(part)).await;
 }
 
-async fn of_node(member: Arc<Member>, id: NodeId, node: String, parts: Parts) {
-    let names = match member.piece(id, "").await {
+async fn of_node(handles: Arc<Handles>, id: NodeId, node: String, parts: Parts) {
+    let names = match handles.peers.piece(id, "").await {
         Ok(answer) => answer.names,
         Err(problem) => {
             let _ =
@@ -57,7 +57,7 @@ async fn of_node(member: Arc<Member>, id: NodeId, node: String, parts: Parts) {
     };
     for path in names {
         let mut part = v1::CollectedPart { node: node.clone(), path, ..Default::default() };
-        match member.piece(id, &part.path).await {
+        match handles.peers.piece(id, &part.path).await {
             Ok(answer) => (part.content, part.missing) = (answer.content, answer.missing),
             Err(problem) => part.missing = problem.fact,
         }

@@ -8,20 +8,20 @@ use futures::future::join_all;
 use tonic::Status;
 
 use super::changes::named_or_all;
-use crate::doctor::wire;
-use crate::member::Member;
+use crate::handles::Handles;
+use crate::operations::doctor::wire;
 
 /// Examines one node or all, at the same time; who does not answer is a finding.
 pub(super) async fn doctor(
-    member: &Member,
+    handles: &Handles,
     request: v1::DoctorRequest,
 ) -> Result<v1::DoctorResponse, Status> {
-    let snapshot = member.snapshot();
-    let nodes = named_or_all(member, &request.node)?;
+    let snapshot = handles.cluster.snapshot();
+    let nodes = named_or_all(handles, &request.node)?;
     let ask = |id: NodeId| {
         let name = snapshot.state.name_of(id);
         async move {
-            let answer = member.examine(id).await.map_err(|problem| problem.fact);
+            let answer = handles.peers.examine(id).await.map_err(|problem| problem.fact);
             // At once: by how much its clock is ahead.
             (name, answer, now_ms())
         }

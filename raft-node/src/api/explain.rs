@@ -20,7 +20,7 @@ use farm_wire::Wire;
 use tonic::Status;
 
 use super::refuse::invalid;
-use crate::member::Member;
+use crate::handles::Handles;
 
 /// Source of the synthetic frame: any unicast MAC that is no node's.
 const CLIENT_MAC: [u8; 6] = [0x02, 0, 0, 0, 0, 0x01];
@@ -33,12 +33,12 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Answers for one client and one service; that pure function and program differ only where they go on doing so: they are not
 /// asked in the same instant.
 pub(super) async fn explain(
-    member: &Member,
+    handles: &Handles,
     request: v1::ExplainRequest,
 ) -> Result<v1::ExplainResponse, Status> {
     let begin = Instant::now();
     loop {
-        let answer = answer(member, &member.snapshot().state, &request)?;
+        let answer = answer(handles, &handles.cluster.snapshot().state, &request)?;
         if answer.agree != Some(false) || begin.elapsed() >= FOLLOWS_WITHIN {
             return Ok(answer);
         }
@@ -47,7 +47,7 @@ pub(super) async fn explain(
 }
 
 fn answer(
-    member: &Member,
+    handles: &Handles,
     state: &ClusterState,
     request: &v1::ExplainRequest,
 ) -> Result<v1::ExplainResponse, Status> {
@@ -67,7 +67,7 @@ fn answer(
             "farmctl cluster status",
         ));
     };
-    let verdicts = verdicts(member, state, client, (vip, port), protocol)?;
+    let verdicts = verdicts(handles, state, client, (vip, port), protocol)?;
     Ok(v1::ExplainResponse {
         module: found.module.0.clone(),
         bucket: u32::try_from(bucket).unwrap_or(u32::MAX),
@@ -78,8 +78,8 @@ fn answer(
         agree: verdicts.map(|v| v.decided == v.program),
         decided: verdicts.map(|v| v.decided.name().into()),
         program: verdicts.map(|v| v.program.name().into()),
-        why: why(state, assigned) + preserved(member, SocketAddr::new(vip.ip, port), protocol),
-        answered_by: member.me.0,
+        why: why(state, assigned) + preserved(handles, SocketAddr::new(vip.ip, port), protocol),
+        answered_by: handles.cluster.me().0,
     })
 }
 
@@ -108,7 +108,7 @@ struct Verdicts {
 
 /// What both say about a new flow of this client that reaches this node; `None` where no filter can be asked.
 fn verdicts(
-    member: &Member,
+    handles: &Handles,
     state: &ClusterState,
     client: SocketAddr,
     (vip, port): (VirtualIp, u16),
@@ -118,15 +118,15 @@ fn verdicts(
         invalid("explain_failed", format!("the filter could not be queried: {e}"), "farmctl events")
     };
     let service = SocketAddr::new(vip.ip, port);
-    let Some(Port { config, proof }) = member.host.port_for(vip) else { return Ok(None) };
+    let Some(Port { config, proof }) = handles.host.port_for(vip) else { return Ok(None) };
     let payload = match protocol {
         Protocol::Tcp => Payload::Tcp { flags: SYN },
         Protocol::Udp => Payload::Udp,
     };
     let frame = synthetic_frame(CLIENT_MAC, config.mac, client, service, payload).map_err(|e| failed(&e))?;
     let frame = tagged(frame, config.vlan);
-    let mut image = farm_core::table::render(state, member.me).map_err(|e| failed(&e))?;
-    image.head.deadline = member.lease.deadline();
+    let mut image = farm_core::table::render(state, handles.cluster.me()).map_err(|e| failed(&e))?;
+    image.head.deadline = handles.lease.deadline();
     let (mac, ifindex, vlan) = (config.mac, config.ifindex, config.vlan.number());
     let port = layout::Port { mac, proof, ifindex, vlan, ..Default::default() };
     let ingress = Ingress { link: config.link, port: &port };
@@ -134,13 +134,13 @@ fn verdicts(
     let frame = frame.as_slice();
     let ethernet = Ethernet::parse(frame).ok_or_else(|| failed(&"the frame has no header"))?;
     let decided = judge(&image, &ingress, &ethernet, frame, &env).reason();
-    let program = member.host.explain(config.link, frame).map_err(|e| failed(&e))?;
+    let program = handles.host.explain(config.link, frame).map_err(|e| failed(&e))?;
     Ok(program.map(|p| Verdicts { decided, program: p.reason }))
 }
 
 /// How an established connection is told from a new one, where no socket of this node tells.
-fn preserved(member: &Member, service: SocketAddr, protocol: Protocol) -> &'static str {
-    let elsewhere = &member.host.elsewhere;
+fn preserved(handles: &Handles, service: SocketAddr, protocol: Protocol) -> &'static str {
+    let elsewhere = &handles.host.elsewhere;
     if elsewhere.trouble().is_some() {
         "; connections without a socket on this node are cut when their clients are moved to another node (farmctl cluster status)"
     } else if elsewhere.has(&farm_traffic::service(service, protocol)) {

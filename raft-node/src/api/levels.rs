@@ -8,15 +8,15 @@ use tonic::Status;
 
 use super::changes::propose;
 use super::refuse::invalid;
-use crate::member::Member;
+use crate::handles::Handles;
 
 /// Uses the highest level that the builds of all members know. There is no way back: a build that does not know it can
 /// no longer take part.
-pub(super) async fn finalize(member: &Member) -> Result<v1::Done, Status> {
-    let snapshot = member.snapshot();
+pub(super) async fn finalize(handles: &Handles) -> Result<v1::Done, Status> {
+    let snapshot = handles.cluster.snapshot();
     let ask = |node: &farm_core::model::Node| {
         let (id, name) = (node.id, node.name.clone());
-        async move { (name, member.look(id).await.map(|look| look.feature_level)) }
+        async move { (name, handles.peers.look(id).await.map(|look| look.feature_level)) }
     };
     let mut lowest = u32::MAX;
     for (name, level) in join_all(snapshot.state.nodes.values().map(ask)).await {
@@ -26,10 +26,10 @@ pub(super) async fn finalize(member: &Member) -> Result<v1::Done, Status> {
         })?;
         lowest = lowest.min(level);
     }
-    propose(member, Body::FinalizeLevel(FeatureLevel(lowest))).await
+    propose(handles, Body::FinalizeLevel(FeatureLevel(lowest))).await
 }
 
 /// Gives the cluster another name.
-pub(super) async fn rename(member: &Member, request: v1::ClusterRenameRequest) -> Result<v1::Done, Status> {
-    propose(member, Body::ClusterRename(request.name)).await
+pub(super) async fn rename(handles: &Handles, request: v1::ClusterRenameRequest) -> Result<v1::Done, Status> {
+    propose(handles, Body::ClusterRename(request.name)).await
 }

@@ -1,327 +1,174 @@
-//! The client API: what `farmctl` and other clients call. Thin: each call parses, asks the member, renders.
+//! The gRPC services: `farm.v1.Farm` for clients in this file, and `farm.v1.Peer` for other nodes in [`peer`].
 //!
-//! The Unix socket may change things (its file mode is the permission); TCP may only look.
+//! The Unix socket has full access, because its file mode is the permission. TCP is read-only.
 
-mod applications;
 mod applog;
 mod backup;
 mod changes;
 mod collect;
 mod counters;
 mod doctor;
-pub(crate) mod events;
+mod events;
 mod explain;
 mod files;
 mod levels;
-pub(crate) mod modules;
+pub mod look;
+mod modules;
 pub mod peer;
-pub(crate) mod reach;
 mod refuse;
+pub mod socket;
 pub mod standard;
-pub(crate) mod status;
+mod status;
 mod survival;
 mod tiebreak;
 
-use std::pin::Pin;
 use std::sync::Arc;
 
 use farm_proto::v1;
 use farm_proto::v1::farm_server::Farm;
-use tokio::sync::watch;
-use tokio_stream::Stream;
+use futures::stream::BoxStream;
+use refuse::refused;
 use tonic::{Request, Response, Status};
 
-pub use refuse::{CODE, CURE, refused, status};
+use crate::handles::{Handles, Lifecycle};
 
-use crate::daemon::Daemon;
-use crate::member::Member;
-use crate::notify;
-
-/// Whether a listener may change things.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// What a listener allows, and what a call needs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Access {
+    /// TCP and HTTP, which are not authenticated.
+    ReadOnly,
     /// The Unix socket.
     Full,
-    /// TCP: no secret protects it yet.
-    ReadOnly,
 }
 
 /// The service behind one listener.
 #[derive(Clone)]
 pub struct Api {
-    daemon: Arc<Daemon>,
-    member: watch::Receiver<Option<Arc<Member>>>,
+    daemon: Arc<dyn Lifecycle>,
     access: Access,
 }
 
-type Streamed<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type Streamed<T> = BoxStream<'static, Result<T, Status>>;
 
 impl Api {
     /// Serves `daemon`.
     #[must_use]
-    pub fn new(daemon: Arc<Daemon>, access: Access) -> Self {
-        Self { member: daemon.member(), daemon, access }
+    pub fn new(daemon: Arc<dyn Lifecycle>, access: Access) -> Self {
+        Self { daemon, access }
     }
 
-    fn member(&self) -> Result<Arc<Member>, Status> {
-        self.member.borrow().clone().ok_or_else(refuse::not_member)
+    fn handles(&self) -> Result<Arc<Handles>, Status> {
+        self.daemon.handles().ok_or_else(refuse::not_member)
     }
 
-    fn may_change(&self) -> Result<(), Status> {
-        match self.access {
-            Access::Full => Ok(()),
-            Access::ReadOnly => Err(refuse::invalid(
-                "read_only",
-                "this address is read-only; make changes through the Unix socket of a node",
-                "farmctl --socket /run/farm/farmd.sock cluster status",
-            )),
+    fn authorize(&self, needed: Access) -> Result<(), Status> {
+        if self.access >= needed {
+            return Ok(());
         }
-    }
-
-    fn changing_member(&self) -> Result<Arc<Member>, Status> {
-        self.may_change()?;
-        self.member()
+        Err(refuse::invalid(
+            "read_only",
+            "this address is read-only; make changes through the Unix socket of a node",
+            "farmctl --socket /run/farm/farmd.sock cluster status",
+        ))
     }
 }
 
-#[tonic::async_trait]
-impl Farm for Api {
-    type BackupStream = Streamed<v1::BackupPart>;
-    type CollectStream = Streamed<v1::CollectedPart>;
-    type EventsStream = Streamed<v1::Event>;
-    type ModuleApplogStream = Streamed<v1::ModuleLogLines>;
-    type WatchStream = Streamed<v1::StatusResponse>;
+/// Implements [`Farm`] from rows of the form `ACCESS call(REQUEST) -> RESPONSE = HANDLER;`. A call without a row, or a row
+/// without an access level, does not compile.
+macro_rules! calls {
+    (|$api:ident| $($access:ident $call:ident($request:tt: $input:ident) -> $output:ty = $handler:expr;)*) => {
+        #[tonic::async_trait]
+        impl Farm for Api {
+            type BackupStream = Streamed<v1::BackupPart>;
+            type CollectStream = Streamed<v1::CollectedPart>;
+            type EventsStream = Streamed<v1::Event>;
+            type ModuleApplogStream = Streamed<v1::ModuleLogLines>;
+            type WatchStream = Streamed<v1::StatusResponse>;
 
-    async fn init(&self, request: Request<v1::InitRequest>) -> Result<Response<v1::InitResponse>, Status> {
-        self.may_change()?;
-        let answer = self.daemon.found(request.into_inner()).await;
-        answer.map(Response::new).map_err(|p| status(tonic::Code::FailedPrecondition, &p))
-    }
+            $(async fn $call(&self, request: Request<v1::$input>) -> Result<Response<$output>, Status> {
+                let ($api, $request) = (self, request.into_inner());
+                $api.authorize(Access::$access)?;
+                $handler.map(Response::new)
+            })*
+        }
+    };
+}
 
-    async fn join(
-        &self,
-        request: Request<v1::JoinClusterRequest>,
-    ) -> Result<Response<v1::JoinClusterResponse>, Status> {
-        self.may_change()?;
-        let answer = self.daemon.join(request.into_inner()).await;
-        answer.map(Response::new).map_err(|p| status(tonic::Code::FailedPrecondition, &p))
-    }
-
-    async fn leave(&self, request: Request<v1::LeaveRequest>) -> Result<Response<v1::Done>, Status> {
-        changes::leave(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
-        Ok(Response::new(status::now(&self.daemon).await))
-    }
-
-    async fn node_set(&self, request: Request<v1::NodeSetRequest>) -> Result<Response<v1::Done>, Status> {
-        changes::node_set(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn tie_break_set(
-        &self,
-        request: Request<v1::TieBreakRequest>,
-    ) -> Result<Response<v1::TieBreakResponse>, Status> {
-        tiebreak::set(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn tie_break_rehearse(
-        &self,
-        _: Request<v1::TieBreakRehearseRequest>,
-    ) -> Result<Response<v1::TieBreakResponse>, Status> {
-        tiebreak::rehearse(&*self.changing_member()?).await.map(Response::new)
-    }
-
-    async fn cluster_check(
-        &self,
-        _: Request<v1::ClusterCheckRequest>,
-    ) -> Result<Response<v1::ClusterCheckResponse>, Status> {
-        Ok(Response::new(survival::check(&*self.member()?).await))
-    }
-
-    async fn service_add(
-        &self,
-        request: Request<v1::ServiceAddRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        changes::service_add(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn service_remove(
-        &self,
-        request: Request<v1::ServiceRemoveRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        changes::service_remove(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn module_weight(
-        &self,
-        request: Request<v1::ModuleWeightRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        changes::module_weight(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn cluster_finalize(
-        &self,
-        _: Request<v1::ClusterFinalizeRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        levels::finalize(&*self.changing_member()?).await.map(Response::new)
-    }
-
-    async fn cluster_rename(
-        &self,
-        request: Request<v1::ClusterRenameRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        levels::rename(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn module_set(&self, request: Request<v1::ModuleSetRequest>) -> Result<Response<v1::Done>, Status> {
-        changes::module_set(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn module_apply(
-        &self,
-        request: Request<v1::ModuleApplyRequest>,
-    ) -> Result<Response<v1::ModuleApplyResponse>, Status> {
-        modules::apply(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn module_rollback(
-        &self,
-        request: Request<v1::ModuleRollbackRequest>,
-    ) -> Result<Response<v1::ModuleApplyResponse>, Status> {
-        modules::rollback(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn module_export(
-        &self,
-        request: Request<v1::ModuleExportRequest>,
-    ) -> Result<Response<v1::ModuleFiles>, Status> {
-        // Scripts and their environment may hold what not everybody is to read.
-        modules::export(&*self.changing_member()?, &request.into_inner()).map(Response::new)
-    }
-
-    async fn module_template(
-        &self,
-        request: Request<v1::ModuleTemplateRequest>,
-    ) -> Result<Response<v1::ModuleFiles>, Status> {
-        modules::template(&request.into_inner()).map(Response::new)
-    }
-
-    async fn module_remove(
-        &self,
-        request: Request<v1::ModuleRemoveRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        modules::remove(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn module_control(
-        &self,
-        request: Request<v1::ModuleControlRequest>,
-    ) -> Result<Response<v1::ModuleControlResponse>, Status> {
-        modules::control(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn module_applog(
-        &self,
-        request: Request<v1::ModuleApplogRequest>,
-    ) -> Result<Response<Self::ModuleApplogStream>, Status> {
-        // Applications may write what not everybody is to read.
-        applog::stream(self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn script(
-        &self,
-        request: Request<v1::ScriptRequest>,
-    ) -> Result<Response<v1::ScriptResponse>, Status> {
-        modules::script(&*self.changing_member()?, &request.into_inner()).await.map(Response::new)
-    }
-
-    async fn node_restart(
-        &self,
-        request: Request<v1::NodeRestartRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        changes::node_restart(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn maintenance_on(
-        &self,
-        request: Request<v1::MaintenanceOnRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        changes::maintenance_on(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn maintenance_off(
-        &self,
-        request: Request<v1::MaintenanceOffRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        changes::maintenance_off(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn profile_set(
-        &self,
-        request: Request<v1::ProfileSetRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        changes::profile_set(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn explain(
-        &self,
-        request: Request<v1::ExplainRequest>,
-    ) -> Result<Response<v1::ExplainResponse>, Status> {
-        explain::explain(&*self.member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn counters(
-        &self,
-        _: Request<v1::CountersRequest>,
-    ) -> Result<Response<v1::CountersResponse>, Status> {
-        counters::counters(&*self.member()?).map(Response::new)
-    }
-
-    async fn events(
-        &self,
-        request: Request<v1::EventsRequest>,
-    ) -> Result<Response<Self::EventsStream>, Status> {
-        events::stream(self.member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn why(&self, request: Request<v1::WhyRequest>) -> Result<Response<v1::WhyResponse>, Status> {
-        events::why(&*self.member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn collect(
-        &self,
-        request: Request<v1::CollectRequest>,
-    ) -> Result<Response<Self::CollectStream>, Status> {
-        collect::collect(self.changing_member()?, request.into_inner()).map(Response::new)
-    }
-
-    async fn backup(&self, _: Request<v1::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
-        Ok(Response::new(backup::parts(&*self.changing_member()?)))
-    }
-
-    async fn notify_test(
-        &self,
-        _: Request<v1::NotifyTestRequest>,
-    ) -> Result<Response<v1::NotifyTestResponse>, Status> {
-        Ok(Response::new(notify::test(&*self.changing_member()?).await))
-    }
-
-    async fn drill(&self, request: Request<v1::DrillRequest>) -> Result<Response<v1::DrillResponse>, Status> {
-        let drill = self.changing_member()?.drill(request.into_inner()).await;
-        drill.map(Response::new).map_err(|p| status(tonic::Code::FailedPrecondition, &p))
-    }
-
-    async fn doctor(
-        &self,
-        request: Request<v1::DoctorRequest>,
-    ) -> Result<Response<v1::DoctorResponse>, Status> {
-        // It keeps the machines busy for a moment.
-        doctor::doctor(&*self.changing_member()?, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn watch(&self, _: Request<v1::StatusRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        Ok(Response::new(status::stream(self.member()?)))
-    }
+calls! {
+    |api|
+    Full init(request: InitRequest) -> v1::InitResponse =
+        api.daemon.clone().found(request).await.map_err(|p| refused(&p));
+    Full join(request: JoinClusterRequest) -> v1::JoinClusterResponse =
+        api.daemon.clone().join(request).await.map_err(|p| refused(&p));
+    Full leave(request: LeaveRequest) -> v1::Done =
+        changes::leave(&*api.handles()?, request).await;
+    ReadOnly status(_: StatusRequest) -> v1::StatusResponse =
+        Ok(status::now(&*api.daemon).await);
+    Full node_set(request: NodeSetRequest) -> v1::Done =
+        changes::node_set(&*api.handles()?, request).await;
+    Full tie_break_set(request: TieBreakRequest) -> v1::TieBreakResponse =
+        tiebreak::set(&*api.handles()?, request).await;
+    Full tie_break_rehearse(_: TieBreakRehearseRequest) -> v1::TieBreakResponse =
+        tiebreak::rehearse(&*api.handles()?).await;
+    ReadOnly cluster_check(_: ClusterCheckRequest) -> v1::ClusterCheckResponse =
+        Ok(survival::check(&*api.handles()?).await);
+    Full service_add(request: ServiceAddRequest) -> v1::Done =
+        changes::service_add(&*api.handles()?, request).await;
+    Full service_remove(request: ServiceRemoveRequest) -> v1::Done =
+        changes::service_remove(&*api.handles()?, request).await;
+    Full module_weight(request: ModuleWeightRequest) -> v1::Done =
+        changes::module_weight(&*api.handles()?, request).await;
+    Full cluster_finalize(_: ClusterFinalizeRequest) -> v1::Done =
+        levels::finalize(&*api.handles()?).await;
+    Full cluster_rename(request: ClusterRenameRequest) -> v1::Done =
+        levels::rename(&*api.handles()?, request).await;
+    Full module_set(request: ModuleSetRequest) -> v1::Done =
+        changes::module_set(&*api.handles()?, request).await;
+    Full module_apply(request: ModuleApplyRequest) -> v1::ModuleApplyResponse =
+        modules::apply(&*api.handles()?, request).await;
+    Full module_rollback(request: ModuleRollbackRequest) -> v1::ModuleApplyResponse =
+        modules::rollback(&*api.handles()?, request).await;
+    // Scripts and their environment may hold what not everybody is to read.
+    Full module_export(request: ModuleExportRequest) -> v1::ModuleFiles =
+        modules::export(&*api.handles()?, &request);
+    ReadOnly module_template(request: ModuleTemplateRequest) -> v1::ModuleFiles =
+        modules::template(&request);
+    Full module_remove(request: ModuleRemoveRequest) -> v1::Done =
+        modules::remove(&*api.handles()?, request).await;
+    Full module_control(request: ModuleControlRequest) -> v1::ModuleControlResponse =
+        modules::control(&*api.handles()?, request).await;
+    // Applications may write what not everybody is to read.
+    Full module_applog(request: ModuleApplogRequest) -> Streamed<v1::ModuleLogLines> =
+        applog::stream(api.handles()?, request).await;
+    Full script(request: ScriptRequest) -> v1::ScriptResponse =
+        modules::script(&*api.handles()?, &request).await;
+    Full node_restart(request: NodeRestartRequest) -> v1::Done =
+        changes::node_restart(&*api.handles()?, request).await;
+    Full maintenance_on(request: MaintenanceOnRequest) -> v1::Done =
+        changes::maintenance_on(&*api.handles()?, request).await;
+    Full maintenance_off(request: MaintenanceOffRequest) -> v1::Done =
+        changes::maintenance_off(&*api.handles()?, request).await;
+    Full profile_set(request: ProfileSetRequest) -> v1::Done =
+        changes::profile_set(&*api.handles()?, request).await;
+    ReadOnly explain(request: ExplainRequest) -> v1::ExplainResponse =
+        explain::explain(&*api.handles()?, request).await;
+    ReadOnly counters(_: CountersRequest) -> v1::CountersResponse =
+        counters::counters(&*api.handles()?);
+    ReadOnly events(request: EventsRequest) -> Streamed<v1::Event> =
+        events::stream(api.handles()?, request).await;
+    ReadOnly why(request: WhyRequest) -> v1::WhyResponse =
+        Ok(api.handles()?.health.why(request).await);
+    Full collect(request: CollectRequest) -> Streamed<v1::CollectedPart> =
+        collect::collect(api.handles()?, request);
+    Full backup(_: BackupRequest) -> Streamed<v1::BackupPart> =
+        Ok(backup::parts(&*api.handles()?));
+    Full notify_test(_: NotifyTestRequest) -> v1::NotifyTestResponse =
+        Ok(api.handles()?.notifier.test().await);
+    Full drill(request: DrillRequest) -> v1::DrillResponse =
+        api.handles()?.peers.drill(request).await.map_err(|p| refused(&p));
+    // It keeps the machines busy for a moment.
+    Full doctor(request: DoctorRequest) -> v1::DoctorResponse =
+        doctor::doctor(&*api.handles()?, request).await;
+    ReadOnly watch(_: StatusRequest) -> Streamed<v1::StatusResponse> =
+        Ok(status::stream(api.handles()?.health.clone()));
 }

@@ -17,16 +17,16 @@ use tonic::{Code, Status};
 use super::changes::{ask, done, named_or_all, refuse_foreign_holder};
 use super::files;
 use super::refuse::{self, invalid, status};
-use crate::member::Member;
+use crate::handles::Handles;
 
 pub(super) async fn apply(
-    member: &Member,
+    handles: &Handles,
     request: v1::ModuleApplyRequest,
 ) -> Result<v1::ModuleApplyResponse, Status> {
     let files = files::from_wire(request.files).as_saved_on_unix();
     let wrong = syntax(&files).await;
     let dry_run = request.dry_run || !wrong.is_empty();
-    let mut answer = become_files(member, ModuleName(request.module), files, dry_run).await?;
+    let mut answer = become_files(handles, ModuleName(request.module), files, dry_run).await?;
     if !wrong.is_empty() {
         answer.changes.clear();
         answer.findings.extend(findings(wrong).findings);
@@ -52,11 +52,11 @@ async fn syntax(files: &Files) -> Vec<Finding> {
 }
 
 pub(super) async fn rollback(
-    member: &Member,
+    handles: &Handles,
     request: v1::ModuleRollbackRequest,
 ) -> Result<v1::ModuleApplyResponse, Status> {
     let name = ModuleName(request.module);
-    let snapshot = member.snapshot();
+    let snapshot = handles.cluster.snapshot();
     let revisions = revisions(&snapshot.state, &name)?;
     let wanted = match request.revision {
         0 => revisions.len().checked_sub(2).and_then(|at| revisions.get(at)),
@@ -64,17 +64,17 @@ pub(super) async fn rollback(
     };
     let wanted = wanted.ok_or_else(|| unknown_revision(&name, revisions))?;
     let files = unpacked(&name, wanted)?;
-    become_files(member, name, files, request.dry_run).await
+    become_files(handles, name, files, request.dry_run).await
 }
 
 /// Checks everything that can be checked before it touches anything.
 async fn become_files(
-    member: &Member,
+    handles: &Handles,
     name: ModuleName,
     files: Files,
     dry_run: bool,
 ) -> Result<v1::ModuleApplyResponse, Status> {
-    let snapshot = member.snapshot();
+    let snapshot = handles.cluster.snapshot();
     let definition = match Definition::parse(&name.0, files) {
         Ok(definition) => definition,
         Err(found) => return Ok(findings(found)),
@@ -93,13 +93,13 @@ async fn become_files(
         snapshot.state.modules.get(&name).map(|m| m.vips.keys().copied().collect()).unwrap_or_default();
     let vips: BTreeSet<VirtualIp> = definition.services.iter().map(|(service, _)| service.vip).collect();
     for vip in vips.difference(&known) {
-        refuse_foreign_holder(member, *vip).await?;
+        refuse_foreign_holder(handles, *vip).await?;
     }
     let answer = v1::ModuleApplyResponse { changes, ..v1::ModuleApplyResponse::default() };
     if dry_run || answer.changes.is_empty() {
         return Ok(answer);
     }
-    let done = done(ask(member, Command::any(body)).await?)?;
+    let done = done(ask(handles, Command::any(body)).await?)?;
     Ok(v1::ModuleApplyResponse { revision: done.index, epoch: done.epoch, index: done.index, ..answer })
 }
 
@@ -142,7 +142,7 @@ fn change(change: farm_module::Change) -> v1::ModuleChange {
 }
 
 /// What the module is now; `None` where it was put together by commands, or is new.
-pub(crate) fn present(state: &ClusterState, name: &ModuleName) -> Result<Option<Definition>, Status> {
+fn present(state: &ClusterState, name: &ModuleName) -> Result<Option<Definition>, Status> {
     let definition = state.modules.get(name).and_then(|m| m.definition.as_ref());
     let Some(revision) = definition.and_then(|d| d.revisions.last()) else { return Ok(None) };
     let files = unpacked(name, revision)?;
@@ -178,9 +178,12 @@ fn unpacked(name: &ModuleName, revision: &Revision) -> Result<Files, Status> {
     })
 }
 
-pub(super) fn export(member: &Member, request: &v1::ModuleExportRequest) -> Result<v1::ModuleFiles, Status> {
+pub(super) fn export(
+    handles: &Handles,
+    request: &v1::ModuleExportRequest,
+) -> Result<v1::ModuleFiles, Status> {
     let name = ModuleName(request.module.clone());
-    let snapshot = member.snapshot();
+    let snapshot = handles.cluster.snapshot();
     let revisions = revisions(&snapshot.state, &name)?;
     let wanted = match request.revision {
         0 => revisions.last(),
@@ -201,31 +204,31 @@ pub(super) fn template(request: &v1::ModuleTemplateRequest) -> Result<v1::Module
 }
 
 /// A node that is gone for good cannot say any more that nothing of the module runs there.
-pub(super) async fn remove(member: &Member, request: v1::ModuleRemoveRequest) -> Result<v1::Done, Status> {
+pub(super) async fn remove(handles: &Handles, request: v1::ModuleRemoveRequest) -> Result<v1::Done, Status> {
     let name = ModuleName(request.module);
-    let snapshot = member.snapshot();
+    let snapshot = handles.cluster.snapshot();
     let on = module(&snapshot.state, &name)?.definition.as_ref().and_then(|d| d.application.clone());
     let left: BTreeMap<NodeId, Readiness> = on.unwrap_or_default();
     for (node, _) in left.into_iter().filter(|(_, readiness)| *readiness != Readiness::Closed) {
-        if is_gone(member, &snapshot.state, node).await {
+        if is_gone(handles, &snapshot.state, node).await {
             let body = Body::ModuleReadiness { module: name.clone(), node, readiness: Readiness::Closed };
-            done(ask(member, Command::any(body)).await?)?;
+            done(ask(handles, Command::any(body)).await?)?;
         }
     }
-    done(ask(member, Command::any(Body::ModuleRemove(name))).await?)
+    done(ask(handles, Command::any(Body::ModuleRemove(name))).await?)
 }
 
 /// Electors hear it; others have to ask.
-async fn is_gone(member: &Member, state: &ClusterState, node: NodeId) -> bool {
-    if state.electors.all().contains(&member.me) {
-        member.absence_in(state, node).is_some()
+async fn is_gone(handles: &Handles, state: &ClusterState, node: NodeId) -> bool {
+    if state.electors.all().contains(&handles.cluster.me()) {
+        handles.cluster.absence_in(state, node).is_some()
     } else {
-        member.look(node).await.is_none()
+        handles.peers.look(node).await.is_none()
     }
 }
 
 pub(super) async fn control(
-    member: &Member,
+    handles: &Handles,
     request: v1::ModuleControlRequest,
 ) -> Result<v1::ModuleControlResponse, Status> {
     let name = ModuleName(request.module.clone());
@@ -234,14 +237,14 @@ pub(super) async fn control(
         let fact = "only a drill can kill an application";
         return Err(invalid("bad_request", fact, format!("farmctl drill app {name}")));
     }
-    let snapshot = member.snapshot();
+    let snapshot = handles.cluster.snapshot();
     let application =
         module(&snapshot.state, &name)?.definition.as_ref().and_then(|d| d.application.as_ref());
     if application.is_none() {
         let fact = format!("{name} has no scripts: there is nothing to start or stop");
         return Err(invalid("no_application", fact, format!("farmctl module show {name}")));
     }
-    let mut nodes = named_or_all(member, &request.node)?;
+    let mut nodes = named_or_all(handles, &request.node)?;
     if request.node.is_empty() {
         // A witness runs no application.
         nodes.retain(|id| snapshot.state.nodes.get(id).is_some_and(|node| node.role == Role::Server));
@@ -255,7 +258,7 @@ pub(super) async fn control(
     };
     let asked = nodes.into_iter().map(|node| {
         let told = told.clone();
-        async move { (node, member.control(node, told).await) }
+        async move { (node, handles.peers.control(node, told).await) }
     });
     let answers = join_all(asked).await.into_iter().map(|(node, done)| v1::ModuleControlled {
         node: node.0,
@@ -266,11 +269,11 @@ pub(super) async fn control(
 }
 
 pub(super) async fn script(
-    member: &Member,
+    handles: &Handles,
     request: &v1::ScriptRequest,
 ) -> Result<v1::ScriptResponse, Status> {
     let verb = Verb::parse(request).ok_or_else(|| {
         refuse::invalid("bad_request", "the request has no known verb", "farmctl script --help")
     })?;
-    member.modules.said(&request.token, verb).await.map_err(|p| status(Code::PermissionDenied, &p))
+    handles.modules.said(&request.token, verb).await.map_err(|p| status(Code::PermissionDenied, &p))
 }

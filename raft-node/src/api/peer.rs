@@ -1,6 +1,6 @@
 //! What other nodes may ask, besides Raft itself.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use farm_consensus::{Caller, Handle, PeerHandler, ProposeError, Proposed, Proposer};
@@ -17,26 +17,29 @@ use farm_wire::{Wire, WireError, problem_to_wire};
 use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status};
 
+use super::look::SelfReport;
 use super::refuse::status;
-use crate::collect::Collector;
-use crate::effects::Feedback;
-use crate::look::Mirror;
+use crate::failover::effects::Feedback;
+use crate::membership::newcomer;
+use crate::operations::collect::Collector;
+use crate::operations::drill;
 use crate::tiebreak::Trial;
-use crate::{drill, newcomer};
 
 /// How long an elector waits for an entry that it is asked about before it says that it has no fence for it.
 const FENCE_WAIT: Duration = Duration::from_millis(200);
 
 /// Serves those calls on a member.
-pub struct Serving {
+pub struct PeerApi {
     /// The way into the log.
     pub proposer: Proposer,
+    /// The replicated log.
+    pub raft: Handle,
     /// The driver.
     pub driver: mpsc::Sender<Feedback>,
     /// What it can say of itself.
-    pub mirror: Mirror,
+    pub report: SelfReport,
     /// Collects the parts of a snapshot.
-    pub collector: Arc<Collector>,
+    pub collector: Collector,
     /// Decides on drills.
     pub drills: mpsc::Sender<drill::Call>,
     /// Finds members that must have lost their store.
@@ -73,7 +76,7 @@ impl Lost {
 }
 
 #[tonic::async_trait]
-impl PeerHandler for Serving {
+impl PeerHandler for PeerApi {
     async fn propose(&self, _: Caller, request: v1::ProposeRequest) -> Result<v1::ProposeResponse, Status> {
         let command = request.command.ok_or_else(|| Status::invalid_argument("no command"))?;
         if let Some(early) = self.proposer.too_early(FeatureLevel(command.feature_level)) {
@@ -86,7 +89,7 @@ impl PeerHandler for Serving {
     async fn join(&self, _: Caller, request: v1::JoinRequest) -> Result<v1::JoinResponse, Status> {
         let node =
             Node::from_wire(request.node.ok_or_else(|| Status::invalid_argument("no node"))?).map_err(bad)?;
-        let known = self.proposer.raft.state().borrow().clone();
+        let known = self.raft.state().borrow().clone();
         let refuse = |refused: Problem| {
             Ok(v1::JoinResponse { refused: Some(problem_to_wire(refused)), ..v1::JoinResponse::default() })
         };
@@ -106,15 +109,15 @@ impl PeerHandler for Serving {
         }
         let command = Command::any(Body::NodeJoin(node));
         let proposed = self.proposer.propose(command).await.map_err(|e| not_here(&e))?;
-        let snapshot = self.proposer.raft.state().borrow().clone();
+        let snapshot = self.raft.state().borrow().clone();
         Ok(v1::JoinResponse {
             node: proposed.node.map_or(0, |n| n.0),
             // The log of a member that has just started may not have told it yet.
-            cluster: self.proposer.raft.gate().cluster().unwrap_or_default().0.to_vec().into(),
+            cluster: self.raft.gate().cluster().unwrap_or_default().0.to_vec().into(),
             cluster_name: snapshot.state.name.clone(),
             refused: proposed.refused.map(problem_to_wire),
             profile: snapshot.state.profile.to_wire(),
-            generation: Some(self.proposer.raft.gate().generation().to_wire()),
+            generation: Some(self.raft.gate().generation().to_wire()),
         })
     }
 
@@ -153,14 +156,11 @@ impl PeerHandler for Serving {
     }
 
     async fn look(&self, _: Caller) -> Result<v1::LookResponse, Status> {
-        if self.proposer.raft.gate().is_hushed() {
-            return Err(Status::unavailable("this node is deciding whether to continue alone"));
-        }
-        Ok(self.mirror.look())
+        Ok(self.report.look())
     }
 
     async fn control(&self, _: Caller, request: v1::ControlRequest) -> Result<v1::ControlResponse, Status> {
-        let done = self.mirror.modules.control(&request).await;
+        let done = self.report.modules.control(&request).await;
         Ok(v1::ControlResponse { refused: done.err().map(problem_to_wire) })
     }
 
@@ -172,12 +172,7 @@ impl PeerHandler for Serving {
     }
 
     async fn pause(&self, _: Caller, request: v1::PauseRequest) -> Result<v1::PauseResponse, Status> {
-        let done = drill::stand_still(
-            &self.collector.journal,
-            self.proposer.me,
-            &self.collector.config.name,
-            &request,
-        );
+        let done = drill::stand_still(&self.collector.journal, &self.collector.config.name, &request);
         Ok(v1::PauseResponse { refused: done.err().map(problem_to_wire) })
     }
 
@@ -192,7 +187,7 @@ impl PeerHandler for Serving {
     }
 
     async fn echoes(&self, _: Caller, request: v1::EchoesRequest) -> Result<v1::EchoesResponse, Status> {
-        let done = Trial::from_wire(request).map_err(bad)?.run(&self.proposer.raft).await;
+        let done = Trial::from_wire(request).map_err(bad)?.run(&self.raft).await;
         let problem = done.as_ref().err().map(ToString::to_string).unwrap_or_default();
         Ok(v1::EchoesResponse { answered: done.unwrap_or_default(), problem })
     }
@@ -201,19 +196,18 @@ impl PeerHandler for Serving {
         Ok(self.collector.doctor.examine().await)
     }
 
-    async fn log(&self, _: Caller, request: v1::LogRequest) -> Result<v1::ModuleLogLines, Status> {
-        let lines = farm_supervisor::log(&self.collector.config.data_dir, request).await;
-        lines.map_err(|p| status(Code::Internal, &p))
+    async fn log(&self, _: Caller, request: v1::LogRequest) -> Result<v1::ModuleLogLines, Problem> {
+        farm_supervisor::log(&self.collector.config.data_dir, request).await
     }
 }
 
-impl Serving {
+impl PeerApi {
     /// Waits until the elector holds the fence of the entry.
     async fn fenced(&self, ask: Ask) -> Expiry {
         let mut appended = self.appended.clone();
         loop {
             appended.borrow_and_update();
-            match self.mirror.lease.expiry(ask).await {
+            match self.report.lease.expiry(ask).await {
                 Some(Expiry::Remaining(left)) => return Expiry::Remaining(left),
                 Some(Expiry::NotFenced) => {}
                 None => return Expiry::NotFenced,

@@ -1,38 +1,23 @@
-//! `status` and `watch`: what one node knows of the cluster, rendered for the wire.
+//! `status` and `watch`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use farm_consensus::SILENT;
-use farm_core::condition::Absence;
-use farm_core::id::NodeId;
-use farm_core::lease::Timing;
-use farm_core::model::{Membership, Module, ModuleName, Node, Phase, Role, Weight};
-use farm_core::reach::Reachability;
-use farm_core::state::ClusterState;
-use farm_core::time::Span;
 use farm_proto::v1;
-use farm_telemetry::journal::now_ms;
-use farm_traffic::no_filter;
-use farm_wire::{Wire, maintenance_to_wire};
-use futures::future::join_all;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::IntervalStream;
 
-use super::reach::{self, Reached};
-use super::{Streamed, applications};
-use crate::daemon::Daemon;
-use crate::member::Member;
+use super::Streamed;
+use crate::handles::Lifecycle;
+use crate::health::Health;
 
-/// Pace of `watch`: what a person can follow.
+/// Interval of `watch`: as fast as a person can follow.
 const WATCH_EVERY: Duration = Duration::from_millis(250);
 
-/// The status as of now; of a daemon without a cluster only that, and whether it is on its way back into one.
-pub(crate) async fn now(daemon: &Daemon) -> v1::StatusResponse {
-    let member = daemon.member().borrow().clone();
-    match member {
-        Some(member) => of(&member).await,
+/// The status now. Without a cluster it says only whether this node is rejoining one.
+pub(super) async fn now(daemon: &dyn Lifecycle) -> v1::StatusResponse {
+    match daemon.handles() {
+        Some(handles) => handles.health.status().await,
         None => v1::StatusResponse {
             conditions: daemon.rejoining().into_iter().collect(),
             ..v1::StatusResponse::default()
@@ -40,212 +25,11 @@ pub(crate) async fn now(daemon: &Daemon) -> v1::StatusResponse {
     }
 }
 
-/// The status, whenever it changes.
-pub(super) fn stream(member: Arc<Member>) -> Streamed<v1::StatusResponse> {
+/// The status, periodically.
+pub(super) fn stream(health: Arc<Health>) -> Streamed<v1::StatusResponse> {
     let ticks = IntervalStream::new(tokio::time::interval(WATCH_EVERY));
     Box::pin(ticks.then(move |_| {
-        let member = member.clone();
-        async move { Ok(of(&member).await) }
+        let health = health.clone();
+        async move { Ok(health.status().await) }
     }))
-}
-
-/// What nodes say of themselves.
-pub(crate) type Looks = BTreeMap<NodeId, v1::LookResponse>;
-
-/// Asks all that may answer, at once.
-async fn looks(member: &Member, state: &ClusterState) -> Looks {
-    let silent = |id: &NodeId| matches!(member.absence(*id), Some(Absence::Silent(_)));
-    let asked = state.nodes.keys().filter(|id| !silent(id)).map(|id| async { (*id, member.look(*id).await) });
-    join_all(asked).await.into_iter().filter_map(|(id, look)| Some((id, look?))).collect()
-}
-
-/// The state is one from before the nodes were asked: what it calls over, they show.
-pub(crate) async fn of(member: &Member) -> v1::StatusResponse {
-    let snapshot = member.snapshot();
-    let state = &snapshot.state;
-    let looks = looks(member, state).await;
-    let reach = reach::judged(state, &looks);
-    let said = told(state, &looks, &reach).into_iter().chain(unanswered(member, state, &looks)).collect();
-    let mut conditions = with_reasons(member.conditions(), said);
-    applications::explain(&mut conditions, state, &looks);
-    let role = member.role();
-    let mut status = v1::StatusResponse {
-        cluster: state.cluster.0.to_vec().into(),
-        name: state.name.clone(),
-        generation: Some(state.generation.to_wire()),
-        epoch: state.epoch.0,
-        profile: state.profile.to_wire(),
-        feature_level: state.level.0,
-        term: role.term,
-        leader: role.leader.map_or(0, |l| l.0),
-        answered_by: member.me.0,
-        commit_index: snapshot.last_applied.index,
-        nodes: state
-            .nodes
-            .keys()
-            .map(|id| node(member, state, (*id, looks.get(id)), reach.get(id)))
-            .collect(),
-        modules: state.modules.iter().map(|(name, m)| module(state, name, m, &looks)).collect(),
-        electors: state.electors.all().iter().map(|n| n.0).collect(),
-        voters: role.voters.iter().map(|n| n.0).collect(),
-        conditions,
-        member: true,
-        tie_break: state.tie_break.as_ref().map(Wire::to_wire),
-        contest: super::tiebreak::standing(*member.contest.phase.borrow()),
-        colour: v1::Colour::Unspecified.into(),
-    };
-    status.colour = farm_view::Open::colour(&status).into();
-    status
-}
-
-/// Nodes that renewed their leases a moment ago, and answer no call: the log may not reach them either.
-fn unanswered(member: &Member, state: &ClusterState, looks: &Looks) -> Vec<v1::Condition> {
-    let recently = Timing::of(state.profile).silence();
-    let renews =
-        |id: NodeId| member.heard(id).is_some_and(|heard| farm_lease::now().since(heard.at) < recently);
-    let expected = |n: &&Node| n.membership == Membership::Member && state.restarting(n.id).is_none();
-    let others = state.nodes.values().filter(|n| n.id != member.me && !looks.contains_key(&n.id));
-    let silent = others.filter(expected).filter(|n| renews(n.id));
-    let said = |node: &Node| {
-        let Node { name, peer_port, .. } = node;
-        let cause = format!(
-            "{name} renews its lease, but does not answer {} on TCP port {peer_port}: it may not receive the log, and the next failure may stop the service",
-            member.config.name
-        );
-        farm_wire::condition("peer_port_closed", name, cause, "farmctl doctor")
-    };
-    silent.map(said).collect()
-}
-
-fn node(
-    member: &Member,
-    state: &ClusterState,
-    (id, look): (NodeId, Option<&v1::LookResponse>),
-    reach: Option<&Reachability>,
-) -> v1::NodeStatus {
-    let heard = member.heard(id);
-    let silent = heard.map(|h| farm_lease::now().since(h.at));
-    let buckets = || state.modules.values().flat_map(|m| &m.assignment);
-    v1::NodeStatus {
-        node: state.nodes.get(&id).map(Wire::to_wire),
-        heard: look.is_some() || silent.is_some_and(|s| s <= SILENT),
-        applied: look.map(|l| l.applied).or(heard.map(|h| h.applied.0)).unwrap_or_default(),
-        voter: member.role().voters.contains(&id),
-        lease_left_ms: look.map_or(0, |l| l.lease_left_ms),
-        lease_known: look.is_some(),
-        filter_ok: look.map(|l| l.filter_ok),
-        silent_ms: silent.map_or(u64::MAX, Span::as_millis),
-        maintenance: state.maintenance.get(&id).map(|m| maintenance_to_wire(id, m)),
-        buckets: count(buckets().filter(|b| b.current == Some(id)).count()),
-        buckets_draining: count(buckets().filter(|b| b.previous == Some(id)).count()),
-        sockets_draining: look.map(|l| l.draining.iter().map(|m| m.sockets).sum()),
-        feature_level: look.map_or(0, |l| l.feature_level),
-        version: look.map(|l| l.version.clone()).unwrap_or_default(),
-        run: look.map(|l| l.run.clone()).unwrap_or_default(),
-        restarting: state.restarting(id).is_some(),
-        silent_routers: look.iter().flat_map(|l| &l.silent_routers).map(|r| r.router.clone()).collect(),
-        reachability: reach::shown(reach).into(),
-    }
-}
-
-fn module(state: &ClusterState, name: &ModuleName, module: &Module, looks: &Looks) -> v1::ModuleStatus {
-    let open = module.assignment.iter().filter(|b| b.phase != Phase::Stable).count();
-    let servers = state.nodes.values().filter(|n| n.role == Role::Server);
-    let share = |id: NodeId| v1::Share {
-        node: id.0,
-        buckets: count(module.assignment.iter().filter(|b| b.current == Some(id)).count()),
-        weight: module.weights.get(&id).copied().unwrap_or(Weight::DEFAULT).0.into(),
-    };
-    let mut shown = farm_wire::module_to_wire(name, module);
-    // Groups of buckets are for machines of the cluster, not for clients.
-    shown.assignment = None;
-    for revision in shown.definition.iter_mut().flat_map(|d| &mut d.revisions) {
-        revision.content.clear();
-    }
-    let lives = looks.values().flat_map(|look| &look.lives).filter(|life| life.module == name.0);
-    v1::ModuleStatus {
-        module: Some(shown),
-        shares: servers.map(|n| share(n.id)).collect(),
-        open_changes: count(open),
-        sockets_draining: sockets_draining(name, module, looks),
-        lives: lives.cloned().collect(),
-    }
-}
-
-/// What this node has `seen`, and what the nodes have `told` of themselves. That a node holds no lease is left out where that
-/// node has told why.
-fn with_reasons(seen: Vec<v1::Condition>, told: Vec<v1::Condition>) -> Vec<v1::Condition> {
-    let explains =
-        |idle: &v1::Condition, c: &v1::Condition| c.code == "no_filter" && c.resource == idle.resource;
-    let explained = |c: &v1::Condition| c.code == "node_idle" && told.iter().any(|t| explains(c, t));
-    let rest: Vec<v1::Condition> = seen.into_iter().filter(|c| !explained(c)).collect();
-    rest.into_iter().chain(told).collect()
-}
-
-/// What is not green by what nodes say of themselves.
-pub(crate) fn told(state: &ClusterState, looks: &Looks, reach: &Reached) -> Vec<v1::Condition> {
-    let of = |(id, look): (&NodeId, &v1::LookResponse)| {
-        let name = state.name_of(*id);
-        let routers = look.silent_routers.iter().map(|router| silent(router, &name));
-        let filter = look.no_filter.iter().map(|refused| unfiltered(refused, &name));
-        filter.chain(routers).chain(disk(look.disk(), &name)).collect::<Vec<_>>()
-    };
-    let hosts = looks.iter().flat_map(of).chain(reach::conditions(state, looks, reach));
-    applications::conditions(state, looks).into_iter().chain(hosts).collect()
-}
-
-/// A router of the tie-break that does not answer `node`.
-fn silent(router: &v1::SilentRouter, node: &str) -> v1::Condition {
-    let v1::SilentRouter { router, since_ms } = router;
-    let cause = format!(
-        "{router} does not answer {node}, so it cannot help {node} to continue alone if the servers lose contact"
-    );
-    condition("router_silent", router, *since_ms, cause, format!("ping {router}"))
-}
-
-/// A disk that fills up, while there is time.
-fn disk(pressure: v1::DiskPressure, node: &str) -> Option<v1::Condition> {
-    use farm_wire::condition;
-    let (low, full) = (
-        format!("the disk of {node} is nearly full; when it is full, the node stops"),
-        format!("the disk of {node} is full: it refuses changes, and is about to stop"),
-    );
-    let next = format!("farmctl doctor --node {node}");
-    match pressure {
-        v1::DiskPressure::Unspecified => None,
-        v1::DiskPressure::Low => Some(condition("disk_low", node, low, &next)),
-        v1::DiskPressure::Full => Some(condition("disk_full", node, full, &next)),
-    }
-}
-
-/// `node` should have a filter, and none can be attached.
-fn unfiltered(refused: &v1::NoFilter, node: &str) -> v1::Condition {
-    let v1::NoFilter { cause, next, since_ms } = refused;
-    condition("no_filter", node, *since_ms, no_filter(node, cause), next.clone())
-}
-
-/// `since_ms`: Unix time.
-pub(super) fn condition(
-    code: &str,
-    resource: &str,
-    since_ms: u64,
-    cause: String,
-    next: String,
-) -> v1::Condition {
-    let since_ms = now_ms().saturating_sub(since_ms);
-    v1::Condition { since_ms, ..farm_wire::condition(code, resource, cause, &next) }
-}
-
-/// Sockets of `name` on nodes that its buckets have not left yet; `None` when one of those did not tell.
-fn sockets_draining(name: &ModuleName, module: &Module, looks: &Looks) -> Option<u64> {
-    let from: BTreeSet<NodeId> = module.assignment.iter().filter_map(|b| b.previous).collect();
-    let on = |id: NodeId| {
-        let of = looks.get(&id)?.draining.iter().find(|m| m.module == name.0);
-        Some(of.map_or(0, |m| m.sockets))
-    };
-    from.into_iter().map(on).sum()
-}
-
-fn count(n: usize) -> u32 {
-    u32::try_from(n).unwrap_or(u32::MAX)
 }

@@ -8,13 +8,12 @@ use farm_core::survival::{Loss, Lost, View, losses, notes};
 use farm_core::tiebreak::TieBreak;
 use farm_proto::v1;
 
-use super::status;
-use crate::member::Member;
+use crate::handles::Handles;
 
-pub(super) async fn check(member: &Member) -> v1::ClusterCheckResponse {
+pub(super) async fn check(handles: &Handles) -> v1::ClusterCheckResponse {
     // Who grants no leases hears of the others only what they say when asked.
-    let seen = status::of(member).await.nodes;
-    let (snapshot, voters) = (member.snapshot(), member.role().voters);
+    let seen = handles.health.status().await.nodes;
+    let (snapshot, voters) = (handles.cluster.snapshot(), handles.cluster.role().voters);
     let those = |holds: &dyn Fn(&v1::NodeStatus) -> bool| -> BTreeSet<NodeId> {
         let found = seen.iter().filter(|node| holds(node));
         found.filter_map(|node| node.node.as_ref()).map(|node| NodeId(node.id)).collect()

@@ -15,7 +15,7 @@ pub struct Context {
     /// Reports to the cluster whether an application accepts clients.
     pub proposer: Proposer,
     /// Records events.
-    pub journal: Arc<Journal>,
+    pub journal: Journal,
     /// The lease and the virtual IPs of this node.
     pub network: Arc<dyn Network>,
     /// The name of the node, and paths.

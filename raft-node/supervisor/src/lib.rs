@@ -301,7 +301,7 @@ impl Modules {
                     if let Some(name) = names.remove(&id) {
                         if let Err(error) = ended {
                             let fact = format!("the task that manages {name} failed, and is being restarted: {error}");
-                            context.journal.note(context.cluster.me().0, "keeper_failed", &name.0, fact, "");
+                            context.journal.note_about("keeper_failed", &name.0, fact, "");
                         }
                         self.lock().remove(&name);
                         self.runs.forget(&name);

@@ -107,7 +107,7 @@ impl Gate {
         let others =
             state.nodes.values().filter(|node| node.id != context.cluster.me() && state.takes_part(node));
         let serves =
-            |id| module.readiness(id) == Readiness::Open && context.cluster.absence(state, id).is_none();
+            |id| module.readiness(id) == Readiness::Open && context.cluster.absence_in(state, id).is_none();
         !others.map(|node| node.id).any(serves)
     }
 

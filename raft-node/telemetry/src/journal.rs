@@ -7,10 +7,11 @@ use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use farm_core::id::NodeId;
 use farm_proto::v1;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
@@ -81,8 +82,16 @@ impl From<Record> for v1::Event {
     }
 }
 
-/// The journal of this node.
+/// The journal of this node. Clones share it.
+#[derive(Clone)]
 pub struct Journal {
+    shared: Arc<Shared>,
+    /// The id under which events are recorded; 0 outside of a cluster.
+    node: NodeId,
+    name: Arc<str>,
+}
+
+struct Shared {
     inner: Mutex<Inner>,
     follow: broadcast::Sender<Record>,
     // Declared before the thread: it ends when nobody can send any more.
@@ -108,7 +117,7 @@ enum ToDisk {
     Heed(HasRoom),
 }
 
-impl Drop for Journal {
+impl Drop for Shared {
     fn drop(&mut self) {
         drop(self.disk.take());
         if let Some(writer) = self.writer.take() {
@@ -119,15 +128,15 @@ impl Drop for Journal {
 }
 
 impl Journal {
-    /// Opens the journal in `dir`; a file that cannot be read or written only costs history.
+    /// Opens the journal of the node `name` in `dir`; a file that cannot be read or written only costs history.
     #[must_use]
-    pub fn open(dir: &Path) -> Self {
-        Self::open_to(dir, Journald::of_system())
+    pub fn open(dir: &Path, name: &str) -> Self {
+        Self::open_to(dir, name, Journald::of_system())
     }
 
     /// The same, also to `journald`.
     #[must_use]
-    pub(crate) fn open_to(dir: &Path, journald: Option<Journald>) -> Self {
+    pub(crate) fn open_to(dir: &Path, name: &str, journald: Option<Journald>) -> Self {
         let told = journald.is_some();
         let path = dir.join("events.jsonl");
         let inner = Inner { records: read_back(&path), counter: 0, run: now_ms() };
@@ -136,7 +145,14 @@ impl Journal {
         let writer = std::thread::Builder::new().name("farm-journal".into()).spawn(move || file.run(&orders));
         let writer = writer.map_err(|error| tracing::warn!(%error, "events are kept in memory only")).ok();
         let follow = broadcast::channel(FOLLOW_LAG).0;
-        Self { inner: Mutex::new(inner), follow, disk: Some(disk), writer, told }
+        let shared = Shared { inner: Mutex::new(inner), follow, disk: Some(disk), writer, told };
+        Self { shared: Arc::new(shared), node: NodeId(0), name: name.into() }
+    }
+
+    /// The same journal, for a node that has the id `node` in its cluster.
+    #[must_use]
+    pub fn of(&self, node: NodeId) -> Self {
+        Self { node, ..self.clone() }
     }
 
     /// Writes the file only while `has_room`: otherwise the disk is needed for the log.
@@ -146,21 +162,19 @@ impl Journal {
 
     fn tell(&self, order: ToDisk) {
         // Full or ended: the journal in memory goes on.
-        let _ = self.disk.as_ref().is_some_and(|disk| disk.try_send(order).is_ok());
+        let _ = self.shared.disk.as_ref().is_some_and(|disk| disk.try_send(order).is_ok());
     }
 
-    /// Notes a local event and returns its id, to be given as cause of what follows from it.
-    pub fn note(
-        &self,
-        node: u64,
-        kind: &str,
-        resource: &str,
-        text: impl Into<String>,
-        cause: &str,
-    ) -> String {
+    /// Records an event about this node.
+    pub fn note(&self, kind: &str, text: impl Into<String>) {
+        self.note_about(kind, &self.name, text, "");
+    }
+
+    /// Records an event about `resource`. Returns its id, which later events can name as their `cause`.
+    pub fn note_about(&self, kind: &str, resource: &str, text: impl Into<String>, cause: &str) -> String {
         self.add(Record {
             time_unix_ms: now_ms(),
-            node,
+            node: self.node.0,
             kind: kind.into(),
             resource: resource.into(),
             text: text.into(),
@@ -185,7 +199,7 @@ impl Journal {
         if record.late && self.lock().records.iter().any(|known| known.is_same(&record)) {
             return;
         }
-        if !self.told {
+        if !self.shared.told {
             let Record { kind, resource, cause, text, .. } = &record;
             tracing::info!(%kind, %resource, %cause, "{text}");
         }
@@ -196,19 +210,19 @@ impl Journal {
         }
         inner.records.push_back(record.clone());
         // No follower is listening: nothing to do.
-        let _ = self.follow.send(record);
+        let _ = self.shared.follow.send(record);
     }
 
     /// The last `n` records, oldest first, and what follows them.
     pub fn tail(&self, n: usize) -> (Vec<Record>, broadcast::Receiver<Record>) {
         let inner = self.lock();
         let skip = inner.records.len().saturating_sub(n);
-        (inner.records.iter().skip(skip).cloned().collect(), self.follow.subscribe())
+        (inner.records.iter().skip(skip).cloned().collect(), self.shared.follow.subscribe())
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
         // A panic while noting an event must not silence the journal.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -293,12 +307,12 @@ mod tests {
     fn events_survive_a_restart_and_keep_their_cause() {
         let dir = tempfile::tempdir().expect("tempdir");
         let cause = {
-            let journal = Journal::open(dir.path());
-            let cause = journal.note(1, "node_silent", "node2", "node2 is silent", "");
-            journal.note(1, "buckets_moved", "web", "its buckets move", &cause);
+            let journal = Journal::open(dir.path(), "node1");
+            let cause = journal.note_about("node_silent", "node2", "node2 is silent", "");
+            journal.note_about("buckets_moved", "web", "its buckets move", &cause);
             cause
         };
-        let (records, _) = Journal::open(dir.path()).tail(10);
+        let (records, _) = Journal::open(dir.path(), "node1").tail(10);
         assert_eq!(records.len(), 2);
         assert_eq!(records[1].cause, cause);
         assert_ne!(records[0].id, records[1].id);
@@ -308,8 +322,8 @@ mod tests {
     fn what_the_log_tells_again_after_a_restart_is_noted_once() {
         let dir = tempfile::tempdir().expect("tempdir");
         let moved = Record { id: "log-7.0".into(), index: 7, text: "moved".into(), ..Record::default() };
-        Journal::open(dir.path()).put(Record { time_unix_ms: 10, ..moved.clone() });
-        let journal = Journal::open(dir.path());
+        Journal::open(dir.path(), "node1").put(Record { time_unix_ms: 10, ..moved.clone() });
+        let journal = Journal::open(dir.path(), "node1");
         journal.put(Record { time_unix_ms: 99, late: true, ..moved.clone() });
         journal.put(Record { text: "of another cluster".into(), late: true, ..moved });
         let told: Vec<(u64, String)> =
@@ -320,13 +334,14 @@ mod tests {
     #[test]
     fn a_torn_line_costs_only_itself() {
         let dir = tempfile::tempdir().expect("tempdir");
-        Journal::open(dir.path()).note(1, "a", "b", "c", "");
+        Journal::open(dir.path(), "node1").note_about("a", "b", "c", "");
         let path = dir.path().join("events.jsonl");
         let mut bytes = std::fs::read(&path).expect("written");
         bytes.extend_from_slice(b"{\"id\":\"half");
         std::fs::write(&path, bytes).expect("torn");
-        Journal::open(dir.path()).note(1, "d", "b", "c", "");
-        let kinds: Vec<String> = Journal::open(dir.path()).tail(10).0.into_iter().map(|r| r.kind).collect();
+        Journal::open(dir.path(), "node1").note_about("d", "b", "c", "");
+        let kinds: Vec<String> =
+            Journal::open(dir.path(), "node1").tail(10).0.into_iter().map(|r| r.kind).collect();
         assert_eq!(kinds, ["a", "d"]);
     }
 }

@@ -63,31 +63,29 @@ pub struct Watcher {
     pub host: Arc<HostView>,
     /// What the cluster agreed on.
     pub state: watch::Receiver<Arc<Snapshot>>,
-    /// Where it is kept.
-    pub duplicates: Arc<Duplicates>,
     /// Where it is told.
-    pub journal: Arc<Journal>,
+    pub journal: Journal,
 }
 
 impl Watcher {
     /// Runs until it is cancelled.
-    pub async fn run(self, me: u64) {
+    pub async fn run(self) {
         loop {
-            if let Err(error) = self.listen(me).await {
+            if let Err(error) = self.listen().await {
                 tracing::debug!(%error, "cannot listen for hosts that have a virtual IP too");
             }
             tokio::time::sleep(RETRY).await;
         }
     }
 
-    async fn listen(&self, me: u64) -> Result<(), farm_host::Error> {
+    async fn listen(&self) -> Result<(), farm_host::Error> {
         let links = self.host.service_links().await?;
         let Some(link) = links.get(self.link) else { return Ok(()) };
         let claims = Claims::open(link.ifindex)?;
         let mut ticks = interval_at(Instant::now() + ASK_EVERY, ASK_EVERY);
         loop {
             tokio::select! {
-                claim = claims.next() => self.hear(me, link, &claim?),
+                claim = claims.next() => self.hear(link, &claim?),
                 _ = ticks.tick() => self.ask(link, &claims)?,
             }
         }
@@ -101,16 +99,16 @@ impl Watcher {
         here.try_for_each(|ip| claims.ask(link.mac, ip))
     }
 
-    fn hear(&self, me: u64, link: &LinkInfo, claim: &Claim) {
+    fn hear(&self, link: &LinkInfo, claim: &Claim) {
         let vip = VirtualIp { ip: claim.ip, vlan: self.vlan };
         let foreign = is_foreign(&self.state.borrow().state, vip, claim.mac);
-        if foreign && self.duplicates.hear(vip, claim.mac, Instant::now()) {
+        if foreign && self.host.duplicates.hear(vip, claim.mac, Instant::now()) {
             let mac = format_mac(&claim.mac);
             let text = format!(
                 "the host {mac} on {} has {vip} too: clients may reach that host instead of the farm",
                 link.name
             );
-            self.journal.note(me, "vip_duplicate", &vip.to_string(), text, "");
+            self.journal.note_about("vip_duplicate", &vip.to_string(), text, "");
         }
     }
 }

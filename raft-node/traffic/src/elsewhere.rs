@@ -108,7 +108,7 @@ pub async fn watch_sockets(
     lease: LeaseHandle,
     mut state: watch::Receiver<Arc<Snapshot>>,
     elsewhere: Arc<Elsewhere>,
-    journal: Arc<Journal>,
+    journal: Journal,
 ) {
     loop {
         let snapshot = state.borrow_and_update().clone();
@@ -118,7 +118,7 @@ pub async fn watch_sockets(
         let known = applied.0 > 0 && state_now.epoch >= applied;
         if known && !served.is_empty() && elsewhere.has_filter() {
             let looked = elsewhere.look(&served).await;
-            tell(me, &journal, &elsewhere, looked);
+            tell(&journal, &elsewhere, looked);
         }
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
@@ -127,20 +127,15 @@ pub async fn watch_sockets(
     }
 }
 
-fn tell(
-    me: NodeId,
-    journal: &Journal,
-    elsewhere: &Elsewhere,
-    looked: Result<[BTreeSet<Service>; 2], ElsewhereError>,
-) {
+fn tell(journal: &Journal, elsewhere: &Elsewhere, looked: Result<[BTreeSet<Service>; 2], ElsewhereError>) {
     let trouble = looked.as_ref().err().map(ToString::to_string);
     let former = std::mem::replace(&mut elsewhere.seen().trouble, trouble.clone());
     if let Some(text) = trouble.filter(|text| former.as_ref() != Some(text)) {
-        journal.note(me.0, "sockets_unknown", "filter", text, "");
+        journal.note_about("sockets_unknown", "filter", text, "");
     }
     let [gone, here] = looked.unwrap_or_default();
     let note = |kind, services: BTreeSet<Service>, text: &str| {
-        services.iter().for_each(|service| drop(journal.note(me.0, kind, &service.to_string(), text, "")));
+        services.iter().for_each(|service| drop(journal.note_about(kind, &service.to_string(), text, "")));
     };
     note(
         "sockets_elsewhere",

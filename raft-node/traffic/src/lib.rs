@@ -16,6 +16,7 @@ mod error;
 mod filter;
 mod guarding;
 mod hosted;
+mod link_changes;
 mod network;
 mod news;
 mod settings;
@@ -44,6 +45,7 @@ use farm_lease::{LeaseHandle, Order};
 use farm_telemetry::journal::Journal;
 pub use filter::FilterHost;
 use guarding::{Done, Guarding};
+pub use link_changes::LinkChanges;
 pub use network::{LinkMismatch, check_links};
 use news::News;
 pub use settings::{LinkConfig, Settings};
@@ -69,7 +71,7 @@ pub struct Follower {
     me: NodeId,
     lease: LeaseHandle,
     host: FilterHost,
-    journal: Arc<Journal>,
+    journal: Journal,
     /// Whether the lease machines have started: they need a founded state.
     begun: bool,
     /// Epoch of the table that a predecessor left on this host, once it was taken up; before that no epoch counts as
@@ -96,7 +98,7 @@ pub struct Follower {
 impl Follower {
     /// For `me`; `host` is the filter and the host around it.
     #[must_use]
-    pub fn new(me: NodeId, lease: LeaseHandle, host: FilterHost, journal: Arc<Journal>) -> Self {
+    pub fn new(me: NodeId, lease: LeaseHandle, host: FilterHost, journal: Journal) -> Self {
         Self {
             me,
             lease,
@@ -192,7 +194,7 @@ impl Follower {
             }
         };
         self.lease.give(Order::Able(able));
-        let event = self.journal.note(self.me.0, kind, &me, text, &cause);
+        let event = self.journal.note_about(kind, &me, text, &cause);
         self.refused = (!able).then_some(event);
     }
 
@@ -326,13 +328,13 @@ impl Follower {
             (Some(_), None) => ("guard_known", "nft answers again".into()),
             (None, None) | (Some(_), Some(_)) => return,
         };
-        self.journal.note(self.me.0, kind, "filter", text, "");
+        self.journal.note_about(kind, "filter", text, "");
     }
 
     fn shut_for(&mut self, findings: &[String]) {
         if !findings.is_empty() && self.shut.is_none() {
             self.lease.give(Order::Shut(true));
-            self.shut = Some(self.journal.note(self.me.0, "filter_lost", "filter", findings.join("; "), ""));
+            self.shut = Some(self.journal.note_about("filter_lost", "filter", findings.join("; "), ""));
         }
     }
 
@@ -352,7 +354,7 @@ impl Follower {
             Ok(restored) => {
                 for vip in restored {
                     let text = format!("{vip} was missing on lo, and has been added again");
-                    self.journal.note(self.me.0, "address_restored", &vip.to_string(), text, "");
+                    self.journal.note_about("address_restored", &vip.to_string(), text, "");
                 }
             }
             Err(error) => self.tell("address_not_restored", &error),
@@ -364,7 +366,7 @@ impl Follower {
         let Some(cause) = self.shut.take_if(|_| !self.host.lost()) else { return };
         self.lease.give(Order::Shut(false));
         let text = "the guard and the filter are in place again";
-        self.journal.note(self.me.0, "filter_restored", "filter", text, &cause);
+        self.journal.note_about("filter_restored", "filter", text, &cause);
     }
 
     fn announce(&mut self) {
@@ -388,7 +390,7 @@ impl Follower {
     fn tell(&mut self, kind: &str, error: &HostError) {
         let text = error.to_string();
         if self.trouble.as_ref() != Some(&text) {
-            self.journal.note(self.me.0, kind, "filter", text.clone(), "");
+            self.journal.note_about(kind, "filter", text.clone(), "");
             self.trouble = Some(text);
         }
     }

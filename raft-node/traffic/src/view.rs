@@ -15,7 +15,7 @@ use farm_host::{Netlink, address, links, probe};
 use crate::hosted::Hosted;
 use crate::network::{LinkMismatch, mismatch};
 use crate::unattached::Unattached;
-use crate::{Elsewhere, LinkConfig, Settings};
+use crate::{Drains, Duplicates, Elsewhere, LinkConfig, Settings, Spreads};
 
 /// Shared with everybody who asks; [`super::FilterHost`] writes it.
 pub struct HostView {
@@ -28,6 +28,12 @@ pub struct HostView {
     pub elsewhere: Arc<Elsewhere>,
     /// Applications that need their addresses.
     pub hosted: Hosted,
+    /// Connections that are draining from this node.
+    pub drains: Arc<Drains>,
+    /// Connections by bucket.
+    pub spreads: Arc<Spreads>,
+    /// Other hosts that use a virtual IP.
+    pub duplicates: Duplicates,
     /// Link of each virtual IP.
     pub(crate) carried: Mutex<BTreeMap<VirtualIp, usize>>,
     /// Why it is not known whether the guard is in place.
@@ -46,6 +52,9 @@ impl HostView {
             filter: RwLock::new(None),
             elsewhere: Arc::new(Elsewhere::new(settings.pin_dir.clone())),
             hosted: Hosted::default(),
+            drains: Arc::default(),
+            spreads: Arc::default(),
+            duplicates: Duplicates::default(),
             carried: Mutex::default(),
             unasked: Mutex::default(),
             unattached: Mutex::default(),

@@ -1,4 +1,4 @@
-//! Who may know whom, and how the code is kept: over `cargo metadata` and the sources.
+//! Dependencies between crates, and limits on the code, checked with `cargo metadata` and the sources.
 
 mod parts;
 
@@ -60,10 +60,10 @@ fn architecture(heading: &str) -> Result<Vec<Vec<String>>> {
     Ok(rows)
 }
 
-/// The table "Crates, and who may know whom" of ARCHITECTURE.md: what each crate may know; `None` for anything.
+/// The table "Crates" of ARCHITECTURE.md: what each crate may know; `None` for anything.
 fn rule() -> Result<BTreeMap<String, Option<BTreeSet<String>>>> {
     let mut rule = BTreeMap::new();
-    for row in architecture("## Crates, and who may know whom")? {
+    for row in architecture("## Crates")? {
         let [crates, _, knows, ..] = &row[..] else { continue };
         let above: BTreeSet<String> = rule.keys().cloned().collect();
         let knows = known(knows, &above);
@@ -86,7 +86,7 @@ fn known(cell: &str, above: &BTreeSet<String>) -> Option<BTreeSet<String>> {
 }
 
 #[test]
-fn crates_know_whom_the_table_of_architecture_allows() -> Result<()> {
+fn crates_depend_only_on_what_the_architecture_allows() -> Result<()> {
     let (metadata, rule) = (metadata()?, rule()?);
     let mut wrong = Vec::new();
     for package in metadata.workspace_packages() {
@@ -101,6 +101,31 @@ fn crates_know_whom_the_table_of_architecture_allows() -> Result<()> {
         }
     }
     ensure!(wrong.is_empty(), "{}", wrong.join("; "));
+    Ok(())
+}
+
+#[test]
+fn only_the_consensus_crate_uses_openraft() -> Result<()> {
+    let metadata = metadata()?;
+    let uses = |p: &&Package| p.dependencies.iter().any(|d| d.name == "openraft");
+    let users: Vec<&str> =
+        metadata.workspace_packages().into_iter().filter(uses).map(|p| p.name.as_str()).collect();
+    assert_eq!(users, ["farm-consensus"]);
+    Ok(())
+}
+
+#[test]
+fn every_path_that_the_architecture_names_exists() -> Result<()> {
+    let text = fs::read_to_string(root().join("ARCHITECTURE.md"))?;
+    let quoted = text.split('`').skip(1).step_by(2);
+    let paths: Vec<&str> =
+        quoted.filter(|q| q.contains('/') && !q.starts_with('/') && !q.contains(' ')).collect();
+    let missing: Vec<_> = paths.iter().filter(|path| !root().join(path).exists()).collect();
+    ensure!(
+        paths.len() > 40 && missing.is_empty(),
+        "of {} paths these are missing: {missing:?}",
+        paths.len()
+    );
     Ok(())
 }
 

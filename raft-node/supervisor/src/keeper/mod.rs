@@ -209,7 +209,7 @@ impl Keeper {
     }
 
     fn note(&self, kind: &str, text: &str) {
-        self.context.journal.note(self.context.cluster.me().0, kind, &self.name.0, text, "");
+        self.context.journal.note_about(kind, &self.name.0, text, "");
     }
 }
 

@@ -7,19 +7,6 @@ use anyhow::{Context, Result, ensure};
 use super::{Source, architecture, sources};
 
 const FOLDER: &str = "raft-node/src/";
-/// What a part still imports although it does not stand below it. An entry that is not needed any more fails the test,
-/// so that the list only gets shorter.
-const EXCEPTIONS: [(&str, &[&str]); 9] = [
-    ("api", &["daemon", "member"]),
-    ("http", &["api", "daemon", "member"]),
-    ("backup", &["daemon", "member"]),
-    ("drill", &["api", "member"]),
-    ("notify", &["api", "member"]),
-    ("condition", &["member"]),
-    ("rejoin", &["daemon", "member"]),
-    ("restart", &["member"]),
-    ("tiebreak", &["member"]),
-];
 
 /// One path in the code that leads from a part of the daemon to another one.
 #[derive(Debug, PartialEq, Eq)]
@@ -114,15 +101,7 @@ fn upward() -> Result<BTreeMap<(String, String), Vec<String>>> {
 #[test]
 fn parts_of_the_daemon_import_only_what_stands_below_them() -> Result<()> {
     let upward = upward()?;
-    let pairs = |(from, all): &(&str, &[&str])| {
-        let from = (*from).to_owned();
-        all.iter().map(|to| (from.clone(), (*to).to_owned())).collect::<Vec<_>>()
-    };
-    let exceptions: BTreeSet<(String, String)> = EXCEPTIONS.iter().flat_map(pairs).collect();
-    let wrong: Vec<_> = upward.iter().filter(|(pair, _)| !exceptions.contains(pair)).collect();
-    ensure!(wrong.is_empty(), "not below it in ARCHITECTURE.md, \"Parts of the daemon\": {wrong:#?}");
-    let needless: Vec<_> = exceptions.iter().filter(|pair| !upward.contains_key(pair)).collect();
-    ensure!(needless.is_empty(), "no longer needed in EXCEPTIONS: {needless:?}");
+    ensure!(upward.is_empty(), "not below it in ARCHITECTURE.md, \"Parts of the daemon\": {upward:#?}");
     Ok(())
 }
 

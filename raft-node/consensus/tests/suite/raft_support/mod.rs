@@ -112,8 +112,8 @@ impl PeerHandler for Doorman {
         Err(Status::unimplemented("control"))
     }
 
-    async fn log(&self, _: Caller, _: v1::LogRequest) -> Result<v1::ModuleLogLines, Status> {
-        Err(Status::unimplemented("log"))
+    async fn log(&self, _: Caller, _: v1::LogRequest) -> Result<v1::ModuleLogLines, farm_core::Problem> {
+        Ok(v1::ModuleLogLines::default())
     }
 
     async fn drill(&self, _: Caller, _: v1::DrillRequest) -> Result<v1::PeerDrillResponse, Status> {

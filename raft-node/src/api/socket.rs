@@ -1,0 +1,96 @@
+//! The Unix socket by which this node is commanded.
+
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use farm_core::Problem;
+use futures::Stream;
+use futures::stream::unfold;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::sleep;
+
+/// How soon a deleted socket file is there again.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Listens at `path`.
+///
+/// # Errors
+/// `already_running`: somebody answers there; `socket_failed`.
+pub async fn bind(path: &Path) -> Result<UnixListener, Problem> {
+    let shown = path.display();
+    if UnixStream::connect(path).await.is_ok() {
+        let fact = format!("another farmd answers at {shown}");
+        return Err(Problem::new("already_running", fact, "systemctl stop farmd"));
+    }
+    let failed = |e: io::Error| {
+        let fact = format!("cannot listen on {shown}: {e}");
+        Problem::new("socket_failed", fact, format!("mkdir -p {}", path.parent().unwrap_or(path).display()))
+    };
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent).map_err(failed)?;
+    }
+    // Nobody answers there: what is left of a daemon that died.
+    let _ = fs::remove_file(path);
+    let listener = UnixListener::bind(path).map_err(failed)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(failed)?;
+    Ok(listener)
+}
+
+/// Who connects to `listener`, which is bound to `path`, or to its successor: a file that is deleted, as by a clean-up of
+/// /run, is created again.
+pub fn incoming(listener: UnixListener, path: PathBuf) -> impl Stream<Item = io::Result<UnixStream>> {
+    let own = file(&path);
+    unfold((listener, path, own), |(mut listener, path, mut own)| async move {
+        loop {
+            tokio::select! {
+                accepted = listener.accept() => {
+                    return Some((accepted.map(|(stream, _)| stream), (listener, path, own)));
+                }
+                () = sleep(LOOK_EVERY) => {}
+            }
+            if own.is_some() && file(&path) == own {
+                continue;
+            }
+            match bind(&path).await {
+                Ok(again) => {
+                    tracing::warn!(path = %path.display(), "the socket file was deleted; it is created again");
+                    (listener, own) = (again, file(&path));
+                }
+                Err(problem) => tracing::error!("the socket file was deleted: {}", problem.fact),
+            }
+        }
+    })
+}
+
+/// Which file is there.
+fn file(path: &Path) -> Option<u64> {
+    fs::metadata(path).map(|metadata| metadata.ino()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::StreamExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_deleted_socket_file_is_created_again() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("run/farmd.sock");
+        let mut incoming = pin!(incoming(bind(&path).await.unwrap(), path.clone()));
+        fs::remove_dir_all(path.parent().unwrap()).unwrap();
+        let connected = async {
+            while UnixStream::connect(&path).await.is_err() {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        let (accepted, ()) = futures::future::join(incoming.next(), connected).await;
+        assert!(accepted.unwrap().is_ok());
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(bind(&path).await.unwrap_err().code, "already_running");
+    }
+}

@@ -1,0 +1,391 @@
+//! The composition root. This file has the life cycle of a node: create or join a cluster, resume, leave. [`start`] builds
+//! and stops everything that runs while the node is a member.
+
+mod engines;
+mod rejoin;
+mod start;
+mod tasks;
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use farm_consensus::Gate;
+use farm_core::Problem;
+use farm_core::apply::LEVEL;
+use farm_core::command::{Body, Command};
+use farm_core::id::{ClusterId, Generation, NodeId};
+use farm_core::model::{HashKey, Link, Node, Profile};
+use farm_core::state::ClusterState;
+use farm_dataplane::realtime;
+use farm_host::{Netlink, links};
+use farm_proto::v1;
+use farm_store::{OpenOptions, Store};
+use farm_telemetry::journal::Journal;
+use farm_traffic::LinkConfig;
+use farm_web::Listening;
+use farm_wire::{Wire, problem_from_wire};
+use tokio::sync::{Mutex, mpsc, watch};
+
+use self::start::{Belonging, Member, Setup};
+use crate::config::Config;
+use crate::handles::{Handles, Lifecycle};
+use crate::membership::measure;
+use crate::membership::program::Program;
+use crate::membership::rejoin::Rejoin;
+use crate::membership::restart::Replace;
+use crate::secret::{Secret, random};
+use crate::store::{set_aside, store_cure};
+
+/// Raft id of the node that founds a cluster.
+const FOUNDER: NodeId = NodeId(1);
+/// Between two tries of what the disk does not allow.
+const AGAIN: Duration = Duration::from_secs(1);
+/// How long a stop waits for a change of membership that is under way.
+const STOP_WAITS: Duration = Duration::from_secs(20);
+/// Port of the peer API where `node join` names none.
+pub const DEFAULT_PEER_PORT: u16 = 7601;
+
+/// See the module.
+pub struct Daemon {
+    config: Config,
+    journal: Journal,
+    member: watch::Sender<Option<Arc<Member>>>,
+    /// How this process was started, and how to replace it with the program that is installed now.
+    program: Program,
+    replace: mpsc::Sender<Replace>,
+    /// Where the HTTP server listens.
+    http: Arc<Listening>,
+    /// The condition of a node that is rejoining a cluster that has continued without it.
+    rejoining: watch::Sender<Option<v1::Condition>>,
+    /// Held while the node founds, joins, resumes or leaves: one at a time.
+    changing: Mutex<()>,
+}
+
+impl Daemon {
+    /// A daemon without a cluster.
+    ///
+    /// # Errors
+    /// `data_dir` when its directory cannot be made.
+    pub fn new(config: Config, program: Program, replace: mpsc::Sender<Replace>) -> Result<Self, Problem> {
+        std::fs::create_dir_all(&config.data_dir).map_err(|e| {
+            let fact = format!("cannot create the data directory {}: {e}", config.data_dir.display());
+            Problem::new("data_dir", fact, format!("mkdir -p {}", config.data_dir.display()))
+        })?;
+        let journal = Journal::open(&config.data_dir, &config.name);
+        let (member, changing) = (watch::channel(None).0, Mutex::new(()));
+        let rejoining = watch::Sender::new(None);
+        Ok(Self { config, journal, member, program, replace, http: Arc::default(), rejoining, changing })
+    }
+
+    /// What happened on this node.
+    #[must_use]
+    pub fn journal(&self) -> Journal {
+        self.journal.clone()
+    }
+
+    /// Where the HTTP server listens; it writes this, conditions tell it.
+    #[must_use]
+    pub fn http(&self) -> Arc<Listening> {
+        self.http.clone()
+    }
+
+    fn member(&self) -> Option<Arc<Member>> {
+        self.member.borrow().clone()
+    }
+
+    /// The name of this node.
+    #[must_use]
+    fn name(&self) -> String {
+        self.config.name.clone()
+    }
+
+    fn set_rejoining(&self, condition: Option<v1::Condition>) {
+        self.rejoining.send_replace(condition);
+    }
+
+    /// Starts with the membership in the store, if there is one, or continues to rejoin.
+    ///
+    /// # Errors
+    /// A store that cannot be trusted, or a part that cannot start.
+    pub async fn resume(self: &Arc<Self>) -> Result<(), Problem> {
+        let _one = self.changing.lock().await;
+        let store = if self.store_dir().exists() { Some(self.open_store()?) } else { None };
+        let owner = store.as_ref().and_then(|store| farm_consensus::owner(store));
+        let (Some(store), Some((node, cluster))) = (store, owner) else {
+            if let Some(rejoin) = Rejoin::load(&self.config.data_dir)? {
+                tokio::spawn(self.clone().rejoin(rejoin));
+            }
+            return Ok(());
+        };
+        let here = self.describe().await?;
+        let secret = Secret::load(&self.config.secret_file)?;
+        let belonging = Belonging { cluster, node };
+        let member = self.start(store, belonging, secret, Generation::default(), None).await?;
+        member.announce_return(here);
+        Ok(())
+    }
+
+    /// The same under `name`; `former`: the id that it had, if it comes back by itself, else 0.
+    async fn join_as(
+        self: &Arc<Self>,
+        name: &str,
+        peer: SocketAddr,
+        former: NodeId,
+    ) -> Result<v1::JoinClusterResponse, Problem> {
+        let _one = self.changing.lock().await;
+        self.refuse_member()?;
+        let host = farm_consensus::bracketed(peer.ip());
+        let named = |problem: Problem| Problem { cure: problem.cure.replace("PEER", &host), ..problem };
+        let secret = Secret::load(&self.config.secret_file).map_err(named)?;
+        // Before the cluster counts this node: what would keep it from starting.
+        let store = self.open_store()?;
+        if farm_consensus::owner(&store).is_some() {
+            let fact = format!("{} has the log of a previous membership", self.store_dir().display());
+            return Err(Problem::new("old_log", fact, set_aside(&self.store_dir())));
+        }
+        let gate = Gate::outsider(LEVEL, secret.peer_proof());
+        let node = Node { name: name.to_owned(), ..self.describe().await? };
+        let answer = farm_consensus::ask_to_join(gate, peer, &node, former, &self.config.secret_file).await?;
+        if let Some(refused) = answer.refused {
+            return Err(problem_from_wire(refused));
+        }
+        let malformed = |what: &dyn std::fmt::Display| {
+            Problem::new(
+                "bad_answer",
+                format!("{peer} sent an answer that this version cannot read: {what}"),
+                "farmctl version",
+            )
+        };
+        let cluster: [u8; 16] =
+            answer.cluster.as_ref().try_into().map_err(|_| malformed(&"no cluster id"))?;
+        let belonging = Belonging { cluster: ClusterId(cluster), node: NodeId(answer.node) };
+        let generation =
+            answer.generation.map(Generation::from_wire).transpose().map_err(|e| malformed(&e))?;
+        let profile = Profile::from_wire(answer.profile).map_err(|e| malformed(&e))?;
+        let timing = Some(farm_consensus::Timing::of(profile));
+        self.start(store, belonging, secret, generation.unwrap_or_default(), timing).await?;
+        Ok(v1::JoinClusterResponse { node: answer.node, cluster: answer.cluster, name: answer.cluster_name })
+    }
+
+    /// Hands the buckets over and stops.
+    pub async fn stop(&self) {
+        // The task that holds it may wait for room on a full disk.
+        let Ok(_one) = tokio::time::timeout(STOP_WAITS, self.changing.lock()).await else { return };
+        let member = self.member.send_replace(None);
+        if let Some(member) = member {
+            member.hand_over().await;
+            member.stop().await;
+        }
+    }
+
+    async fn start(
+        self: &Arc<Self>,
+        store: Store,
+        belonging: Belonging,
+        secret: Secret,
+        generation: Generation,
+        timing: Option<farm_consensus::Timing>,
+    ) -> Result<Arc<Member>, Problem> {
+        let (config, journal) = (self.config.clone(), self.journal.of(belonging.node));
+        let (program, replace) = (self.program.clone(), self.replace.clone());
+        let http = self.http.clone();
+        let setup =
+            Setup { config, store, belonging, generation, timing, secret, journal, program, replace, http };
+        let member = Member::start(setup).await?;
+        self.member.send_replace(Some(member.clone()));
+        // Whichever way it became a member again: it is not on its way any more.
+        self.set_rejoining(None);
+        if let Err(problem) = Rejoin::forget(&self.config.data_dir) {
+            tracing::warn!("{}", problem.fact);
+        }
+        tokio::spawn(self.clone().follow_membership(member.clone()));
+        Ok(member)
+    }
+
+    /// A node that left is no member any more: its store is set aside, and it may join again under a new id. One whose
+    /// membership was ended by others does so by itself; its applications go on meanwhile, and are found again, but for those that
+    /// are to be stopped where there is no lease.
+    async fn follow_membership(self: Arc<Self>, member: Arc<Member>) {
+        tokio::select! {
+            () = member.handles.cluster.removed() => {
+                // Nothing else would stop them.
+                member.handles.modules.rested().await;
+                self.give_up(member, None).await;
+            }
+            why = member.handles.cluster.overruled() => {
+                member.handles.modules.secluded(&member.handles.cluster).await;
+                let teller = member.raft.gate().told_by().map(|ip| SocketAddr::new(ip, self.config.ports.peer));
+                let rejoin = Rejoin::of(&member.handles.cluster, &why, teller);
+                if self.give_up(member, Some(&rejoin)).await {
+                    self.rejoin(rejoin).await;
+                }
+            }
+        }
+    }
+
+    /// Ends a membership and sets its log aside; `false` where it was not this node's any more.
+    async fn give_up(&self, member: Arc<Member>, rejoin: Option<&Rejoin>) -> bool {
+        let _one = self.changing.lock().await;
+        let is_current = self.member.borrow().as_ref().is_some_and(|m| Arc::ptr_eq(m, &member));
+        if !is_current {
+            return false;
+        }
+        // First: the next run of the daemon finds what is to be done.
+        if let Some(rejoin) = rejoin {
+            self.until_done(|| rejoin.save(&self.config.data_dir).map_err(|problem| problem.fact)).await;
+        }
+        self.set_rejoining(
+            rejoin.map(|rejoin| rejoin.condition(&self.name(), "its old membership is being ended")),
+        );
+        self.member.send_replace(None);
+        member.stop().await;
+        drop(member);
+        let (kind, why) = rejoin.map_or(("left", "this node left the cluster"), |r| ("rejoining", &r.why));
+        let failed = |error| format!("the log of the previous membership cannot be set aside: {error}");
+        let aside = self.until_done(|| farm_store::quarantine(&self.store_dir()).map_err(failed)).await;
+        let text = format!("{why}; its log is kept in {}", aside.display());
+        self.journal.note(kind, text);
+        true
+    }
+
+    /// Retries `step` until it succeeds, and reports the first failure: a full disk will have room again, and nothing but
+    /// this daemon would continue then.
+    async fn until_done<T>(&self, mut step: impl FnMut() -> Result<T, String>) -> T {
+        let mut told = false;
+        loop {
+            match step() {
+                Ok(done) => return done,
+                Err(fact) => {
+                    if !std::mem::replace(&mut told, true) {
+                        self.journal.note("data_dir", fact);
+                    }
+                    tokio::time::sleep(AGAIN).await;
+                }
+            }
+        }
+    }
+
+    fn refuse_member(&self) -> Result<(), Problem> {
+        let Some(member) = self.member() else { return Ok(()) };
+        let snapshot = member.handles.cluster.snapshot();
+        let fact = format!("{} is already a member of cluster {}", self.config.name, snapshot.state.name);
+        if snapshot.state.nodes.len() > 1 {
+            return Err(Problem::new("already_member", fact, "farmctl node leave"));
+        }
+        let fact = format!(
+            "{fact}, as its only node; to give up the cluster, stop farmd, set its log aside and start farmd again"
+        );
+        Err(Problem::new("already_member", fact, set_aside(&self.store_dir())))
+    }
+
+    fn store_dir(&self) -> PathBuf {
+        self.config.store_dir()
+    }
+
+    fn open_store(&self) -> Result<Store, Problem> {
+        let fatal: farm_store::FatalHook = Arc::new(|error| {
+            // A store that failed once is not trusted again: the lease closes what this process served.
+            tracing::error!(%error, "the store failed");
+            std::process::abort();
+        });
+        let writer_started = Arc::new(realtime::prefer);
+        let options = OpenOptions { writer_started, ..OpenOptions::new(fatal) };
+        let opened = Store::open(&self.store_dir(), &options);
+        opened
+            .map(|(store, _)| store)
+            .map_err(|e| Problem::new(e.code(), e.to_string(), store_cure(&e, &self.store_dir())))
+    }
+
+    async fn choose_profile(&self, asked: i32) -> Result<(Profile, Vec<String>), Problem> {
+        if asked != v1::Profile::Unspecified as i32 {
+            let profile = Profile::from_wire(asked);
+            return profile.map(|p| (p, vec!["as asked".into()])).map_err(|e| {
+                Problem::new("bad_request", e.to_string(), "farmctl cluster init --profile fast")
+            });
+        }
+        let dir = self.config.data_dir.clone();
+        let measured = tokio::task::spawn_blocking(move || measure::measure(&dir)).await;
+        match measured {
+            Ok(Ok(measured)) => Ok(measured.propose()),
+            Ok(Err(e)) => Err(Problem::new(
+                "data_dir",
+                format!("cannot measure the disk: {e}"),
+                format!("df {}", self.config.data_dir.display()),
+            )),
+            Err(e) => {
+                Err(Problem::new("measure_failed", e.to_string(), "farmctl cluster init --profile standard"))
+            }
+        }
+    }
+
+    /// This node as the cluster will know it.
+    async fn describe(&self) -> Result<Node, Problem> {
+        Ok(self.config.described(self.links().await?))
+    }
+
+    async fn links(&self) -> Result<Vec<Link>, Problem> {
+        let unknown = |name: &str, e: &dyn std::fmt::Display| {
+            let fact = format!("service interface {name}: {e}");
+            Problem::new("unknown_interface", fact, "ip -brief link")
+        };
+        let netlink = Netlink::open().map_err(|e| unknown("", &e))?;
+        let mut found = Vec::new();
+        for LinkConfig { device, vlan, .. } in &self.config.links {
+            let link = links::by_name(&netlink, device).await.map_err(|e| unknown(device, &e))?;
+            let addresses = link.addresses.iter().map(|a| (a.addr(), a.prefix_len())).collect();
+            found.push(Link { name: link.name, mac: link.mac, addresses, vlan: *vlan });
+        }
+        Ok(found)
+    }
+}
+
+#[tonic::async_trait]
+impl Lifecycle for Daemon {
+    async fn found(self: Arc<Self>, request: v1::InitRequest) -> Result<v1::InitResponse, Problem> {
+        let _one = self.changing.lock().await;
+        self.refuse_member()?;
+        let (profile, reasons) = self.choose_profile(request.profile).await?;
+        let node = Node { id: FOUNDER, ..self.describe().await? };
+        let cluster = ClusterId(random()?);
+        let name = if request.name.is_empty() { "farm".to_string() } else { request.name };
+        let (hash_key, nonce) = (HashKey(random()?), u64::from_le_bytes(random()?));
+        let body = Body::Found { cluster, name, hash_key, profile, node: node.clone(), nonce };
+        // A new cluster uses what this version knows.
+        let command = Command { level: LEVEL, ..Command::any(body) };
+        ClusterState::default().dry_run(&command)?;
+        let secret = Secret::load_or_create(&self.config.secret_file)?;
+        let store = self.open_store()?;
+        let belonging = Belonging { cluster, node: FOUNDER };
+        let timing = Some(farm_consensus::Timing::of(profile));
+        let member = self.start(store, belonging, secret, Generation::default(), timing).await?;
+        member.found(&node, command).await?;
+        let cluster = cluster.0.to_vec().into();
+        Ok(v1::InitResponse { cluster, node: FOUNDER.0, profile: profile.to_wire(), reasons })
+    }
+
+    async fn join(
+        self: Arc<Self>,
+        request: v1::JoinClusterRequest,
+    ) -> Result<v1::JoinClusterResponse, Problem> {
+        self.join_as(&self.config.name, parse_peer(&request.peer)?, NodeId(0)).await
+    }
+
+    fn rejoining(&self) -> Option<v1::Condition> {
+        self.rejoining.borrow().clone()
+    }
+
+    fn handles(&self) -> Option<Arc<Handles>> {
+        self.member().map(|member| member.handles.clone())
+    }
+}
+
+fn parse_peer(text: &str) -> Result<SocketAddr, Problem> {
+    let with_port = text.parse::<SocketAddr>();
+    let alone = || text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, DEFAULT_PEER_PORT));
+    with_port.or_else(|_| alone()).map_err(|_| {
+        let fact = format!("{text} is not an address of a member (IP or IP:PORT)");
+        Problem::new("bad_peer", fact, "farmctl node join 192.0.2.11:7601")
+    })
+}

@@ -1,0 +1,408 @@
+//! Builds the parts of a member, connects them, and starts their tasks. No other file knows all of them.
+
+use std::sync::{Arc, OnceLock, PoisonError};
+
+use farm_consensus::{Cluster, Endpoint, Handle, PeerHandler, Peers, Proposer};
+use farm_core::Problem;
+use farm_core::command::Command;
+use farm_core::id::{ClusterId, Generation, NodeId};
+use farm_core::model::{Node, Role};
+use farm_lease::datagram::Sealer;
+use farm_lease::{HeardBy, Observation, Order};
+use farm_store::Store;
+use farm_telemetry::journal::Journal;
+use farm_traffic::{DuplicatesWatcher, FilterHost, Follower, HostView, report_drains, watch_sockets};
+use farm_web::Listening;
+use tokio::sync::{mpsc, watch};
+use tokio::task::AbortHandle;
+
+use super::engines::{ModuleNetwork, bind_peers, draw_incarnation, new_host, start_lease, start_raft};
+use super::tasks::{Tasks, vital};
+use crate::api::look::SelfReport;
+use crate::api::peer::{Lost, PeerApi};
+use crate::config::Config;
+use crate::failover::driver::{Driver, INPUTS_MAX};
+use crate::failover::effects::{Effects, Feedback, Means};
+use crate::failover::election::campaign_on_leader_loss;
+use crate::failover::fencing::Fencing;
+use crate::failover::prober::{ProberContext, Sight};
+use crate::handles::Handles;
+use crate::health::{ConditionSource, Dated, Health, Outages, record_log_events};
+use crate::membership::program::Program;
+use crate::membership::restart::{Replace, Restarts};
+use crate::membership::{Generations, Presence};
+use crate::metrics;
+use crate::operations::backup::Copies;
+use crate::operations::collect::Collector;
+use crate::operations::doctor::Doctor;
+use crate::operations::drill::{self, Conductor};
+use crate::operations::notify::{Notifier, Told};
+use crate::secret::Secret;
+use crate::tiebreak::{Routers, TieBreakStatus, TieBreaker};
+
+/// Alarms that may wait; one is as good as many.
+const ALARMS_MAX: usize = 4;
+
+/// The identity of this node in its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Belonging {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// This node's id in it.
+    pub node: NodeId,
+}
+
+/// What a member is started from.
+pub struct Setup {
+    /// The daemon's configuration.
+    pub config: Config,
+    /// The durable log.
+    pub store: Store,
+    /// The identity of this node.
+    pub belonging: Belonging,
+    /// Generation that the cluster named when this node joined.
+    pub generation: Generation,
+    /// Election times until the log says which.
+    pub timing: Option<farm_consensus::Timing>,
+    /// The cluster secret.
+    pub secret: Secret,
+    /// The journal.
+    pub journal: Journal,
+    /// This daemon's program.
+    pub program: Program,
+    /// Asks the main task to replace this process with the program.
+    pub replace: mpsc::Sender<Replace>,
+    /// Where its HTTP server listens.
+    pub http: Arc<Listening>,
+}
+
+/// Owns everything that runs while this node belongs to a cluster.
+pub(super) struct Member {
+    pub(super) handles: Arc<Handles>,
+    pub(super) raft: Handle,
+    /// The last renewal of each node. Only the driver writes it.
+    heard: HeardBy,
+    tasks: Tasks,
+    /// Stops the follower. Its task holds a receiver until the host is cleaned up.
+    stop: watch::Sender<bool>,
+    announcing_return: OnceLock<AbortHandle>,
+}
+
+impl Member {
+    /// Starts everything. The node renews, grants and serves as soon as the agreed state says so.
+    pub(super) async fn start(setup: Setup) -> Result<Arc<Self>, Problem> {
+        let mut host = new_host(&setup)?;
+        // Before the node takes part, because loading the filter takes up to a second.
+        host.look_ahead().await;
+        let listeners = bind_peers(&setup.config)?;
+        let disk = setup.store.gauge();
+        setup.journal.heed(move || disk.has_room());
+        let run = draw_incarnation()?;
+        let (lease, observations) = start_lease(&setup, run)?;
+        let (on_append, appended) = watch::channel(0);
+        let fencing = Arc::new(Fencing::new(lease, on_append));
+        let raft = start_raft(&setup, fencing.clone()).await?;
+        let last_at_start = *appended.borrow();
+        let heard = HeardBy::default();
+        let h = Arc::new(handles(&setup, &raft, &fencing, host.view(), heard.clone()));
+
+        let (feedback, inputs) = mpsc::channel(INPUTS_MAX);
+        let (drills, drill_calls) = mpsc::channel(drill::CALLS_MAX);
+        let probes = Arc::<Sight>::default();
+        let report = SelfReport {
+            run,
+            lease: h.lease.clone(),
+            host: h.host.clone(),
+            modules: h.modules.clone(),
+            tie_break: h.tie_break.clone(),
+            told: h.notifier.told.clone(),
+            sight: probes.clone(),
+            disk: setup.store.gauge(),
+        };
+        let peer_api: Arc<dyn PeerHandler> = Arc::new(PeerApi {
+            proposer: h.proposer.clone(),
+            raft: raft.clone(),
+            report,
+            driver: feedback.clone(),
+            drills,
+            collector: collector(&setup, &h, heard.clone()),
+            appended,
+            lost: Lost { me: raft.me(), raft: raft.clone(), heard: heard.clone(), since: farm_lease::now() },
+        });
+        h.peers.answer_with(&peer_api);
+        raft.serve(listeners, peer_api).await.map_err(|e| {
+            Problem::new("bind_failed", format!("cannot answer peers: {e}"), "farmctl cluster status")
+        })?;
+
+        let (tasks, stop) = (Tasks::new()?, watch::Sender::new(false));
+        let member = Self { handles: h, raft, heard, tasks, stop, announcing_return: OnceLock::new() };
+        let (announce, announcements) = mpsc::channel(1);
+        member.start_health();
+        member.start_traffic(&setup.config, host, announcements);
+        member.start_failover(observations, (feedback, inputs), announce);
+        if setup.config.role == Role::Server {
+            member.start_prober(probes);
+        }
+        member.start_tie_break();
+        member.start_membership(&setup, last_at_start);
+        member.start_supervisor(&setup);
+        member.start_operations(&setup, drill_calls);
+        Ok(Arc::new(member))
+    }
+
+    fn start_health(&self) {
+        let h = &self.handles;
+        let outages = Outages {
+            name: h.name.clone(),
+            cluster: h.cluster.clone(),
+            journal: h.journal.clone(),
+            lease: h.lease.clone(),
+            host: h.host.clone(),
+        };
+        self.tasks.spawn(record_log_events(&self.raft, h.journal.clone()));
+        self.tasks.spawn(h.health.clone().track_conditions());
+        self.tasks.spawn(outages.run());
+    }
+
+    fn start_traffic(&self, config: &Config, filter: FilterHost, announcements: mpsc::Receiver<()>) {
+        let Handles { cluster, peers, journal, lease, host, .. } = &*self.handles;
+        let (me, elsewhere) = (cluster.me(), || host.elsewhere.clone());
+        let (alarm, alarms) = mpsc::channel(ALARMS_MAX);
+        let follower = Follower::new(me, lease.clone(), filter, journal.clone());
+        let following = follower.run(cluster.states(), alarms, announcements, self.stop.subscribe());
+        let running = self.stop.subscribe();
+        self.tasks.spawn_urgent(async move {
+            vital("follower", following).await;
+            drop(running);
+        });
+        self.tasks.spawn(farm_traffic::watch_host(alarm));
+
+        // These list every socket of the host, so they must not have a high priority.
+        let peers = peers.clone();
+        let report = move |module, state| {
+            let peers = peers.clone();
+            async move { peers.drain(&module, &state).await }
+        };
+        let drains = host.drains.clone();
+        self.tasks.spawn(report_drains(me, lease.clone(), cluster.states(), drains, elsewhere(), report));
+        self.tasks.spawn(host.spreads.clone().run(me, cluster.states(), elsewhere()));
+        self.tasks.spawn(watch_sockets(me, lease.clone(), cluster.states(), elsewhere(), journal.clone()));
+
+        for (link, vlan) in config.links.iter().map(|link| link.vlan).enumerate() {
+            let (host, state, journal) = (host.clone(), cluster.states(), journal.clone());
+            self.tasks.spawn(DuplicatesWatcher { link, vlan, host, state, journal }.run());
+        }
+    }
+
+    fn start_failover(
+        &self,
+        observations: mpsc::Receiver<Observation>,
+        (back, inputs): (mpsc::Sender<Feedback>, mpsc::Receiver<Feedback>),
+        announce: mpsc::Sender<()>,
+    ) {
+        let (h, me) = (&self.handles, self.raft.me());
+        let effects = Effects::new(Means {
+            me,
+            raft: self.raft.clone(),
+            lease: h.lease.clone(),
+            peers: h.peers.clone(),
+            journal: h.journal.clone(),
+            back,
+            announce,
+        });
+        let driver = Driver::new(me, self.raft.clone(), effects, self.heard.clone());
+        self.tasks.spawn_urgent(vital("driver", driver.run(observations, inputs)));
+        self.tasks.spawn_urgent(campaign_on_leader_loss(h.cluster.clone(), self.raft.clone()));
+    }
+
+    fn start_prober(&self, results: Arc<Sight>) {
+        let h = &self.handles;
+        let prober = ProberContext {
+            cluster: h.cluster.clone(),
+            lease: h.lease.clone(),
+            host: h.host.clone(),
+            heard: self.heard.clone(),
+            results,
+        };
+        self.tasks.spawn_urgent(prober.run());
+    }
+
+    fn start_tie_break(&self) {
+        let tie_break = || self.handles.tie_break.clone();
+        self.tasks.spawn_urgent(tie_break().decide());
+        self.tasks.spawn(tie_break().record_results());
+        self.tasks.spawn(tie_break().run_self_tests());
+        self.tasks.spawn(tie_break().ping_routers());
+        self.tasks.spawn(tie_break().watch_start_alone());
+    }
+
+    fn start_membership(&self, setup: &Setup, last_at_start: u64) {
+        let h = &self.handles;
+        let generations = Generations {
+            cluster: h.cluster.clone(),
+            peers: h.peers.clone(),
+            journal: h.journal.clone(),
+            raft: self.raft.clone(),
+            lease: h.lease.clone(),
+            tie_break: h.tie_break.clone(),
+        };
+        self.tasks.spawn(generations.clone().end_lease_on_conflict());
+        self.tasks.spawn(generations.clone().poll_overruled());
+        self.tasks.spawn(generations.clone().renew_once_leader_known());
+        self.tasks.spawn(generations.clone().grant_once_verified());
+        self.tasks.spawn(generations.propose_takeovers());
+        self.tasks.spawn(self.presence().end_maintenance());
+        self.tasks.spawn(self.presence().follow_macs());
+        let (program, main) = (setup.program.clone(), setup.replace.clone());
+        self.tasks.spawn(Restarts { presence: self.presence(), program, main, found: last_at_start }.run());
+    }
+
+    fn start_supervisor(&self, setup: &Setup) {
+        let h = &self.handles;
+        let context = farm_supervisor::Context {
+            cluster: h.cluster.clone(),
+            proposer: h.proposer.clone(),
+            journal: h.journal.clone(),
+            network: Arc::new(ModuleNetwork { lease: h.lease.clone(), host: h.host.clone() }),
+            settings: setup.config.supervisor(setup.program.path()),
+        };
+        self.tasks.spawn(h.modules.clone().run(Arc::new(context)));
+    }
+
+    fn start_operations(&self, setup: &Setup, calls: mpsc::Receiver<drill::Call>) {
+        let h = &self.handles;
+        let drills =
+            Conductor { cluster: h.cluster.clone(), peers: h.peers.clone(), health: h.health.clone(), calls };
+        let backups = Copies::of(&setup.config);
+        self.tasks.spawn(drills.run());
+        self.tasks.spawn(backups.run(h.cluster.clone(), setup.store.gauge(), h.journal.clone()));
+        self.tasks.spawn(h.notifier.clone().run());
+    }
+
+    fn presence(&self) -> Presence {
+        let h = &self.handles;
+        Presence {
+            cluster: h.cluster.clone(),
+            proposer: h.proposer.clone(),
+            journal: h.journal.clone(),
+            lease: h.lease.clone(),
+            host: h.host.clone(),
+        }
+    }
+
+    /// Founds the cluster: this node alone votes, then the first command.
+    ///
+    /// # Errors
+    /// When the log does not take it.
+    pub(super) async fn found(&self, node: &Node, command: Command) -> Result<(), Problem> {
+        let failed = |e: &dyn std::fmt::Display| {
+            Problem::new(
+                "init_failed",
+                format!("the cluster could not be created: {e}"),
+                "farmctl cluster status",
+            )
+        };
+        self.raft.initialize(Endpoint::of(node)).await.map_err(|e| failed(&e))?;
+        let proposed = self.handles.proposer.propose_and_learn(command).await.map_err(|e| failed(&e))?;
+        match proposed.refused {
+            None => Ok(()),
+            Some(refused) => Err(Problem::new("init_failed", refused.fact, refused.cure)),
+        }
+    }
+
+    /// After a restart: tells the cluster that `node` is back.
+    pub(super) fn announce_return(&self, node: Node) {
+        self.announcing_return.get_or_init(|| self.tasks.spawn(self.presence().announce_return(node)));
+    }
+
+    /// Before a planned stop: moves the clients and the leadership to other nodes.
+    pub(super) async fn hand_over(&self) {
+        if let Some(task) = self.announcing_return.get() {
+            task.abort();
+        }
+        self.presence().hand_over().await;
+    }
+
+    /// Removes the virtual IPs and the filter, then stops the lease, the tasks and Raft.
+    pub(super) async fn stop(&self) {
+        self.stop.send_replace(true);
+        self.stop.closed().await;
+        self.handles.lease.give(Order::End);
+        self.tasks.abort_all();
+        self.raft.shutdown().await;
+    }
+}
+
+/// Builds the handles from the bottom up. It starts no task.
+fn handles(setup: &Setup, raft: &Handle, fencing: &Fencing, host: Arc<HostView>, heard: HeardBy) -> Handles {
+    let (name, journal, lease) = (setup.config.name.clone(), setup.journal.clone(), fencing.lease.clone());
+    let heard = move |id| heard.lock().unwrap_or_else(PoisonError::into_inner).get(&id).map(|o| o.heard);
+    let cluster = Cluster::new(raft, Arc::new(heard), farm_lease::now);
+    let peers = Peers::new(raft.gate().clone(), cluster.clone());
+    let proposer = Proposer::new(raft.clone(), peers.clone(), setup.store.gauge(), journal.clone());
+    let tie_break = Arc::new(TieBreaker {
+        cluster: cluster.clone(),
+        proposer: proposer.clone(),
+        peers: peers.clone(),
+        journal: journal.clone(),
+        raft: raft.clone(),
+        lease: lease.clone(),
+        last_held: setup.config.socket.with_file_name("lock-held"),
+        status: TieBreakStatus::default(),
+        routers: Routers::default(),
+    });
+    let told = Arc::<Told>::default();
+    let health = Arc::new(Health {
+        name: name.clone(),
+        cluster: cluster.clone(),
+        peers: peers.clone(),
+        lease: lease.clone(),
+        host: host.clone(),
+        tie_break: tie_break.clone(),
+        sources: condition_sources(setup, told.clone()),
+        dated: Dated::default(),
+    });
+    let notifier = Arc::new(Notifier {
+        name: name.clone(),
+        cluster: cluster.clone(),
+        peers: peers.clone(),
+        journal: journal.clone(),
+        health: health.clone(),
+        config: setup.config.notify.clone(),
+        told,
+    });
+    Handles {
+        name,
+        cluster,
+        proposer,
+        peers,
+        journal,
+        lease,
+        host,
+        modules: Arc::default(),
+        tie_break,
+        health,
+        notifier,
+        flushes: fencing.flushes.clone(),
+        store_dir: setup.config.store_dir(),
+    }
+}
+
+fn condition_sources(setup: &Setup, told: Arc<Told>) -> Vec<ConditionSource> {
+    let (name, http) = (setup.config.name.clone(), setup.http.clone());
+    vec![Box::new(move || told.conditions(&name)), Box::new(move || metrics::conditions(&http))]
+}
+
+fn collector(setup: &Setup, h: &Handles, heard: HeardBy) -> Collector {
+    let (me, config) = (h.cluster.me(), setup.config.clone());
+    let sealer = Sealer::new(setup.belonging.cluster, setup.secret.lease_key());
+    let doctor = Doctor::new(me, config.clone(), sealer, h.cluster.states(), h.host.clone(), heard);
+    Collector {
+        config,
+        journal: h.journal.clone(),
+        cluster: h.cluster.clone(),
+        peers: h.peers.clone(),
+        host: h.host.clone(),
+        doctor: Arc::new(doctor),
+    }
+}

@@ -1,0 +1,75 @@
+//! The tasks of a member, and the runtime on which each one runs.
+
+use std::sync::{Mutex, PoisonError};
+
+use farm_core::Problem;
+use farm_dataplane::realtime;
+use futures::FutureExt;
+use tokio::runtime::Runtime;
+use tokio::task::{AbortHandle, JoinSet};
+
+/// One for the driver, one for the follower, which may wait for nft.
+const CONTROL_THREADS: usize = 2;
+
+/// Owns tasks. All of them are level-triggered, so they can be cancelled at any await.
+pub(super) struct Tasks {
+    all: Mutex<JoinSet<()>>,
+    /// The runtime `farm-control`; `None` only during the drop.
+    control: Option<Runtime>,
+}
+
+impl Tasks {
+    pub(super) fn new() -> Result<Self, Problem> {
+        Ok(Self { all: Mutex::default(), control: Some(control_runtime()?) })
+    }
+
+    /// Runs `task` on `farm-api`, with normal priority.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+        lock(&self.all).spawn(task)
+    }
+
+    /// Runs `task` on `farm-control`, with high priority, because a failover waits for it.
+    pub(super) fn spawn_urgent(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let control = self.control.as_ref().expect("it is taken only by drop");
+        lock(&self.all).spawn_on(task, control.handle());
+    }
+
+    pub(super) fn abort_all(&self) {
+        lock(&self.all).abort_all();
+    }
+}
+
+impl Drop for Tasks {
+    fn drop(&mut self) {
+        if let Some(control) = self.control.take() {
+            // The last reference may go away on another runtime, where blocking is not allowed.
+            control.shutdown_background();
+        }
+    }
+}
+
+fn control_runtime() -> Result<Runtime, Problem> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(CONTROL_THREADS)
+        .thread_name("farm-control")
+        .on_thread_start(realtime::prefer)
+        .enable_all()
+        .build();
+    runtime.map_err(|e| {
+        Problem::new("no_runtime", format!("cannot start threads: {e}"), "systemctl status farmd")
+    })
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    // What these mutexes hold is whole at every step; a panic elsewhere does not spoil it.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A daemon that looks alive but no longer decides, or no longer applies, is worse than none: the lease closes what
+/// this process served.
+pub(super) async fn vital(what: &'static str, work: impl Future<Output = ()>) {
+    if std::panic::AssertUnwindSafe(work).catch_unwind().await.is_err() {
+        tracing::error!("the {what} panicked");
+        std::process::abort();
+    }
+}

@@ -1,0 +1,7 @@
+//! Detects failed nodes, and moves their clients. The decisions are made by [`farm_core::controller`] on the leader.
+
+pub mod driver;
+pub mod effects;
+pub mod election;
+pub mod fencing;
+pub mod prober;

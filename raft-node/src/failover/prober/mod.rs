@@ -1,0 +1,255 @@
+//! Sends requests for the virtual IPs of the other servers as a client would, with every renewal, and reports which servers
+//! answer ([`farm_core::reach`]).
+
+mod results;
+mod targets;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use farm_common::flow::PROBE_ID;
+use farm_consensus::Cluster;
+use farm_core::condition::Absence;
+use farm_core::id::NodeId;
+use farm_core::lease::Timing;
+use farm_core::model::Mode;
+use farm_core::reach::{Asker, Reach};
+use farm_core::table::virtual_mac;
+use farm_host::links::LinkInfo;
+use farm_host::reach::{Answer, Echoes, Request};
+use farm_host::{Mac, random};
+use farm_lease::{HeardBy, LeaseHandle, Order};
+use farm_proto::v1;
+use farm_telemetry::journal::now_ms;
+use farm_traffic::{HostView, LinkChanges};
+use farm_wire::Wire;
+use tokio::time::{Instant, sleep_until};
+
+pub use self::results::{Seen, Sight};
+use self::targets::{Place, Targets, Way, targets, trouble};
+
+/// The links are looked at again after so many renewals, also when no event came.
+const LOOK_EVERY: u64 = 50;
+/// Requests that may still be answered: those of some renewals.
+const REMEMBERED: usize = 4096;
+/// Requests with one renewal, or one for each server. Where there are more virtual IPs they take turns: each request costs both
+/// sides some work.
+const AT_ONCE: usize = 4;
+
+struct Prober {
+    context: Arc<ProberContext>,
+    echoes: Echoes,
+    secret: [u8; 8],
+    /// Requests that may still be answered, by number: the server that was asked (`None`: all) and the link.
+    sent: BTreeMap<u64, (Option<NodeId>, Way)>,
+    asker: Asker<Place>,
+    targets: Targets,
+    links: Vec<Option<LinkInfo>>,
+    /// Something happened to one of them since.
+    changed: bool,
+    /// Since when a server does not answer, as Unix time in ms.
+    since: BTreeMap<(NodeId, Place), u64>,
+    rounds: u64,
+    told: Option<Reach>,
+}
+
+/// What the prober of a server works with.
+pub struct ProberContext {
+    /// The agreed state, and the leader.
+    pub cluster: Cluster,
+    /// The lease of this node.
+    pub lease: LeaseHandle,
+    /// The filter and the interfaces of this node.
+    pub host: Arc<HostView>,
+    /// The last renewal of each node.
+    pub heard: HeardBy,
+    /// Receives the results.
+    pub results: Arc<Sight>,
+}
+
+impl ProberContext {
+    /// Probes the other servers until it is cancelled. A server that cannot send probes reports nothing.
+    pub async fn run(self) {
+        match Echoes::open(PROBE_ID).and_then(|echoes| Ok((echoes, random()?))) {
+            Ok((echoes, secret)) => Prober::new(Arc::new(self), echoes, secret).run().await,
+            Err(error) => tracing::warn!(%error, "cannot check whether clients can reach the other servers"),
+        }
+    }
+
+    /// Whether the version of `node` answers probes: then it also reports its own results.
+    fn answers_probes(&self, node: NodeId) -> bool {
+        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        heard.get(&node).is_some_and(|o| o.aside.reach.is_some())
+    }
+}
+
+impl Prober {
+    fn new(context: Arc<ProberContext>, echoes: Echoes, secret: [u8; 8]) -> Self {
+        Self {
+            context,
+            echoes,
+            secret,
+            sent: BTreeMap::new(),
+            asker: Asker::default(),
+            targets: Targets::new(),
+            links: Vec::new(),
+            changed: false,
+            since: BTreeMap::new(),
+            rounds: 0,
+            told: None,
+        }
+    }
+
+    async fn run(mut self) {
+        let (mut events, mut last) = (LinkChanges::watch(), Instant::now());
+        loop {
+            let renewal =
+                Duration::from_nanos(Timing::of(self.context.cluster.snapshot().state.profile).renewal.0);
+            tokio::select! {
+                biased;
+                // First: what has come must not count as missing.
+                answer = self.echoes.answer() => self.take(answer),
+                // However many there are, the links are looked at once in a renewal.
+                () = events.changed() => self.changed = true,
+                () = sleep_until(last + renewal) => {
+                    if last.elapsed() > renewal * 2 {
+                        self.asker.slept();
+                    }
+                    last = Instant::now();
+                    if std::mem::take(&mut self.changed) || self.rounds.is_multiple_of(LOOK_EVERY) {
+                        self.look().await;
+                    }
+                    self.ask();
+                    self.tell();
+                }
+            }
+        }
+    }
+
+    /// Looks at this node's own links.
+    async fn look(&mut self) {
+        match self.context.host.links().await {
+            Ok(links) => self.links = links,
+            Err(error) => tracing::debug!(%error, "links not known"),
+        }
+    }
+
+    fn take(&mut self, answer: io::Result<Answer>) {
+        let Ok(Answer { nonce, from }) = answer else { return };
+        let (secret, number) = nonce.split_at(self.secret.len());
+        let number = u64::from_be_bytes(number.try_into().expect("the other half"));
+        let Some((asked, way)) = self.sent.get(&number).copied().filter(|_| *secret == self.secret) else {
+            return;
+        };
+        let of_mac = || self.targets.iter().find(|((_, w), target)| *w == way && target.mac == from);
+        if let Some(node) = asked.or_else(|| of_mac().map(|((node, _), _)| *node)) {
+            way.places().into_iter().for_each(|place| self.asker.answered(node, place));
+        }
+    }
+
+    /// One request for each server and virtual IP, or for some of them in turn. What is flooded comes to all at once: there the
+    /// MAC of each answer tells who.
+    fn ask(&mut self) {
+        let (context, snapshot) = (self.context.clone(), self.context.cluster.snapshot());
+        let is_silent = |id| matches!(context.cluster.absence(id), Some(Absence::Silent(_)));
+        let is_asked = |id| context.answers_probes(id) && !is_silent(id);
+        self.targets = targets(&snapshot.state, context.cluster.me());
+        let there: BTreeSet<(NodeId, Place)> =
+            self.targets.keys().flat_map(|(node, way)| way.places().map(|place| (*node, place))).collect();
+        self.asker.keep(|node, place| there.contains(&(node, place)));
+        self.rounds += 1;
+        let (mut flooded, mut asked, mut due) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        // One whose filter does not know the newest table yet may not know the virtual IP.
+        let follows =
+            |id| context.cluster.heard(id).is_some_and(|heard| heard.applied >= snapshot.state.epoch);
+        // No answer comes to an address that this node has not any more.
+        let has = |way: &Way, from: IpAddr| {
+            let link = self.links.get(way.link).and_then(Option::as_ref);
+            link.is_some_and(|link| link.addresses.iter().any(|net| net.addr() == from))
+        };
+        let servers: BTreeSet<NodeId> = self.targets.keys().map(|(node, _)| *node).collect();
+        let turns = u64::try_from(self.targets.len().div_ceil(AT_ONCE.max(servers.len()))).unwrap_or(1);
+        // Once for each, however many virtual IPs it has.
+        let awake: BTreeSet<NodeId> = servers.into_iter().filter(|id| is_asked(*id)).collect();
+        let current: BTreeSet<NodeId> = awake.iter().copied().filter(|id| follows(*id)).collect();
+        for (turn, ((node, way), target)) in (self.rounds..).zip(&self.targets) {
+            let [whole, one] = way.places();
+            if !awake.contains(node) {
+                self.asker.rest(*node, whole);
+            }
+            if !awake.contains(node) || !has(way, target.from) {
+                self.asker.rest(*node, one);
+                continue;
+            }
+            if !current.contains(node) || !turn.is_multiple_of(turns) {
+                continue;
+            }
+            // However many virtual IPs it is asked for: a link is as well as its last answer.
+            for place in [whole, one].into_iter().filter(|place| asked.insert((*node, *place))) {
+                self.asker.ask(*node, place);
+            }
+            match target.mode {
+                Mode::Directed => due.push(((Some(*node), *way), target.from, target.mac)),
+                Mode::Flood if flooded.insert(way.vip) => {
+                    due.push(((None, *way), target.from, virtual_mac(snapshot.state.cluster, way.vip)));
+                }
+                Mode::Flood => {}
+            }
+        }
+        due.into_iter().for_each(|(asked, from, to)| self.send(asked, from, to));
+    }
+
+    fn send(&mut self, asked: (Option<NodeId>, Way), from: IpAddr, to: Mac) {
+        let Some(link) = self.links.get(asked.1.link).and_then(Option::as_ref) else { return };
+        let number = self.sent.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.sent.insert(number, asked);
+        if self.sent.len() > REMEMBERED {
+            self.sent.pop_first();
+        }
+        let mut nonce = [0; 16];
+        nonce[..8].copy_from_slice(&self.secret);
+        nonce[8..].copy_from_slice(&number.to_be_bytes());
+        let about = asked.1.vip.ip;
+        let request = Request { ifindex: link.ifindex, mac: link.mac, from, to, about, nonce };
+        // One that cannot be sent is not answered.
+        let _ = self.echoes.ask(&request);
+    }
+
+    /// Tells the other nodes and the readers, if something has changed.
+    fn tell(&mut self) {
+        let snapshot = self.context.cluster.snapshot();
+        let down = trouble(&snapshot.state, self.context.cluster.me(), &self.links);
+        let reach = self.asker.reach(!down.is_empty());
+        let mut missing: BTreeMap<(NodeId, Place), bool> = self.asker.missing().collect();
+        let links: BTreeSet<(NodeId, usize)> = missing
+            .keys()
+            .filter(|(_, (_, vip))| vip.is_none())
+            .map(|(node, (link, _))| (*node, *link))
+            .collect();
+        missing.retain(|(node, (link, vip)), _| vip.is_none() || !links.contains(&(*node, *link)));
+        self.since.retain(|key, _| missing.contains_key(key));
+        for key in missing.keys() {
+            self.since.entry(*key).or_insert_with(now_ms);
+        }
+        let name = |(node, (link, _)): &(NodeId, Place)| {
+            let there = self.targets.iter().find(|((id, way), _)| (id, way.link) == (node, *link));
+            there.map_or_else(String::new, |(_, target)| target.link.clone())
+        };
+        let unreached = missing.iter().map(|(key, before)| v1::Unreached {
+            node: key.0.0,
+            link: name(key),
+            before: *before,
+            since_ms: self.since[key],
+            vip: key.1.1.map_or_else(String::new, |vip| vip.to_string()),
+        });
+        let seen = Seen { reach: Some(reach.to_wire()), unreached: unreached.collect(), down };
+        self.context.results.put(seen);
+        if self.told.as_ref() != Some(&reach) {
+            self.context.lease.give(Order::Reach(reach.clone()));
+            self.told = Some(reach);
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! What is not green as this node sees it, and since when: what the replicated state shows, and what only this node
+//! knows of itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
+
+use farm_consensus::no_leader;
+use farm_core::condition::{self, Absence, Condition, Since};
+use farm_core::id::NodeId;
+use farm_core::state::ClusterState;
+use farm_core::time::BootTime;
+use farm_proto::v1;
+use farm_wire::condition;
+
+use super::{Health, foresight};
+
+/// When each condition was first seen. The state has no clock, so the reader keeps the time.
+#[derive(Default)]
+pub struct Dated {
+    first: Mutex<BTreeMap<Key, BootTime>>,
+    past: Mutex<foresight::Past>,
+}
+
+/// Code and resource.
+type Key = (String, String);
+
+impl Dated {
+    /// Sets `since_ms` where it is not known otherwise; forgets what is green again.
+    fn date(&self, mut found: Vec<v1::Condition>, now: BootTime) -> Vec<v1::Condition> {
+        // A panic elsewhere leaves the map whole: it is replaced in one step.
+        let mut first = self.first.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = |c: &v1::Condition| (c.code.clone(), c.resource.clone());
+        let seen = |c: &v1::Condition| first.get(&key(c)).copied().unwrap_or(now);
+        let dated: BTreeMap<Key, BootTime> = found.iter().map(|c| (key(c), seen(c))).collect();
+        for condition in found.iter_mut().filter(|c| c.since_ms == 0) {
+            condition.since_ms = now.since(dated[&key(condition)]).as_millis();
+        }
+        let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_over = |key: &&Key| !dated.contains_key(*key) && !condition::is_passing(&key.0);
+        first.keys().filter(is_over).for_each(|(code, resource)| past.over(code, resource, now));
+        found.extend(past.unsteady(now));
+        *first = dated;
+        found
+    }
+}
+
+/// Everything that is not green.
+#[must_use]
+pub fn conditions(health: &Health) -> Vec<v1::Condition> {
+    let (snapshot, now) = (health.cluster.snapshot(), farm_lease::now());
+    let state = &snapshot.state;
+    let others = state.nodes.keys().filter(|id| **id != health.cluster.me());
+    let absent = others.filter_map(|id| Some((*id, health.cluster.absence(*id)?))).collect();
+    let shared = condition::conditions(state, &absent).into_iter().map(|c| shown(c, now));
+    health.dated.date(own(health, now).into_iter().chain(shared).collect(), now)
+}
+
+fn shown(c: Condition, now: BootTime) -> v1::Condition {
+    let since_ms = match c.since {
+        // Zero: never heard, since this node began to listen.
+        Since::Time(at) if at != BootTime(0) => now.since(at).as_millis(),
+        Since::Time(_) | Since::Epoch(_) | Since::Unknown => 0,
+    };
+    v1::Condition { since_ms, ..condition(c.code, &c.resource, c.cause, &c.next) }
+}
+
+fn own(health: &Health, now: BootTime) -> Vec<v1::Condition> {
+    let mut found = Vec::new();
+    let snapshot = health.cluster.snapshot();
+    found.extend(leaderless(health));
+    if let Some(denied) = health.cluster.trouble() {
+        found.push(condition("peers_at_odds", "cluster", denied, "farmctl events"));
+    }
+    for (vip, mac) in health.host.duplicates.at(tokio::time::Instant::now()) {
+        let mac = farm_dataplane::guard::format_mac(&mac);
+        let cause = format!("the host {mac} has {vip} too: clients may reach that host instead of the farm");
+        found.push(condition("vip_duplicate", &vip.to_string(), cause, "farmctl help vip_duplicate"));
+    }
+    if let Some(trouble) = health.tie_break.status.trouble() {
+        let cause = format!("{} cannot ask the routers of the tie-break: {trouble}", health.name);
+        found.push(condition("tie_break_deaf", &health.name, cause, "farmctl cluster tie-break"));
+    }
+    if health.host.lost() {
+        let cause = "the filter or the guard is missing on this node, so it accepts no clients".into();
+        found.push(condition("filter_lost", "filter", cause, "farmctl events"));
+    }
+    if let Some(trouble) = health.host.guard_trouble() {
+        let cause = format!("nft did not report whether the guard is in place on this node: {trouble}");
+        found.push(condition("guard_unknown", "filter", cause, "nft list ruleset"));
+    }
+    if let Some(trouble) = health.host.elsewhere.trouble() {
+        let cause = format!(
+            "connections to containers and virtual machines on this node are cut when their clients are moved: {trouble}"
+        );
+        found.push(condition("flows_unknown", &health.name, cause, "farmctl events"));
+    }
+    found.extend(health.sources.iter().flat_map(|source| source()));
+    found.extend(lost_networks(health, &snapshot.state, now));
+    let (role, is_silent) =
+        (health.cluster.role(), |id| matches!(health.cluster.absence(id), Some(Absence::Silent(_))));
+    if role.leader.is_some() {
+        found.extend(foresight::not_voting(&snapshot.state, &role.voters, is_silent));
+    }
+    if health.host.attached() && !health.lease.lasts() {
+        let cause = format!("{} has no lease and accepts no clients: {}", health.name, ungranted(health));
+        found.push(condition("no_lease", &health.name, cause, "farmctl node list"));
+    }
+    found
+}
+
+/// There is no leader: for which nodes this one waits, if it can know, or that an election is running.
+fn leaderless(health: &Health) -> Option<v1::Condition> {
+    let (role, missing) = (health.cluster.role(), missing_voters(health));
+    // Raft remembers the last leader while no other one can be elected.
+    let lost = role.voters.contains(&health.cluster.me()) && !missing.is_empty() && !health.lease.lasts();
+    if role.leader.is_some() && !lost {
+        return None;
+    }
+    let (cause, next) = if missing.is_empty() {
+        (no_leader().fact, "farmctl node list".into())
+    } else {
+        // Never to recover: the others may be well, and this node cut off.
+        (waits(health, &role.voters, &missing), format!("farmctl doctor --node {}", health.name))
+    };
+    Some(condition("no_leader", "cluster", cause, &next))
+}
+
+/// The silent voters, if the others cannot elect a leader without them. A node that does not vote waits for all.
+fn missing_voters(health: &Health) -> BTreeSet<NodeId> {
+    let mut voters = health.cluster.role().voters;
+    let all = voters.len();
+    if voters.contains(&health.cluster.me()) {
+        voters.retain(|id| {
+            *id != health.cluster.me() && matches!(health.cluster.absence(*id), Some(Absence::Silent(_)))
+        });
+    }
+    if voters.len() * 2 >= all { voters } else { BTreeSet::new() }
+}
+
+/// For which nodes, and what would end it.
+fn waits(health: &Health, voters: &BTreeSet<NodeId>, missing: &BTreeSet<NodeId>) -> String {
+    let snapshot = health.cluster.snapshot();
+    let rest = health.tie_break.serves_alone_after().map_or_else(
+        || "check the cable, addresses and firewall of this node first".to_owned(),
+        |hold| format!("it starts to serve when the routers have answered only this node for {hold}"),
+    );
+    let heard = voters.len() - missing.len();
+    let needed = needed(snapshot.state.names(missing), voters.len() / 2 + 1 - heard.min(voters.len() / 2));
+    format!("{} cannot reach {needed} for a quorum: {rest}", health.name)
+}
+
+/// `count` of those `names`.
+fn needed(names: Vec<String>, count: usize) -> String {
+    match (names.len(), count) {
+        (1, _) => format!("{}, and needs it", names[0]),
+        (all, count) if count >= all => format!("{}, and needs them", names.join(" and ")),
+        (_, 1) => format!("{}, and needs one of them", names.join(" or ")),
+        (_, count) => format!("{}, and needs {count} of them", names.join(", ")),
+    }
+}
+
+/// The cluster networks on which this node does not hear others that it hears elsewhere.
+fn lost_networks(health: &Health, state: &ClusterState, now: BootTime) -> Vec<v1::Condition> {
+    let addresses = |id: NodeId| state.nodes.get(&id).map(|node| &node.addresses);
+    let shared = |id: NodeId| -> Vec<&str> {
+        let (Some(own), Some(theirs)) = (addresses(health.cluster.me()), addresses(id)) else {
+            return Vec::new();
+        };
+        theirs.keys().filter(|network| own.contains_key(*network)).map(String::as_str).collect()
+    };
+    let missed = |(network, nodes): (&str, BTreeSet<NodeId>)| {
+        let (own, names) = (&health.name, state.names(&nodes).join(", "));
+        let cause = format!(
+            "{own} and {names} cannot reach each other on the network {network}; leases use the other networks"
+        );
+        condition("network_lost", network, cause, "farmctl doctor")
+    };
+    health.lease.readings.paths.lost(now, shared).into_iter().map(missed).collect()
+}
+
+/// The electors that would have to grant a lease.
+fn ungranted(health: &Health) -> String {
+    let snapshot = health.cluster.snapshot();
+    let (state, electors) = (&snapshot.state, &snapshot.state.electors);
+    let current = state.names(&electors.current).join(", ");
+    if let Some((other, hold)) = health.tie_break.returns_after() {
+        let other = state.name_of(other);
+        return format!(
+            "it was away for so long that {other} may have started alone; it serves again when the routers have answered only this node for {hold}, or when {other} has been removed (farmctl node leave {other})"
+        );
+    }
+    match &electors.change {
+        None => format!("no majority of {current} grants one"),
+        Some(change) => {
+            let next = state.names(&change.next).join(", ");
+            format!("no majority of {current}, and of {next}, grants one")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(code: &str, since_ms: u64) -> v1::Condition {
+        v1::Condition { code: code.into(), resource: "web".into(), since_ms, ..v1::Condition::default() }
+    }
+
+    fn ages(conditions: &[v1::Condition]) -> Vec<u64> {
+        conditions.iter().map(|c| c.since_ms).collect()
+    }
+
+    #[test]
+    fn a_node_says_how_many_of_the_others_it_needs() {
+        let said = |names: &[&str], count| needed(names.iter().map(|n| (*n).to_owned()).collect(), count);
+        assert_eq!(said(&["node2"], 1), "node2, and needs it");
+        assert_eq!(said(&["node2", "node3"], 1), "node2 or node3, and needs one of them");
+        assert_eq!(said(&["node2", "node3"], 2), "node2 and node3, and needs them");
+        assert_eq!(said(&["node2", "node3", "node4"], 2), "node2, node3, node4, and needs 2 of them");
+    }
+
+    #[test]
+    fn a_condition_is_as_old_as_its_first_sight() {
+        let dated = Dated::default();
+        let at = |ms: u64| BootTime(ms * 1_000_000);
+        assert_eq!(ages(&dated.date(vec![found("a", 0)], at(1_000))), [0]);
+        assert_eq!(ages(&dated.date(vec![found("a", 0), found("b", 70)], at(1_500))), [500, 70]);
+        assert_eq!(ages(&dated.date(vec![found("b", 0)], at(1_600))), [100], "known better before");
+        assert_eq!(ages(&dated.date(vec![found("a", 0)], at(2_000))), [0], "it was green in between");
+    }
+}

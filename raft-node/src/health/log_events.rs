@@ -1,0 +1,53 @@
+//! What the log made happen, in the journal of this node.
+
+use std::sync::Arc;
+
+use farm_consensus::Handle;
+use farm_core::id::NodeId;
+use farm_core::state::Snapshot;
+use farm_telemetry::journal::{Journal, Record};
+use tokio::sync::watch;
+
+/// Copies the events of the log into `journal`, from this call on.
+pub fn record_log_events(raft: &Handle, journal: Journal) -> impl Future<Output = ()> + Send + use<> {
+    follow(raft.me(), raft.events(), raft.state(), journal)
+}
+
+async fn follow(
+    me: NodeId,
+    mut events: tokio::sync::broadcast::Receiver<farm_consensus::Happened>,
+    state: watch::Receiver<Arc<Snapshot>>,
+    journal: Journal,
+) {
+    loop {
+        match events.recv().await {
+            Ok(happened) => {
+                // Not held while the journal works: whoever publishes the state waits for its readers.
+                let epoch = state.borrow().state.epoch.0;
+                journal.put(record(me, &happened, epoch));
+            }
+            Err(tokio::sync::broadcast::error::RecvError::Lagged(missed)) => {
+                tracing::warn!(missed, "events lost for the journal");
+            }
+            Err(tokio::sync::broadcast::error::RecvError::Closed) => return,
+        }
+    }
+}
+
+fn record(me: NodeId, happened: &farm_consensus::Happened, epoch: u64) -> Record {
+    let farm_consensus::Happened { entry, event, at_ms, late, .. } = happened;
+    Record {
+        id: format!("log-{}.{}", entry.index, happened.position),
+        time_unix_ms: *at_ms,
+        node: me.0,
+        kind: event.kind.code().into(),
+        resource: event.kind.resource(),
+        text: event.kind.text(),
+        // An entry's first event stands for it.
+        cause: event.cause.map(|e| format!("log-{}.0", e.index)).unwrap_or_default(),
+        index: entry.index,
+        epoch,
+        also: event.kind.also(),
+        late: *late,
+    }
+}

@@ -1,0 +1,75 @@
+//! What is not green and why: conditions, the status of the cluster, and the explanation of incidents.
+
+mod applications;
+mod conditions;
+pub mod events;
+mod foresight;
+mod log_events;
+mod outage;
+pub mod reach;
+pub mod status;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use conditions::Dated;
+use farm_consensus::{Cluster, Peers};
+use farm_lease::LeaseHandle;
+use farm_proto::v1;
+use farm_traffic::HostView;
+pub use log_events::record_log_events;
+pub use outage::Outages;
+
+use crate::tiebreak::TieBreaker;
+
+/// Interval at which conditions are checked while no client asks.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// Reports the conditions of a part above this one. A new feature adds a source in `daemon/start.rs`.
+pub type ConditionSource = Box<dyn Fn() -> Vec<v1::Condition> + Send + Sync>;
+
+/// The health of the cluster, as this node sees it.
+pub struct Health {
+    /// The name of this node.
+    pub name: String,
+    /// The agreed state, and the leader.
+    pub cluster: Cluster,
+    /// Calls nodes.
+    pub peers: Peers,
+    /// The lease of this node.
+    pub lease: LeaseHandle,
+    /// The filter and the interfaces of this node.
+    pub host: Arc<HostView>,
+    /// The tie-break.
+    pub tie_break: Arc<TieBreaker>,
+    /// Further conditions, in the order of the output.
+    pub sources: Vec<ConditionSource>,
+    /// When each condition began.
+    pub dated: Dated,
+}
+
+impl Health {
+    /// The conditions that this node knows without asking the others.
+    #[must_use]
+    pub fn conditions(&self) -> Vec<v1::Condition> {
+        conditions::conditions(self)
+    }
+
+    /// The status of the cluster. It asks every node that responds.
+    pub async fn status(&self) -> v1::StatusResponse {
+        status::of(self).await
+    }
+
+    /// Explains an incident from the journals of all nodes.
+    pub async fn why(&self, request: v1::WhyRequest) -> v1::WhyResponse {
+        events::why(self, request).await
+    }
+
+    /// Checks periodically, so that the age of a condition does not depend on when a client first asks.
+    pub async fn track_conditions(self: Arc<Self>) {
+        loop {
+            drop(self.conditions());
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Notes when this node loses its lease and when nobody serves a module: `why` tells from it how long clients felt it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use farm_consensus::Cluster;
+use farm_core::id::NodeId;
+use farm_core::lease::Timing;
+use farm_core::model::ModuleName;
+use farm_core::outage::{Change, LeaseWatch, Look, ServiceWatch};
+use farm_core::state::ClusterState;
+use farm_core::time::BootTime;
+use farm_lease::LeaseHandle;
+use farm_telemetry::journal::{Journal, KEPT, Record, now_ms};
+use farm_traffic::HostView;
+
+/// Pace of the looks: how exact the length of an outage is.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// The lease that this node has lost.
+#[derive(Clone)]
+struct Loss {
+    /// The event that tells of it.
+    event: String,
+    at: BootTime,
+    /// The same instant. Modules that are not served because of it are noted with exactly this time.
+    time_unix_ms: u64,
+}
+
+/// Records the start and the end of outages.
+pub struct Outages {
+    /// The name of this node.
+    pub name: String,
+    /// The agreed state, and the leader.
+    pub cluster: Cluster,
+    /// Records events.
+    pub journal: Journal,
+    /// The lease of this node.
+    pub lease: LeaseHandle,
+    /// The filter and the interfaces of this node.
+    pub host: Arc<HostView>,
+}
+
+impl Outages {
+    /// Looks again and again.
+    pub async fn run(self) {
+        // The events that tell that a module is not served, and that the lease is lost.
+        let (lost, mut noted) = left_open(&self.journal, self.cluster.me());
+        let mut leases = LeaseWatch::new(lost.is_some());
+        let mut services = ServiceWatch::new(noted.keys().cloned().collect());
+        let mut loss = lost.map(|event| Loss { event, at: farm_lease::now(), time_unix_ms: now_ms() });
+        loop {
+            let snapshot = self.cluster.snapshot();
+            let look = self.look_at_lease(&snapshot.state);
+            let (now, leased) = (look.now, look.deadline > look.now);
+            for (at, change) in leases.look(look) {
+                let cause = loss.take().map(|loss| loss.event).unwrap_or_default();
+                let time_unix_ms = now_ms().saturating_sub(farm_lease::now().since(at).as_millis());
+                let event = self.note_change(time_unix_ms, &change, leased, &cause);
+                let is_lost = !matches!(change, Change::LeaseRegained { .. });
+                loss = is_lost.then_some(Loss { event, at, time_unix_ms });
+            }
+            let here = || Loss { event: String::new(), at: now, time_unix_ms: now_ms() };
+            let since = loss.clone().unwrap_or_else(here);
+            // Without a lease it cannot know whether somebody else tells.
+            let speaks = !leased || self.cluster.leads();
+            let serves = |node| self.may_accept(&snapshot.state, node);
+            for change in services.look(&snapshot.state, (now, since.at), serves) {
+                match &change {
+                    Change::ServiceResumed { module, .. } => {
+                        let stopped = noted.remove(module);
+                        if speaks || stopped.is_some() {
+                            self.note_change(now_ms(), &change, leased, &stopped.unwrap_or_default());
+                        }
+                    }
+                    Change::ServiceStopped { module } if speaks => {
+                        let event = self.note_change(since.time_unix_ms, &change, leased, &since.event);
+                        noted.insert(module.clone(), event);
+                    }
+                    _ => {}
+                }
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+
+    fn look_at_lease(&self, state: &ClusterState) -> Look {
+        let now = farm_lease::now();
+        let silence = Timing::of(state.profile).silence();
+        let heard = |node| {
+            node == self.cluster.me() || self.cluster.heard(node).is_some_and(|h| now.since(h.at) <= silence)
+        };
+        let missing: BTreeSet<NodeId> =
+            state.electors.all().into_iter().filter(|node| !heard(*node)).collect();
+        Look {
+            now,
+            deadline: BootTime(self.lease.deadline()),
+            lapses: self.lease.readings.lapses.load(Ordering::Relaxed),
+            missing: (state.names(&missing), !state.electors.majority(heard)),
+        }
+    }
+
+    /// Whether a node may accept clients, as far as this one knows.
+    fn may_accept(&self, state: &ClusterState, node: NodeId) -> bool {
+        if node == self.cluster.me() {
+            return self.lease.lasts() && self.host.attached() && self.host.sound();
+        }
+        self.cluster.absence_in(state, node).is_none()
+    }
+
+    fn note_change(&self, time_unix_ms: u64, change: &Change, leased: bool, cause: &str) -> String {
+        let (resource, also) = match change {
+            Change::QuorumLost { missing } => (self.name.clone(), missing.clone()),
+            Change::LeaseLost { .. } | Change::LeaseRegained { .. } => (self.name.clone(), Vec::new()),
+            Change::ServiceStopped { module } | Change::ServiceResumed { module, .. } => {
+                (module.0.clone(), Vec::new())
+            }
+        };
+        self.journal.add(Record {
+            time_unix_ms,
+            node: self.cluster.me().0,
+            kind: change.code().into(),
+            resource,
+            text: change.text(&self.name, leased),
+            cause: cause.into(),
+            also,
+            late: !matches!(change, Change::LeaseRegained { .. } | Change::ServiceResumed { .. }),
+            ..Record::default()
+        })
+    }
+}
+
+/// The events by which an earlier run of the daemon has noted that something is lost, and never that it is there again: of its
+/// lease, and of modules.
+fn left_open(journal: &Journal, me: NodeId) -> (Option<String>, BTreeMap<ModuleName, String>) {
+    let (mut lost, mut stopped) = (None, BTreeMap::new());
+    for record in journal.tail(KEPT).0.into_iter().filter(|record| record.node == me.0) {
+        match record.kind.as_str() {
+            "quorum_lost" | "lease_lost" => lost = Some(record.id),
+            "lease_regained" => lost = None,
+            "service_stopped" => drop(stopped.insert(ModuleName(record.resource), record.id)),
+            "service_resumed" => drop(stopped.remove(&ModuleName(record.resource))),
+            _ => {}
+        }
+    }
+    (lost, stopped)
+}

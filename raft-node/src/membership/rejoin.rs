@@ -1,0 +1,119 @@
+//! How a node rejoins whose membership has ended although it did not leave: a survivor has continued without it, or its
+//! store is a copy. It sets its log aside and joins again automatically, under a new id, with nothing of what it knew.
+//!
+//! A file says that it is rejoining, so that it continues after a restart.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use farm_consensus::{Cluster, Denied, Endpoint};
+use farm_core::Problem;
+use farm_host::file;
+use farm_proto::v1;
+use farm_telemetry::journal::now_ms;
+use farm_wire::condition;
+use serde::{Deserialize, Serialize};
+
+/// A node on its way back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rejoin {
+    /// Why its membership is over.
+    pub why: String,
+    /// Since when, Unix time in ms.
+    pub since_ms: u64,
+    /// What the cluster called it.
+    #[serde(default)]
+    pub name: String,
+    /// Its id when others continued without it: it rejoins only if it is still missed. Otherwise 0.
+    #[serde(default)]
+    pub former: u64,
+    /// Peer addresses of the other members, and of the one that reported the end of the membership, which may have moved in
+    /// the meantime.
+    pub peers: Vec<SocketAddr>,
+}
+
+impl Rejoin {
+    /// Of a member that has been told `why`, by the node at `teller`.
+    #[must_use]
+    pub fn of(cluster: &Cluster, why: &Denied, teller: Option<SocketAddr>) -> Self {
+        let snapshot = cluster.snapshot();
+        let others = snapshot.state.nodes.values().filter(|n| n.id != cluster.me());
+        let peers: BTreeSet<SocketAddr> = others.flat_map(|n| Endpoint::of(n).0).chain(teller).collect();
+        Self {
+            why: why.to_string(),
+            since_ms: now_ms(),
+            name: snapshot.state.name_of(cluster.me()),
+            former: if matches!(why, Denied::HigherGeneration { .. }) { cluster.me().0 } else { 0 },
+            peers: peers.into_iter().collect(),
+        }
+    }
+
+    /// The one that was under way below `data_dir`, if any.
+    ///
+    /// # Errors
+    /// `data_dir`: there is one, and it cannot be read.
+    pub fn load(data_dir: &Path) -> Result<Option<Self>, Problem> {
+        let path = path(data_dir);
+        let bytes = match std::fs::read(&path) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(unusable(&path, &error)),
+        };
+        serde_json::from_slice(&bytes).map(Some).map_err(|error| unusable(&path, &error))
+    }
+
+    /// Notes that it is under way.
+    ///
+    /// # Errors
+    /// `data_dir`.
+    pub fn save(&self, data_dir: &Path) -> Result<(), Problem> {
+        let (path, text) = (path(data_dir), serde_json::to_vec(self).expect("strings and numbers"));
+        file::replace(&path, &text).map_err(|error| unusable(&path, &error))
+    }
+
+    /// Notes that it is over.
+    ///
+    /// # Errors
+    /// `data_dir`.
+    pub fn forget(data_dir: &Path) -> Result<(), Problem> {
+        let path = path(data_dir);
+        file::remove(&path).map_err(|error| unusable(&path, &error))
+    }
+
+    /// What is not green about it; `last`: what came of the last try.
+    #[must_use]
+    pub fn condition(&self, name: &str, last: &str) -> v1::Condition {
+        let cause = format!("{name} is rejoining: {}; {last}", self.why);
+        let since_ms = now_ms().saturating_sub(self.since_ms);
+        v1::Condition { since_ms, ..condition("rejoining", name, cause, "farmctl events") }
+    }
+}
+
+fn path(data_dir: &Path) -> PathBuf {
+    data_dir.join("rejoin.json")
+}
+
+fn unusable(path: &Path, error: &dyn std::fmt::Display) -> Problem {
+    Problem::new("data_dir", format!("{}: {error}", path.display()), format!("df {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_under_way_is_found_again_until_it_is_over() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(Rejoin::load(directory.path()).unwrap(), None);
+        let peers = vec!["192.0.2.1:7601".parse().unwrap()];
+        let rejoin = Rejoin { why: "a survivor".into(), since_ms: 7, name: "node1".into(), former: 1, peers };
+        rejoin.save(directory.path()).unwrap();
+        assert_eq!(Rejoin::load(directory.path()).unwrap(), Some(rejoin));
+        Rejoin::forget(directory.path()).unwrap();
+        Rejoin::forget(directory.path()).unwrap();
+        assert_eq!(Rejoin::load(directory.path()).unwrap(), None);
+        std::fs::write(path(directory.path()), "{").unwrap();
+        assert_eq!(Rejoin::load(directory.path()).unwrap_err().code, "data_dir");
+    }
+}

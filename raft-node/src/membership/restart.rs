@@ -1,0 +1,116 @@
+//! This node's part in a planned restart of its daemon (docs/protocol.md, L8), as the state asks for it.
+//!
+//! ```text
+//! RestartBegin of this run ─▶ check the program ─▶ the lease is long ─▶ somebody else leads ─▶ become the program
+//! RestartBegin of an earlier run ─▶ the filter works with the newest table, under a lease of this run ─▶ RestartEnd
+//! ```
+//! What goes wrong before the last step of the first line ends the restart and is told; nothing has changed then.
+
+use std::convert::Infallible;
+use std::io;
+use std::time::Duration;
+
+use farm_core::command::Body;
+use farm_core::restart::Restart;
+use farm_core::time::{BootTime, Span};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Presence;
+use crate::membership::program::Program;
+
+/// A lease that has not grown within so long is not granted by a majority.
+const LEASE_WAIT: Duration = Duration::from_secs(2);
+/// How often the own lease is looked at.
+const LEASE_EVERY: Duration = Duration::from_millis(5);
+
+/// A request to become the program on disk; answered only when that failed.
+pub type Replace = oneshot::Sender<io::Error>;
+
+/// Carries out the restarts of one node.
+pub struct Restarts {
+    /// The node.
+    pub presence: Presence,
+    /// What to become.
+    pub program: Program,
+    /// Callers that can end this process.
+    pub main: mpsc::Sender<Replace>,
+    /// Last entry of the log when this run began.
+    pub found: u64,
+}
+
+impl Restarts {
+    /// Runs until Raft ends.
+    pub async fn run(self) {
+        while let Some(restart) = self.next().await {
+            if restart.entry.index <= self.found {
+                self.be_back(&restart).await;
+            } else {
+                // Where it succeeds this process is another one by now.
+                let Err(why) = self.carry_out(&restart).await;
+                self.presence.journal.note("restart_failed", why);
+            }
+            self.presence
+                .proposer
+                .insist(Body::RestartEnd { node: self.presence.cluster.me(), begun: restart.entry })
+                .await;
+        }
+    }
+
+    /// The next restart of this node that is not over.
+    async fn next(&self) -> Option<Restart> {
+        let mut state = self.presence.cluster.states();
+        let open = state.wait_for(|s| s.state.restarting(self.presence.cluster.me()).is_some()).await.ok()?;
+        open.state.restarting(self.presence.cluster.me()).copied()
+    }
+
+    async fn carry_out(&self, restart: &Restart) -> Result<Infallible, String> {
+        self.program.check(self.presence.cluster.snapshot().state.level).await?;
+        let least = Span(restart.lease.0 / 2);
+        if timeout(LEASE_WAIT, self.lease_of(least)).await.is_err() {
+            return Err(format!("no majority of the electors grants a lease of {}", restart.lease));
+        }
+        // A node that does not ask for it in time accepts no clients while this elector is away; that does not prevent the
+        // restart.
+        if restart.everybody && timeout(LEASE_WAIT, self.all_have(restart.lease)).await.is_err() {
+            self.presence.journal.note("restart_hasty", "not every node has a longer lease yet");
+        }
+        self.presence.let_another_lead().await;
+        self.presence.journal.note("restarting", format!("becomes {}", self.program.path().display()));
+        let (failed, told) = oneshot::channel();
+        self.main.send(failed).await.map_err(|_| "the daemon is stopping".to_owned())?;
+        let error = told.await.map_err(|_| "the daemon is stopping".to_owned())?;
+        Err(format!("{} cannot be run: {error}", self.program.path().display()))
+    }
+
+    /// Returns when the lease lasts for at least so long.
+    async fn lease_of(&self, least: Span) {
+        while BootTime(self.presence.lease.deadline()).since(farm_lease::now()) < least {
+            sleep(LEASE_EVERY).await;
+        }
+    }
+
+    /// Returns when every node that is heard has asked this elector for a lease of that length, which it grants by now.
+    async fn all_have(&self, lease: Span) {
+        let (presence, since) = (&self.presence, farm_lease::now());
+        let has = |node| presence.cluster.heard(node).is_some_and(|h| h.at > since && h.lease >= lease);
+        let waits =
+            |node| node != presence.cluster.me() && presence.cluster.absence(node).is_none() && !has(node);
+        while presence.cluster.snapshot().state.nodes.keys().any(|node| waits(*node)) {
+            sleep(LEASE_EVERY).await;
+        }
+    }
+
+    /// Returns when this run serves as the one before did, or cannot within the lease of that one.
+    async fn be_back(&self, restart: &Restart) {
+        let end = Instant::now() + Duration::from_nanos(restart.lease.0);
+        let serves = || {
+            let presence = &self.presence;
+            let current = presence.lease.applied() >= presence.cluster.snapshot().state.epoch;
+            current && presence.host.sound() && presence.lease.lasts()
+        };
+        while !serves() && Instant::now() < end {
+            sleep(LEASE_EVERY).await;
+        }
+    }
+}

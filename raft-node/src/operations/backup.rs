@@ -1,0 +1,277 @@
+//! What the cluster agreed on, kept in files: on demand, and by every member once a day.
+//!
+//! ```text
+//! "farm backup 1\n"   CRC-32C of the rest, little endian   farm.v1.Backup
+//! ```
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use std::{fs, io};
+
+use farm_consensus::Cluster;
+use farm_core::Problem;
+use farm_core::id::EntryId;
+use farm_core::state::{ClusterState, Snapshot};
+use farm_host::file;
+use farm_proto::v1;
+use farm_store::Gauge;
+use farm_telemetry::journal::{Journal, now_ms};
+use farm_wire::{Wire, WireError, required};
+use prost::Message;
+
+use crate::config::Config;
+
+/// What every file begins with; another format has another number.
+const MAGIC: &[u8] = b"farm backup 1\n";
+/// Length of the checksum behind it.
+const SUM: usize = 4;
+/// How every file's name ends.
+const SUFFIX: &str = ".farm";
+/// Between two copies.
+const EVERY: Duration = Duration::from_secs(24 * 3600);
+/// Between two looks at what is there, and after a copy that failed.
+const LOOK_EVERY: Duration = Duration::from_secs(3600);
+
+/// What is kept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backup {
+    /// When it was made, Unix time in ms.
+    pub made_ms: u64,
+    /// Version of the daemon that made it.
+    pub version: String,
+    /// The last entry that is in it.
+    pub last: EntryId,
+    /// The state after that entry.
+    pub state: ClusterState,
+}
+
+/// Why bytes are no backup.
+#[derive(Debug, thiserror::Error)]
+pub enum NoBackup {
+    /// Something else.
+    #[error("this is not a backup of a farm, or it comes from a newer version")]
+    Foreign,
+    /// Cut short, or changed since.
+    #[error("it is damaged: its checksum is wrong")]
+    Damaged,
+    /// This build does not know all of it.
+    #[error("{0}")]
+    Unknown(#[from] WireError),
+}
+
+impl Backup {
+    /// Of what was agreed on by now.
+    #[must_use]
+    pub fn of(snapshot: &Snapshot) -> Self {
+        Self {
+            made_ms: now_ms(),
+            version: env!("CARGO_PKG_VERSION").into(),
+            last: snapshot.last_applied,
+            state: snapshot.state.clone(),
+        }
+    }
+
+    /// As a file.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let body = v1::Backup {
+            made_unix_ms: self.made_ms,
+            version: self.version.clone(),
+            last: Some(self.last.to_wire()),
+            state: Some(self.state.to_wire()),
+        };
+        let body = body.encode_to_vec();
+        [MAGIC, &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
+    }
+
+    /// From a file.
+    ///
+    /// # Errors
+    /// [`NoBackup`].
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, NoBackup> {
+        let rest = bytes.strip_prefix(MAGIC).ok_or(NoBackup::Foreign)?;
+        let (sum, body) = rest.split_first_chunk::<SUM>().ok_or(NoBackup::Damaged)?;
+        if crc32c::crc32c(body) != u32::from_le_bytes(*sum) {
+            return Err(NoBackup::Damaged);
+        }
+        let body = v1::Backup::decode(body).map_err(WireError::from)?;
+        Ok(Self {
+            made_ms: body.made_unix_ms,
+            version: body.version,
+            last: required("Backup.last", body.last)?,
+            state: required("Backup.state", body.state)?,
+        })
+    }
+
+    /// Reads the file at `path`.
+    ///
+    /// # Errors
+    /// `no_backup`, naming the file.
+    pub fn read(path: &Path) -> Result<Self, Problem> {
+        let refused = |why: &dyn std::fmt::Display| {
+            Problem::new("no_backup", format!("{}: {why}", path.display()), "farmctl backup")
+        };
+        let bytes = fs::read(path).map_err(|e| refused(&e))?;
+        Self::from_bytes(&bytes).map_err(|e| refused(&e))
+    }
+
+    /// When it was made, for people.
+    #[must_use]
+    pub fn made(&self) -> String {
+        let at = SystemTime::UNIX_EPOCH + Duration::from_millis(self.made_ms);
+        humantime::format_rfc3339_seconds(at).to_string()
+    }
+
+    /// Name of the file, which sorts by time.
+    fn file_name(&self) -> String {
+        format!("{}-{}{SUFFIX}", self.state.name, self.made().replace(':', ""))
+    }
+}
+
+/// Whether `path` is named as [`Backup::file_name`] names those of `cluster`.
+fn is_copy(path: &Path, cluster: &str) -> bool {
+    let name = path.file_name().and_then(|name| name.to_str());
+    let made = name.and_then(|name| name.strip_prefix(cluster)?.strip_prefix('-')?.strip_suffix(SUFFIX));
+    let stamp = "2026-01-31T060000Z".len();
+    made.is_some_and(|made| {
+        made.len() == stamp && made.bytes().all(|b| b.is_ascii_digit() || b"-TZ".contains(&b))
+    })
+}
+
+/// Copies on this machine, once a day.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Copies {
+    /// Where they are.
+    pub directory: PathBuf,
+    /// How many are kept; 0: none is made.
+    pub keep: usize,
+}
+
+impl Copies {
+    /// As `config` says.
+    #[must_use]
+    pub fn of(config: &Config) -> Self {
+        Self { directory: config.backups.clone(), keep: config.backups_kept }
+    }
+
+    /// All backups of `cluster`, oldest first. Other files are ignored.
+    fn all(&self, cluster: &str) -> io::Result<Vec<PathBuf>> {
+        if !self.directory.exists() {
+            return Ok(Vec::new());
+        }
+        let paths = fs::read_dir(&self.directory)?.filter_map(|entry| Some(entry.ok()?.path()));
+        let mut files: Vec<(SystemTime, PathBuf)> = paths
+            .filter(|path| is_copy(path, cluster))
+            .map(|path| Ok((fs::metadata(&path)?.modified()?, path)))
+            .collect::<io::Result<_>>()?;
+        files.sort();
+        Ok(files.into_iter().map(|(_, path)| path).collect())
+    }
+
+    /// How long until the next one at `now`. A copy from the future, of a clock that was wrong, says nothing.
+    fn due_in(&self, cluster: &str, now: SystemTime) -> io::Result<Duration> {
+        let Some(newest) = self.all(cluster)?.pop() else { return Ok(Duration::ZERO) };
+        let age = now.duration_since(fs::metadata(newest)?.modified()?).unwrap_or(EVERY);
+        Ok(EVERY.saturating_sub(age))
+    }
+
+    /// Makes one, whole or not at all, and removes those that are too many.
+    fn put(&self, backup: &Backup) -> io::Result<PathBuf> {
+        fs::create_dir_all(&self.directory)?;
+        let path = self.directory.join(backup.file_name());
+        // Of one name: whatever a machine that lost its power left of the last one is written over.
+        file::replace_by(&self.directory.join("partial"), &path, &backup.to_bytes())?;
+        let all = self.all(&backup.state.name)?;
+        all[..all.len().saturating_sub(self.keep)].iter().try_for_each(fs::remove_file)?;
+        Ok(path)
+    }
+
+    /// Makes one if it is time, and says when to look again.
+    fn turn(&self, snapshot: &Snapshot, disk: &Gauge) -> io::Result<Duration> {
+        let rest = self.due_in(&snapshot.state.name, SystemTime::now())?;
+        if rest.is_zero() {
+            if !disk.has_room() {
+                return Err(io::Error::other(
+                    "the disk is almost full: the remaining space is reserved for the log",
+                ));
+            }
+            let path = self.put(&Backup::of(snapshot))?;
+            tracing::info!(path = %path.display(), "backed up the state of the cluster");
+        }
+        Ok(if rest.is_zero() { LOOK_EVERY } else { rest.min(LOOK_EVERY) })
+    }
+
+    /// Writes a backup every day, until it is cancelled.
+    pub async fn run(self, cluster: Cluster, disk: Gauge, journal: Journal) {
+        if self.keep == 0 {
+            return;
+        }
+        // Before that there is nothing to keep.
+        if cluster.states().wait_for(|s| s.state.nodes.contains_key(&cluster.me())).await.is_err() {
+            return;
+        }
+        loop {
+            let (copies, snapshot, disk) = (self.clone(), cluster.snapshot(), disk.clone());
+            let turn = tokio::task::spawn_blocking(move || copies.turn(&snapshot, &disk)).await;
+            let rest = match turn.map_err(io::Error::other).flatten() {
+                Ok(rest) => rest,
+                Err(error) => {
+                    let text = format!("no backup was written to {}: {error}", self.directory.display());
+                    journal.note("backup_failed", text);
+                    LOOK_EVERY
+                }
+            };
+            tokio::time::sleep(rest).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn backup(made_ms: u64) -> Backup {
+        let state = ClusterState { name: "farm".into(), ..ClusterState::default() };
+        Backup { made_ms, version: "0.1.0".into(), last: EntryId::default(), state }
+    }
+
+    #[test]
+    fn what_is_kept_is_found_again_and_any_other_byte_is_noticed() {
+        let kept = backup(1_795_500_000_000);
+        let bytes = kept.to_bytes();
+        assert_eq!(Backup::from_bytes(&bytes).unwrap(), kept);
+        for at in 0..bytes.len() {
+            let mut other = bytes.clone();
+            other[at] ^= 1;
+            assert!(Backup::from_bytes(&other).is_err(), "byte {at}");
+            assert!(Backup::from_bytes(&bytes[..at]).is_err(), "{at} bytes");
+        }
+    }
+
+    #[test]
+    fn a_copy_is_made_once_a_day_and_the_oldest_go() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let copies = Copies { directory: directory.path().join("backups"), keep: 2 };
+        let due_in = |now| copies.due_in("farm", now);
+        assert_eq!(due_in(SystemTime::now())?, Duration::ZERO, "there is none");
+        fs::create_dir(&copies.directory)?;
+        let others =
+            ["farm-backup-farm-2026-01-31T060000Z.farm", "farm-2-2026-01-31T060000Z.farm", "farm-.txt"];
+        others.iter().try_for_each(|name| fs::write(copies.directory.join(name), ""))?;
+        assert_eq!(due_in(SystemTime::now())?, Duration::ZERO, "these are somebody else's");
+        let made =
+            (1..=3).map(|day| copies.put(&backup(day * 86_400_000))).collect::<io::Result<Vec<_>>>()?;
+        assert_eq!(copies.all("farm")?, made[1..]);
+        assert!(others.iter().all(|name| copies.directory.join(name).exists()));
+        let newest = fs::metadata(&made[2])?.modified()?;
+        assert_eq!(due_in(newest)?, EVERY);
+        assert_eq!(due_in(newest + EVERY)?, Duration::ZERO);
+        assert_eq!(due_in(newest - EVERY)?, Duration::ZERO, "a clock that was wrong");
+        fs::create_dir(copies.directory.join("partial"))?;
+        assert!(copies.put(&backup(4 * 86_400_000)).is_err());
+        assert_eq!(copies.all("farm")?, made[1..], "one that fails costs none of the others");
+        let mode = std::os::unix::fs::PermissionsExt::mode(&fs::metadata(&made[2])?.permissions());
+        assert_eq!(mode & 0o777, 0o600);
+        Ok(())
+    }
+}

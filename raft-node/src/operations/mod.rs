@@ -1,0 +1,9 @@
+//! The tasks of an operator, as `docs/operate` describes them.
+
+pub mod backup;
+pub mod collect;
+pub mod doctor;
+pub mod drill;
+pub mod notify;
+pub mod recover;
+pub mod restore;

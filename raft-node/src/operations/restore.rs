@@ -1,0 +1,103 @@
+//! `farmd restore`: creates a cluster from a backup, on a machine that belongs to none. It works on the data directory; the
+//! daemon uses it when it starts.
+
+use std::path::Path;
+
+use farm_consensus::Endpoint;
+use farm_core::Problem;
+use farm_core::apply::Anew;
+use farm_core::id::{ClusterId, NodeId};
+use farm_core::state::ClusterState;
+use farm_store::Store;
+use farm_telemetry::journal::Journal;
+
+use crate::config::Config;
+use crate::operations::backup::Backup;
+use crate::operations::recover::confirm;
+use crate::secret::{Secret, random};
+use crate::store::{open, options, set_aside};
+
+/// From the backup in `file`, on the machine that `config` configures: shows what will be there, asks unless `sure`.
+///
+/// # Errors
+/// Why nothing was restored; nothing was changed then.
+pub fn restore(config: &Path, file: &Path, sure: bool) -> Result<(), Problem> {
+    let config = &Config::load(config, None)?;
+    let backup = Backup::read(file)?;
+    refuse_member(config)?;
+    // Ids are log indexes, and the log continues after the founder's.
+    let me = NodeId(backup.last.index + 1);
+    let founder = farm_core::model::Node { id: me, ..config.described(Vec::new()) };
+    let (cluster, nonce) = (ClusterId(random()?), u64::from_le_bytes(random()?));
+    let state = backup.state.founded_anew(Anew { cluster, nonce, founder })?;
+    println!("{}", shown(config, &backup, &state));
+    confirm(sure, "farmctl restore FILE --yes")?;
+    Secret::load_or_create(&config.secret_file)?;
+    found(config, me, &state)?;
+    let text = format!("cluster {} was restored from {}, made {}", state.name, file.display(), backup.made());
+    Journal::open(&config.data_dir, &config.name).of(me).note_about("restored", "cluster", text, "");
+    println!("Restored. Start the daemon.\n  next: systemctl restart farmd");
+    if state.awaited().next().is_some() {
+        let peer = Endpoint::of(&state.nodes[&me]);
+        let peer = peer.0.first().map(ToString::to_string).unwrap_or_default();
+        println!(
+            "Then run on each of the others, with the same {}: farmctl node join {peer}",
+            config.secret_file.display()
+        );
+    }
+    Ok(())
+}
+
+fn refuse_member(config: &Config) -> Result<(), Problem> {
+    let dir = config.store_dir();
+    if !dir.exists() || farm_consensus::owner(&open(config)?).is_none() {
+        return Ok(());
+    }
+    let fact = format!("{} already belongs to a cluster, which a restore does not overwrite", config.name);
+    Err(Problem::new("already_member", fact, set_aside(&dir)))
+}
+
+/// Everything that the operator must know for this decision.
+fn shown(config: &Config, backup: &Backup, state: &ClusterState) -> String {
+    let list = |names: Vec<String>| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    let vips = state.modules.values().flat_map(|m| m.vips.keys()).map(|vip| vip.ip.to_string()).collect();
+    [
+        format!("{} will create cluster {} again, as its only node.", config.name, state.name),
+        String::new(),
+        format!("  made            {} (entry {}, epoch {})", backup.made(), backup.last.index, state.epoch),
+        format!("  modules         {}", list(state.modules.keys().map(|name| name.0.clone()).collect())),
+        format!("  virtual IPs     {}", list(vips)),
+        format!("  awaited         {}", list(state.awaited().map(|node| node.name.clone()).collect())),
+        String::new(),
+        "  * Changes since the backup was made are lost.".into(),
+        "  * It is a new cluster: members of the old one must not serve any more. To join, an awaited server sets its log aside"
+            .into(),
+        "    and runs farmctl node join; under its old name it gets its room, weights and maintenance back.".into(),
+        "  * Applications are stopped: start them with farmctl module start.".into(),
+    ]
+    .join("\n")
+}
+
+/// The store of the new cluster, whole or not at all.
+fn found(config: &Config, me: NodeId, state: &ClusterState) -> Result<(), Problem> {
+    let (dir, fresh) = (config.store_dir(), config.data_dir.join("log.restored"));
+    let failed = |e: &dyn std::fmt::Display| {
+        Problem::new(
+            "data_dir",
+            format!("{}: {e}", dir.display()),
+            format!("df {}", config.data_dir.display()),
+        )
+    };
+    if fresh.exists() {
+        // Of a run that was interrupted.
+        std::fs::remove_dir_all(&fresh).map_err(|e| failed(&e))?;
+    }
+    let (store, _) = Store::open(&fresh, &options()).map_err(|e| failed(&e))?;
+    farm_consensus::found(&store, me, state).map_err(|e| failed(&e))?;
+    drop(store);
+    if dir.exists() {
+        farm_store::quarantine(&dir).map_err(|e| failed(&e))?;
+    }
+    std::fs::rename(&fresh, &dir).map_err(|e| failed(&e))?;
+    std::fs::File::open(&config.data_dir).and_then(|d| d.sync_all()).map_err(|e| failed(&e))
+}

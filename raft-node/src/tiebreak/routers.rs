@@ -1,0 +1,111 @@
+//! Whether the routers of the tie-break answer this node.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use farm_core::model::Role;
+use farm_core::resource::{Damping, Health, Resource, Verdict};
+use farm_core::state::ClusterState;
+use farm_core::time::UnixTime;
+use farm_host::check;
+use farm_proto::v1;
+use farm_supervisor::verdict;
+use farm_telemetry::journal::now_ms;
+use futures::future::join_all;
+
+use super::TieBreaker;
+
+/// One packet may be lost.
+const DAMPING: Damping = Damping { rise: 1, fall: 2 };
+
+/// What was found, by router.
+#[derive(Debug, Default)]
+pub struct Routers(Mutex<BTreeMap<IpAddr, Resource>>);
+
+impl Routers {
+    /// Those that do not answer.
+    #[must_use]
+    pub fn silent(&self) -> Vec<v1::SilentRouter> {
+        let silent = |(router, found): (&IpAddr, &Resource)| {
+            let since_ms = found.since().0;
+            (found.health() == Health::Down)
+                .then(|| v1::SilentRouter { router: router.to_string(), since_ms })
+        };
+        self.lock().iter().filter_map(silent).collect()
+    }
+
+    /// When the last one of those that answer began to.
+    #[must_use]
+    pub fn last_back(&self) -> UnixTime {
+        let all = self.lock();
+        let back = all.values().filter(|found| found.health() == Health::Up).map(Resource::since);
+        back.max().unwrap_or_default()
+    }
+
+    /// Forgets all but `routers`.
+    pub fn keep(&self, routers: &[IpAddr]) {
+        self.lock().retain(|router, _| routers.contains(router));
+    }
+
+    /// What there is to tell of `router` now: that it has fallen silent, and why, or that it answers again.
+    pub fn judge(&self, router: IpAddr, verdict: Verdict) -> Option<Result<(), String>> {
+        let now = UnixTime(now_ms());
+        let mut all = self.lock();
+        let found = all.entry(router).or_insert_with(|| Resource::new(now));
+        let was_silent = found.health() == Health::Down;
+        let changed = found.judge(verdict, DAMPING, now);
+        match found.health() {
+            Health::Down if changed => Some(Err(found.why().to_owned())),
+            Health::Up if was_silent => Some(Ok(())),
+            Health::Init | Health::Up | Health::Down | Health::Unknown => None,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, Resource>> {
+        // Every change leaves it whole.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Between two questions.
+const ASK_EVERY: Duration = Duration::from_secs(5);
+/// A router on the link answers at once.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+impl TieBreaker {
+    /// Pings the routers periodically, while they would decide between this node and another one. Ends with Raft.
+    pub async fn ping_routers(self: Arc<Self>) {
+        let mut states = self.cluster.states();
+        let serves =
+            |s: &ClusterState| s.nodes.get(&self.cluster.me()).is_some_and(|me| me.role == Role::Server);
+        let tied =
+            |state: &ClusterState| state.tied().is_some_and(|nodes| nodes.contains(&self.cluster.me()));
+        let asks = |state: &ClusterState| state.tie_break.is_some() && serves(state) && tied(state);
+        loop {
+            if !asks(&self.cluster.snapshot().state) {
+                self.routers.keep(&[]);
+            }
+            let Ok(state) = states.wait_for(|s| asks(&s.state)).await.map(|s| s.clone()) else { return };
+            let routers: Vec<IpAddr> =
+                state.state.tie_break.iter().flat_map(|t| t.routers.keys().copied()).collect();
+            self.routers.keep(&routers);
+            join_all(routers.into_iter().map(|router| self.ask_router(router))).await;
+            tokio::time::sleep(ASK_EVERY).await;
+        }
+    }
+
+    async fn ask_router(&self, router: IpAddr) {
+        let found = check::ping(router, ANSWER_WITHIN).await;
+        match self.routers.judge(router, verdict(found)) {
+            Some(Err(why)) => {
+                self.journal.note("router_silent", format!("{why}: the tie-break cannot use this router now"))
+            }
+            Some(Ok(())) => self
+                .journal
+                .note("router_answers", format!("{router} answers again: the tie-break can use it")),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,334 @@
+//! Decides when a server that has started alone may serve, if the tie-break allows it: a server that waits must hold the
+//! lock for long enough, and a leader whose peers are missing takes the lock back every second.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use farm_core::condition::Absence;
+use farm_core::id::{Decided, NodeId};
+use farm_core::tiebreak::decide::{Kind, Loss};
+use farm_core::tiebreak::start_alone::{Turn, Vigil};
+use farm_core::tiebreak::{Mac, START_ALONE_MIN, TieBreak};
+use farm_core::time::{BootTime, Span};
+use farm_host::router::{Heard, Port};
+use farm_lease::now;
+
+use super::TieBreaker;
+use super::decide::place;
+
+/// Between two turns.
+const TURN: Duration = Duration::from_secs(1);
+/// Between two looks at the answers of the routers: they ask for the address now and then, and forget a host that does not
+/// answer.
+const LISTEN_EVERY: Duration = Duration::from_millis(100);
+
+/// Time limit for writing down that this node serves. A server that serves takes the lock back within that time.
+const WRITTEN_WITHIN: Span = Span::seconds(1);
+
+/// What this node has to do with it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Part {
+    /// It is the leader, and a server that it does not know any more might start alone.
+    Leads,
+    /// The only other voter is silent.
+    Waits { peer: NodeId, hold: Span },
+    /// It continued without its peer, and then was away for so long that the peer may have started alone, and serve.
+    Returns { peer: NodeId, hold: Span },
+}
+
+/// The locks of the routers.
+struct Locks {
+    ports: Vec<Port>,
+    /// As many as there are with those that are not asked.
+    all: usize,
+    number: u64,
+    answered: Vec<bool>,
+}
+
+impl Locks {
+    async fn open(tie_break: &TieBreak) -> io::Result<Self> {
+        let address =
+            tie_break.address.ok_or_else(|| io::Error::other("the tie-break has no address to claim"))?;
+        let mut ports = Vec::new();
+        for (router, mac) in tie_break.fit() {
+            // Who is left may decide without a router that is on no link any more.
+            match place(address, router, mac).await.and_then(Port::open) {
+                Ok(port) => ports.push(port),
+                Err(error) => tracing::debug!(%error, %router, "this router cannot be used"),
+            }
+        }
+        ports.iter().try_for_each(Port::listen)?;
+        let (answered, all) = (vec![false; ports.len()], tie_break.routers.len());
+        if !Kind::Exclusive.suffices(ports.len(), all) {
+            // A link may come up yet.
+            return Err(io::Error::other("too few routers are on a link of this machine"));
+        }
+        Ok(Self { ports, all, number: 0, answered })
+    }
+
+    /// A router that cannot be reached does not answer: enough others may.
+    fn claim(&self) {
+        for error in self.ports.iter().filter_map(|port| port.claim().err()) {
+            tracing::debug!(%error, "the address was not claimed");
+        }
+    }
+
+    fn ask(&mut self) {
+        self.number += 1;
+        self.answered.fill(false);
+        for error in self.ports.iter().filter_map(|port| port.ping(self.number).err()) {
+            tracing::debug!(%error, "a ping was not sent");
+        }
+    }
+
+    /// Reads what has come, and answers for the address if this node `claims` it. Another host's claim is one that is not
+    /// answered here.
+    fn listen(&mut self, claims: bool) -> io::Result<()> {
+        for (port, answered) in self.ports.iter().zip(&mut self.answered) {
+            while let Some(heard) = port.receive()? {
+                match heard {
+                    Heard::Pong(number) => *answered |= number == self.number,
+                    Heard::Asked(question) if claims => port.answer(&question)?,
+                    Heard::Asked(_) => {}
+                    Heard::Foreign(_) => {
+                        return Err(io::Error::other("another host has claimed the address"));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The kernel takes its time to close them.
+    fn close(self) {
+        tokio::task::spawn_blocking(move || drop(self));
+    }
+
+    /// Whether enough of the routers have answered the last question.
+    fn held(&self) -> bool {
+        Kind::Exclusive.suffices(self.answered.iter().filter(|answered| **answered).count(), self.all)
+    }
+}
+
+impl TieBreaker {
+    /// Takes a turn every second, while the tie-break lets servers start alone. Ends with Raft.
+    pub async fn watch_start_alone(self: Arc<Self>) {
+        let mut states = self.cluster.states();
+        let limited = || self.lease.licence.end().is_some();
+        while states.wait_for(|s| s.state.start_alone().is_some() || limited()).await.is_ok() {
+            if self.survives().is_none() {
+                self.lease.licence.set(None);
+            }
+            match self.part() {
+                None => {}
+                Some(Part::Leads) => {
+                    let at = now();
+                    self.defend().await;
+                    if let Some((_, hold)) = self.survives() {
+                        self.extend_licence(at, hold);
+                    }
+                }
+                Some(part @ (Part::Waits { peer, hold } | Part::Returns { peer, hold })) => {
+                    let answered = self.is_answered_alone(part, peer, hold).await;
+                    if answered && matches!(part, Part::Waits { .. }) {
+                        self.serve_alone(peer, hold).await;
+                    } else if answered {
+                        self.extend_licence(now(), hold);
+                    }
+                }
+            }
+            tokio::time::sleep(TURN).await;
+        }
+    }
+
+    /// The node without which this one continued, and how long this one must be answered alone before it serves. A decision
+    /// of an operator needs no such wait.
+    fn survives(&self) -> Option<(NodeId, Span)> {
+        let snapshot = self.cluster.snapshot();
+        let state = &snapshot.state;
+        let hold = state.start_alone()?;
+        let decided = self.raft.decisions().borrow().clone().filter(|d| !d.generation.is_by_hand())?;
+        let other = *decided.overruled.first()?;
+        let is_out = state.awaited().any(|n| n.id == other);
+        let alone = is_out && state.electors.all() == BTreeSet::from([self.cluster.me()]);
+        (alone || self.raft.unsaid().is_some()).then_some((other, hold))
+    }
+
+    /// This node continues alone, and has just held the lock.
+    pub(super) fn begin_licence(&self) {
+        if let Some(hold) = self.cluster.snapshot().state.start_alone() {
+            self.extend_licence(now(), hold);
+        }
+    }
+
+    /// This node has the lock `at` that time.
+    fn extend_licence(&self, at: BootTime, hold: Span) {
+        self.lease.licence.set(Some(at + Vigil::licence(hold)));
+        // For the next run. Without it that waits for as long as after a start of the machine.
+        if let Err(error) = std::fs::write(&self.last_held, at.0.to_string()) {
+            tracing::debug!(%error, "the time of the last claim was not saved");
+        }
+    }
+
+    /// Before a run that found no lease in force asks for one.
+    pub fn resume_licence(&self) {
+        let Some((_, hold)) = self.survives().filter(|_| self.lease.licence.end().is_none()) else { return };
+        let held = std::fs::read_to_string(&self.last_held).ok().and_then(|text| text.parse().ok());
+        let held = if self.lease.lasts() { Some(now()) } else { held.map(BootTime) };
+        let end = held.filter(|held| *held <= now()).map_or(BootTime(0), |held| held + Vigil::licence(hold));
+        self.lease.licence.set(Some(end));
+    }
+
+    /// The node for which this one waits although it is the leader, and how long it must be answered alone before it serves
+    /// again.
+    pub(crate) fn returns_after(&self) -> Option<(NodeId, Span)> {
+        self.survives().filter(|_| self.lease.licence.is_over(now()))
+    }
+
+    /// How long it has to be answered alone before it serves without its peer, if that is allowed.
+    pub(crate) fn serves_alone_after(&self) -> Option<Span> {
+        self.cluster.snapshot().state.start_alone().filter(|hold| self.lone_peer(*hold).is_some())
+    }
+
+    /// The one whose silence keeps this node from serving. What restarts as planned has a lease of half of `hold` at most.
+    fn lone_peer(&self, hold: Span) -> Option<NodeId> {
+        self.plan_beside(Span(hold.0 / 2)).map(|plan| plan.peer)
+    }
+
+    fn part(&self) -> Option<Part> {
+        let snapshot = self.cluster.snapshot();
+        let state = &snapshot.state;
+        let hold = state.start_alone()?;
+        if self.status.is_open() {
+            // What is being decided goes by its own claims.
+            return None;
+        }
+        if self.cluster.leads() {
+            if let Some((peer, hold)) = self.returns_after() {
+                return Some(Part::Returns { peer, hold });
+            }
+            if self.lease.licence.end().is_some() || self.lease.lasts() {
+                return Some(Part::Leads);
+            }
+            if self.survives().is_some() {
+                // It does not know its place yet.
+                return None;
+            }
+        }
+        let Some(peer) = self.lone_peer(hold) else {
+            // Its filter may be shut while it leads.
+            return (self.cluster.leads()).then_some(Part::Leads);
+        };
+        // Raft remembers the last leader, also this node, while no other one can be elected.
+        (self.is_lost(peer) && !self.lease.lasts()).then_some(Part::Waits { peer, hold })
+    }
+
+    /// Whether `peer` is silent for longer than it could contest the lock, and did not take it from this node's own contest.
+    fn is_lost(&self, peer: NodeId) -> bool {
+        let silent = |at| now().since(at) >= START_ALONE_MIN;
+        let silent = matches!(self.cluster.absence(peer), Some(Absence::Silent(at)) if silent(at));
+        let loss = Loss::of(*self.status.phase.borrow());
+        silent && !matches!(loss, Some(Loss::Claimed | Loss::Interrupted))
+    }
+
+    async fn locks(&self) -> io::Result<Locks> {
+        let tie_break = self.cluster.snapshot().state.tie_break.clone();
+        Locks::open(&tie_break.ok_or_else(|| io::Error::other("there is no tie-break"))?).await
+    }
+
+    /// A server that starts alone in the meantime must not hold the lock of any router for long. It may not know yet which
+    /// routers are unfit, so all are claimed.
+    async fn defend(&self) {
+        // A contest with the one other voter must find the lock where it left it.
+        if let Some(plan) = self.plan()
+            && self.peers.look(plan.peer).await.is_none()
+        {
+            return;
+        }
+        let Some(tie_break) = self.cluster.snapshot().state.tie_break.clone() else { return };
+        let Some(address) = tie_break.address else { return };
+        // A self-test must not be disturbed at the router that it is testing: it may last longer than a server that starts
+        // alone must hold the others.
+        let tried = self.status.trial.lock().await;
+        for (router, mac) in tie_break.routers.into_iter().filter(|(router, _)| *tried != Some(*router)) {
+            if let Err(error) = claim(address, router, mac).await {
+                tracing::debug!(%error, %router, "the address was not claimed");
+            }
+        }
+    }
+
+    /// Returns when this node was answered alone for `hold`, or has no such `part` any more.
+    async fn is_answered_alone(&self, part: Part, peer: NodeId, hold: Span) -> bool {
+        let mut locks = match self.locks().await {
+            Ok(locks) => locks,
+            Err(error) => {
+                tracing::debug!(%error, "the routers cannot be used");
+                return false;
+            }
+        };
+        let mut vigil = Vigil::new(hold, self.cluster.me() < peer);
+        let mut answered = false;
+        let held = loop {
+            if self.part() != Some(part) {
+                break false;
+            }
+            let turn = vigil.turn(now(), answered);
+            match turn {
+                Turn::Claim => {
+                    locks.claim();
+                    locks.ask();
+                }
+                Turn::Ask => locks.ask(),
+                Turn::Rest => {}
+                Turn::Serve => break true,
+            }
+            answered = heard(&mut locks, turn != Turn::Rest).await.is_ok() && locks.held();
+        };
+        locks.close();
+        held
+    }
+
+    async fn serve_alone(&self, peer: NodeId, hold: Span) {
+        let gate = self.raft.gate();
+        gate.keep_vigil(true);
+        let held = now();
+        match self.write_down(peer, Decided::Vigil).await {
+            Ok(_) if now().since(held) > WRITTEN_WITHIN => {
+                self.take_back().await;
+                let text = "writing the decision to disk took too long: another server may have claimed the address by now";
+                self.journal.note("take_over_refused", text);
+            }
+            Ok(decision) => {
+                let peer = self.cluster.snapshot().state.name_of(peer);
+                let text = format!(
+                    "this node started without {peer}, and the routers answered only this node for {hold}: it serves with the settings that it has"
+                );
+                self.journal.note("served_alone", text);
+                self.go_on_alone(decision).await;
+            }
+            Err(why) => self.journal.note("take_over_refused", why),
+        }
+        gate.keep_vigil(false);
+    }
+}
+
+async fn claim(address: IpAddr, router: IpAddr, mac: Mac) -> io::Result<()> {
+    let port = Port::open(place(address, router, mac).await?)?;
+    let claimed = port.claim();
+    // The kernel takes its time to close it.
+    tokio::task::spawn_blocking(move || drop(port));
+    claimed
+}
+
+/// Listens for one turn.
+async fn heard(locks: &mut Locks, claims: bool) -> io::Result<()> {
+    let end = tokio::time::Instant::now() + TURN;
+    while tokio::time::Instant::now() < end {
+        tokio::time::sleep(LISTEN_EVERY).await;
+        locks.listen(claims)?;
+    }
+    Ok(())
+}

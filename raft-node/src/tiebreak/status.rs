@@ -1,0 +1,78 @@
+//! The state of the tie-break, for status and metrics.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use farm_core::tiebreak::decide::Phase;
+
+/// How contests end: this node continues alone, or does not, or its peer responds again.
+const RESULTS: [&str; 3] = [WON, LOST, OVER];
+pub(super) const WON: &str = "won";
+pub(super) const LOST: &str = "lost";
+pub(super) const OVER: &str = "over";
+
+/// How the contest stands, for people.
+#[derive(Debug)]
+pub struct TieBreakStatus {
+    /// Where it is.
+    pub phase: tokio::sync::watch::Sender<Phase>,
+    trouble: Mutex<Option<String>>,
+    counts: Mutex<BTreeMap<&'static str, u64>>,
+    /// The router that a trial is at. Held while the others are claimed.
+    pub(crate) trial: tokio::sync::Mutex<Option<IpAddr>>,
+}
+
+impl Default for TieBreakStatus {
+    fn default() -> Self {
+        Self {
+            phase: tokio::sync::watch::Sender::new(Phase::Together),
+            trouble: Mutex::default(),
+            trial: tokio::sync::Mutex::default(),
+            counts: RESULTS.map(|result| (result, 0)).into_iter().collect::<BTreeMap<_, _>>().into(),
+        }
+    }
+}
+
+impl TieBreakStatus {
+    /// In one word, and why.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        match *self.phase.borrow() {
+            Phase::Together => "together".into(),
+            Phase::Contest { .. } | Phase::Recording { .. } => "contest".into(),
+            Phase::Alone => "alone".into(),
+            Phase::Spent { loss, .. } => format!("lost: {}", loss.text()),
+        }
+    }
+
+    /// Whether it is being decided.
+    pub(super) fn is_open(&self) -> bool {
+        matches!(*self.phase.borrow(), Phase::Contest { .. } | Phase::Recording { .. })
+    }
+
+    pub(super) fn say(&self, trouble: Option<String>) {
+        *lock(&self.trouble) = trouble;
+    }
+
+    pub(super) fn count(&self, result: &'static str) {
+        *lock(&self.counts).entry(result).or_default() += 1;
+    }
+
+    /// How many contests of this run ended how: [`RESULTS`].
+    #[must_use]
+    pub fn counts(&self) -> BTreeMap<&'static str, u64> {
+        lock(&self.counts).clone()
+    }
+
+    /// Why no router can be asked.
+    #[must_use]
+    pub fn trouble(&self) -> Option<String> {
+        lock(&self.trouble).clone()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Every change is one step, so a panic cannot leave the value inconsistent.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
