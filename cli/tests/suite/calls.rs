@@ -433,7 +433,7 @@ struct Heard(UnboundedSender<String>);
 
 impl std::io::Write for Heard {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        // Nobody listens any more at the end of a test.
+        // The receiver is gone at the end of a test.
         let _ = self.0.send(String::from_utf8(bytes.to_vec()).unwrap());
         Ok(bytes.len())
     }
@@ -806,7 +806,7 @@ async fn what_one_node_does_not_do_is_refused_and_the_others_did_it() {
 }
 
 #[tokio::test]
-async fn a_socket_that_nobody_serves_is_unreachable() {
+async fn a_socket_without_a_daemon_is_unreachable() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("farmd.sock");
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
@@ -816,8 +816,8 @@ async fn a_socket_that_nobody_serves_is_unreachable() {
 }
 
 #[tokio::test]
-async fn a_port_that_nobody_serves_is_unreachable() {
-    // Bound but not listening: connections are refused, and nobody else can take the port.
+async fn a_port_without_a_daemon_is_unreachable() {
+    // Bound but not listening: connections are refused, and no other process can take the port.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.local_addr().unwrap();
@@ -924,7 +924,7 @@ impl OnTerminal {
         let terminal = std::fs::File::from(pty.master);
         let (tell, drawn) = std::sync::mpsc::channel();
         let reading = terminal.try_clone().unwrap();
-        // At its end nobody holds the other side: that is an error, and the end.
+        // When the program ends, the other side is closed and the read fails.
         std::thread::spawn(move || {
             BufReader::new(reading).bytes().map_while(Result::ok).try_for_each(|byte| tell.send(byte))
         });

@@ -131,7 +131,7 @@ fn any_size_is_drawn() {
 }
 
 #[test]
-fn events_are_scrolled_and_stay_where_somebody_reads() {
+fn events_are_scrolled_and_keep_their_position() {
     let mut model = model(green());
     let newest = |model: &Model| drawn(model, 80, 24)[22].clone();
     model.scroll(10);

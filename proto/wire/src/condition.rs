@@ -1,4 +1,4 @@
-//! What is not green, for those who ask.
+//! Conditions, as the API reports them.
 
 use farm_core::condition;
 use farm_proto::v1;

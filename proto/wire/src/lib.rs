@@ -1,5 +1,5 @@
-//! Between the bytes of `farm/v1/*.proto` and the core's types. Whatever comes in is parsed once, here; behind this crate
-//! nobody meets an unset field, an unknown enum value or an address in text form.
+//! Converts between the messages of `farm/v1/*.proto` and the core's types. All input is parsed once, here, so that other code
+//! never sees an unset field, an unknown enum value or an address in text form.
 #![forbid(unsafe_code)]
 
 /// Maps an enum of the core to the one on the wire and back; 0 (unset) and unknown numbers are refused.

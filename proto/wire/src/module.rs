@@ -1,4 +1,4 @@
-//! Modules and who owns their buckets.
+//! Modules and the owners of their buckets.
 
 use std::collections::BTreeMap;
 

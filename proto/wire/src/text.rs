@@ -16,7 +16,7 @@ const VLAN: &str = "1 to 4094, or two of them as OUTER.INNER";
 /// An address.
 ///
 /// # Errors
-/// It is none.
+/// It is not an IP address.
 pub fn ip(field: &'static str, text: &str) -> Result<IpAddr, WireError> {
     text.parse().map_err(|_| WireError::invalid(field, text, "an IP address"))
 }
@@ -74,7 +74,7 @@ pub(super) fn node(field: &'static str, id: u64) -> Result<NodeId, WireError> {
     maybe_node(id).ok_or(WireError::Missing { field })
 }
 
-/// Id 0 is nobody.
+/// Id 0 means no node.
 pub(super) fn maybe_node(id: u64) -> Option<NodeId> {
     (id != 0).then_some(NodeId(id))
 }

@@ -579,7 +579,7 @@ fn module_names_and_bitmaps_are_checked() {
         ModuleBuckets::from_wire(set(module, BUCKETS / 8)).expect_err(module);
     }
     ModuleBuckets::from_wire(set("web", BUCKETS / 8 - 1)).expect_err("a bitmap that is too short");
-    Evidence::from_wire(v1::Evidence { node: 0, released: true, epoch: 1, entry: None }).expect_err("nobody");
+    Evidence::from_wire(v1::Evidence { node: 0, released: true, epoch: 1, entry: None }).expect_err("node 0");
     Evidence::from_wire(v1::Evidence { node: 1, released: false, epoch: 1, entry: None })
         .expect_err("no entry");
 }

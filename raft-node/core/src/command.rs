@@ -1,4 +1,4 @@
-//! What the replicated log can say. `farm-wire` converts to and from `farm/v1/command.proto`.
+//! The commands of the replicated log. `farm-wire` converts to and from `farm/v1/command.proto`.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::time::{Span, UnixTime};
 /// One command of the log.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Command {
-    /// Smallest feature level that knows this command.
+    /// The lowest feature level that supports this command.
     pub level: FeatureLevel,
     /// For entries that make an epoch: the entry is a no-op unless this is the current epoch.
     pub base: Option<Epoch>,
@@ -87,27 +87,27 @@ pub enum Body {
     NodeAway(NodeId),
     /// A node that was away takes part again.
     NodeBack(NodeId),
-    /// A node wants to go: it gets no buckets any more (its weights count as 0).
+    /// A node starts to leave: it gets no more buckets (its weights count as 0).
     NodeLeave(NodeId),
-    /// The node holds nothing any more and is forgotten (*epoch*).
+    /// Removes a node that no longer holds anything (*epoch*).
     NodeRemove(NodeId),
-    /// A node that does not vote and is not heard has lost its store: what it had agreed to counts no more.
+    /// An unreachable non-voter has lost its store, so its earlier votes no longer count.
     NodeOverrule(NodeId),
-    /// The survivor of `generation` goes on alone: it has voted for everybody else who could (*epoch*).
+    /// The survivor of `generation` takes over. It has voted on behalf of all other voters (*epoch*).
     TakeOver {
         /// Names the survivor.
         generation: Generation,
-        /// Who else voted; ascending.
+        /// The other voters, sorted.
         overruled: Vec<NodeId>,
     },
-    /// Creates a module or changes its kind (*epoch*).
+    /// Creates a module. Refused if it exists with another kind (*epoch*).
     ModulePut {
         /// Its name.
         name: ModuleName,
         /// Its kind.
         kind: ModuleKind,
     },
-    /// Makes a module what a definition says, whatever it was before (*epoch*).
+    /// Creates or replaces the definition of a module (*epoch*).
     ModuleApply {
         /// The module.
         module: ModuleName,
@@ -122,7 +122,7 @@ pub enum Body {
         module: ModuleName,
         /// The node.
         node: NodeId,
-        /// How it is.
+        /// The new readiness.
         readiness: Readiness,
     },
     /// Removes a module and its services (*epoch*).
@@ -152,35 +152,36 @@ pub enum Body {
         /// 0 drains.
         weight: Weight,
     },
-    /// How long connections may stay with their previous node after a planned change.
+    /// Sets the drain timeout: how long connections may stay on their previous node after a planned change.
     DrainSet {
         /// The module.
         module: ModuleName,
         /// At most [`crate::limits::DRAIN`]; zero cuts them off at once.
         limit: Span,
     },
-    /// A server is freed of clients and kept so, across restarts.
+    /// Drains a server and keeps it drained, also across restarts.
     MaintenanceOn {
         /// The server.
         node: NodeId,
-        /// Since when, until when, why. It replaces what was said before.
+        /// Start, end and reason. They replace those of an earlier command.
         maintenance: Maintenance,
     },
     /// A server takes part again.
     MaintenanceOff {
         /// The server.
         node: NodeId,
-        /// The end that has come; `None` when somebody asks for it. It does nothing when another end was set meanwhile.
+        /// The scheduled end that was reached; `None` if an operator ends the maintenance. The command does nothing if another
+        /// end was set in the meantime.
         due: Option<UnixTime>,
     },
-    /// A node's daemon is about to be restarted: its filter goes on under a longer lease ([`crate::restart`]).
+    /// A node's daemon is about to restart. Its filter keeps running under a longer lease ([`crate::restart`]).
     RestartBegin {
         /// The node.
         node: NodeId,
         /// At most [`crate::restart::RESTART_LEASE_MAX`].
         lease: Span,
-        /// Whether all nodes get such leases: it must be where the others alone are no majority of the electors, and
-        /// should be where those of them that live are none.
+        /// Whether all nodes get the longer lease. Required if the other electors do not form a quorum, and advisable if the
+        /// running ones do not.
         everybody: bool,
     },
     /// The daemon is back, or will not come back: ordinary leases from now on (*epoch*).
@@ -190,22 +191,22 @@ pub enum Body {
         /// The entry that began it.
         begun: EntryId,
     },
-    /// Nobody holds a longer lease any more.
+    /// All longer leases have ended.
     RestartForget {
         /// The node that restarted.
         node: NodeId,
         /// The entry that began it.
         begun: EntryId,
     },
-    /// The cluster gets another name.
+    /// Renames the cluster.
     ClusterRename(String),
-    /// What decides when two voters have lost each other; `None`: nothing.
+    /// Sets the tie-break; `None` removes it.
     TieBreakSet(Option<TieBreak>),
-    /// What a trial of it came to. It does nothing when another one was set meanwhile.
+    /// Records the result of a self-test. Does nothing if another tie-break was set in the meantime.
     TieBreakRehearsed {
-        /// The one that was tried, without an earlier trial.
+        /// The tie-break that was tested, without the result of an earlier self-test.
         tried: TieBreak,
-        /// What came of it.
+        /// The result.
         rehearsal: Box<Rehearsal>,
     },
     /// Timing profile.
@@ -225,7 +226,7 @@ pub enum Body {
     },
     /// Step 3 (*epoch*).
     Activate {
-        /// Buckets whose pending set is evidenced.
+        /// Buckets with evidence for all of their pending nodes.
         buckets: Vec<ModuleBuckets>,
         /// The evidence.
         evidence: Vec<Evidence>,
@@ -250,20 +251,20 @@ pub enum Body {
     ElectorsCancel,
 }
 
-/// What may hold for a command; [`Body::traits`] says for which.
+/// A property of a command; see [`Body::traits`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Trait {
-    /// A person wants something changed; all else keeps the cluster going, or removes a node.
+    /// An operator requests a change. All other commands keep the cluster running, or remove a node.
     Asked,
     /// It makes an epoch when it applies.
     Epoch,
     /// It is a step of a change: such an entry makes no sense without a base epoch.
     Step,
-    /// Twice, one after the other, is the same as once: who does not know what became of it may ask again.
+    /// It is idempotent, so a caller that does not know the result may retry.
     Repeatable,
-    /// It may be refused while the disk is nearly full: nothing that keeps the service up.
+    /// It may be refused while the disk is nearly full, because availability does not depend on it.
     CanWait,
-    /// It changes who grants leases.
+    /// It changes the electors.
     Electors,
     /// It changes what leases electors may grant.
     Leases,
@@ -334,8 +335,8 @@ impl Command {
         self.body.traits().1.contains(&property)
     }
 
-    /// Whom an elector must not grant below which epoch from the moment this command is in its durable log,
-    /// committed or not (docs/protocol.md, L2, L7).
+    /// The nodes that this command fences, each with the epoch below which an elector must not grant it a lease. A fence
+    /// applies as soon as the command is in the elector's durable log, committed or not (docs/protocol.md, L2, L7).
     #[must_use]
     pub fn fences(&self) -> Vec<(NodeId, Epoch)> {
         match (&self.body, self.base) {

@@ -1,4 +1,4 @@
-//! The nouns of the replicated state. Plain values: `Clone + Eq + Ord + Hash + Debug`.
+//! The types of the replicated state. Plain values: `Clone + Eq + Ord + Hash + Debug`.
 
 use core::fmt;
 use core::net::{IpAddr, SocketAddr};
@@ -58,7 +58,7 @@ impl fmt::Display for ModuleName {
 pub struct Weight(pub u16);
 
 impl Weight {
-    /// What a node has when nothing was said.
+    /// The weight of a node for which none is set.
     pub const DEFAULT: Self = Self(100);
 }
 
@@ -71,22 +71,22 @@ pub enum Role {
     Witness,
 }
 
-/// Where a member stands.
+/// The membership state of a node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Membership {
     /// Takes part.
     Member,
-    /// Stopped in a planned way; comes back by itself: weights count as 0 until then.
+    /// Stopped on purpose. Its weights count as 0 until it returns, which needs no command.
     Away,
-    /// On its way out: weights count as 0.
+    /// Leaving the cluster. Its weights count as 0.
     Leaving,
-    /// The cluster has gone on without it, by a take-over or because its store was lost: what it had agreed to counts no
-    /// more. Its machine joins again under a new id, and finds its settings there.
+    /// The cluster has continued without it, after a takeover or the loss of its store, so its earlier votes no longer count.
+    /// Its machine rejoins under a new id and keeps its settings.
     Overruled,
 }
 
 impl Membership {
-    /// Whether it is to stay with the cluster: whether it may vote.
+    /// Whether the node remains in the cluster, and therefore may vote.
     #[must_use]
     pub const fn stays(self) -> bool {
         match self {
@@ -96,19 +96,19 @@ impl Membership {
     }
 }
 
-/// A server that is kept free of clients: somebody works on it.
+/// A server in maintenance gets no clients.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Maintenance {
     /// Since when.
     pub since: UnixTime,
-    /// When it ends by itself; `None`: when somebody says so.
+    /// When it ends automatically; `None`: when an operator ends it.
     pub until: Option<UnixTime>,
-    /// Why, in the words of who asked for it; may be empty.
+    /// The operator's reason; may be empty.
     pub reason: String,
 }
 
-/// A virtual IP: an address in a network of clients. The same address in another VLAN is another virtual IP, or none
-/// of the farm's business.
+/// A virtual IP: an address in a client network. The same address in another VLAN is a different virtual IP, or unrelated to
+/// the farm.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct VirtualIp {
     /// The address.
@@ -209,7 +209,7 @@ pub struct Node {
     pub name: String,
     /// What it is for.
     pub role: Role,
-    /// Where it stands.
+    /// Its membership state.
     pub membership: Membership,
     /// Cluster networks: name to address.
     pub addresses: BTreeMap<String, IpAddr>,
@@ -221,7 +221,7 @@ pub struct Node {
     pub lease_port: u16,
     /// Port of the client API (TCP).
     pub api_port: u16,
-    /// Where it stands: nodes of one room may be lost together. A name; empty where nobody said.
+    /// The name of its room; empty if not set. Nodes in the same room may fail together.
     pub room: String,
 }
 
@@ -272,7 +272,7 @@ pub enum Protocol {
     Udp,
 }
 
-/// What makes a client's bucket.
+/// What is hashed to find a client's bucket.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Criterion {
     /// The address: all connections of a client go to one node.
@@ -316,7 +316,7 @@ pub enum Profile {
     Virtual,
 }
 
-/// Step of a bucket's open change. The table of docs/protocol.md says who does what.
+/// The step of a bucket's open change. The table in docs/protocol.md says what each node does.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Phase {
     /// No change is open.
@@ -325,13 +325,13 @@ pub enum Phase {
     Prepare,
     /// The previous owner bounces new flows to the new one.
     Move,
-    /// A second Move before the first was evidenced: nobody bounces, nobody accepts new flows.
+    /// A second Move came before the evidence for the first: no node forwards or accepts new flows.
     MoveClosed,
     /// The new owner accepts new flows; established ones stay with the previous owner.
     Activate,
 }
 
-/// A node whose loss of the bucket is not yet evidenced.
+/// A node that lost a bucket. There is no evidence yet that it has stopped accepting.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Pending {
     /// The node.
@@ -353,7 +353,7 @@ pub struct BucketState {
     pub phase: Phase,
     /// Epoch of the last step.
     pub changed: Epoch,
-    /// Whose loss is not yet evidenced (only in Move and MoveClosed), ascending by node.
+    /// Former owners for which evidence is missing (only in Move and MoveClosed), sorted by node.
     pub pending: Vec<Pending>,
 }
 
@@ -428,16 +428,16 @@ pub struct Module {
     pub services: BTreeMap<(VirtualIp, Protocol, u16), Criterion>,
     /// Weights that were set; others have [`Weight::DEFAULT`].
     pub weights: BTreeMap<NodeId, Weight>,
-    /// How long connections may stay with their previous node after a planned change; `None`: nothing was said.
+    /// Drain timeout: how long connections may stay on their previous node after a planned change; `None` if not set.
     pub drain: Option<Span>,
-    /// What it was made from, where it was applied as a whole.
+    /// Its definition, if it was created by `module apply`.
     pub definition: Option<Definition>,
     /// One state per bucket.
     pub assignment: Vec<BucketState>,
 }
 
 impl Module {
-    /// One that serves nothing yet, with so many buckets.
+    /// A module without services.
     #[must_use]
     pub fn new(kind: ModuleKind, slot: u8, buckets: usize) -> Self {
         Self {
@@ -492,29 +492,30 @@ impl Module {
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Readiness {
-    /// It does not run: whoever owns buckets there loses them at once.
+    /// It is not running. The node loses its buckets immediately.
     Closed,
-    /// It runs, and is about to be stopped: its buckets go elsewhere, connections that are open may end.
+    /// It is draining before a stop: its buckets move to other nodes, and open connections may finish.
     Closing,
     /// It runs.
     Open,
 }
 
-/// What a module was made from.
+/// The stored definition of a module.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Definition {
-    /// The last ones, the newest at the end; never empty.
+    /// The latest revisions, oldest first; never empty.
     pub revisions: Vec<Revision>,
-    /// Index of the entry that brought the first of all its revisions: another module of its name has another.
+    /// The log index of its first revision, which distinguishes it from earlier modules with the same name.
     pub born: u64,
-    /// Where its application serves; nowhere else. `None`: it has none, and takes part wherever its node does.
+    /// The readiness of its application on each node; closed on all others. `None`: it has no application, and every active
+    /// node serves it.
     pub application: Option<BTreeMap<NodeId, Readiness>>,
 }
 
 /// One definition of a module.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Revision {
-    /// Index of the entry that brought it.
+    /// The index of its log entry.
     pub number: u64,
     /// Its files, packed; the core does not look into them.
     pub content: Arc<[u8]>,
@@ -529,7 +530,7 @@ pub struct Outline {
     pub services: Vec<(Service, Mode)>,
     /// Weights; others have [`Weight::DEFAULT`].
     pub weights: BTreeMap<NodeId, Weight>,
-    /// How long connections may stay; `None`: nothing is said.
+    /// Drain timeout; `None` if not set.
     pub drain: Option<Span>,
     /// Whether it has scripts.
     pub application: bool,

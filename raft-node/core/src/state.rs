@@ -27,17 +27,17 @@ pub struct ClusterState {
     pub generation: Generation,
     /// Number of the current assignment; the founding makes epoch 1.
     pub epoch: Epoch,
-    /// What all members can read.
+    /// The feature level, which all members support.
     pub level: FeatureLevel,
     /// Timing.
     pub profile: Profile,
     /// Key of the bucket hash.
     pub hash_key: HashKey,
-    /// Who grants leases.
+    /// The nodes that grant leases.
     pub electors: Electors,
     /// Members.
     pub nodes: BTreeMap<NodeId, Node>,
-    /// Servers that are kept free of clients.
+    /// Servers in maintenance.
     pub maintenance: BTreeMap<NodeId, Maintenance>,
     /// Planned restarts of daemons, with what longer leases they allow.
     pub restarts: Restarts,
@@ -46,12 +46,12 @@ pub struct ClusterState {
     /// Highest target epoch of a Move or Seal against each node. Those of former members stay: a machine that comes
     /// back with an old state must not be granted a lease for it.
     pub fences: BTreeMap<NodeId, Epoch>,
-    /// Longest lease that was ever allowed. It never shrinks: what a shorter one saves is a wait after an elector's
-    /// restart, what it would cost is a proof that every elector has seen the longer one end (L8).
+    /// The longest lease that was ever allowed. It never shrinks, because that would need proof that every elector has seen the
+    /// longer lease end (L8), and would only shorten the wait after an elector's restart.
     pub lease_bound: Span,
-    /// Removed services that some node may not know to be removed.
+    /// Removed services that some node may still serve.
     pub retired: BTreeMap<ServiceKey, Retired>,
-    /// What decides when two voters have lost each other; `None`: nothing does.
+    /// Decides which of two voters continues when they lose contact.
     pub tie_break: Option<TieBreak>,
     /// Buckets of a module; [`BUCKETS`] but in small models.
     pub buckets: usize,
@@ -66,13 +66,13 @@ pub struct Snapshot {
     pub last_applied: EntryId,
 }
 
-/// A removed service. Until every node that could accept for it is known not to, it cannot be added anew: with
-/// other owners or another criterion two nodes might accept the same flow.
+/// A removed service. It cannot be added again until every node is known to have stopped serving it, because with other owners
+/// or another criterion two nodes might accept the same flow.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Retired {
     /// Nodes that no Move has fenced since. The next Move names them among its losers.
     pub unfenced: BTreeSet<NodeId>,
-    /// Nodes that are fenced and not yet evidenced; ascending. The next Activate may carry the evidence.
+    /// Fenced nodes for which evidence is missing, sorted. The next Activate may carry the evidence.
     pub pending: Vec<Pending>,
 }
 
@@ -125,8 +125,8 @@ impl ClusterState {
         self.nodes.get(&node).map_or_else(|| format!("node {node}"), |n| n.name.clone())
     }
 
-    /// The member called `name`, whose own name has no capitals. One that came back under a new id may stand beside its former
-    /// self for a while.
+    /// The member called `name`, ignoring case. A node that has rejoined may be listed under two ids for a while; this returns
+    /// the newer one.
     #[must_use]
     pub fn node_named(&self, name: &str) -> Option<NodeId> {
         self.nodes.values().filter(|n| n.name.eq_ignore_ascii_case(name)).map(|n| n.id).max()
@@ -138,24 +138,24 @@ impl ClusterState {
         node.membership == Membership::Overruled && self.node_named(&node.name) != Some(node.id)
     }
 
-    /// Those who were overruled, and are not back yet.
+    /// The overruled nodes that have not rejoined yet.
     pub fn awaited(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values().filter(|n| n.membership == Membership::Overruled && !self.has_returned(n))
     }
 
-    /// Whether `node` is there for clients, as far as people decide that.
+    /// Whether `node` is an active member and not in maintenance.
     #[must_use]
     pub fn takes_part(&self, node: &Node) -> bool {
         node.membership == Membership::Member && !self.maintenance.contains_key(&node.id)
     }
 
-    /// Whether a server serves that started alone, and nobody has come back who would know of a later decision.
+    /// Whether a server started alone, and a node that might know of a later takeover has not returned yet.
     #[must_use]
     pub fn is_unsure(&self) -> bool {
         self.generation.lonely > 0 && self.awaited().next().is_some()
     }
 
-    /// Whether clients of `module` may be sent to `node`, as far as it does not depend on how the node is.
+    /// Whether clients of `module` may be sent to `node`, regardless of the node's health.
     #[must_use]
     pub fn may_serve(&self, node: &Node, module: &Module) -> bool {
         node.role == Role::Server

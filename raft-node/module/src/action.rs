@@ -1,4 +1,4 @@
-//! What happens to a module when something that is watched goes wrong.
+//! What happens to a module when a watched resource fails.
 
 use farm_core::life::Request;
 
@@ -12,9 +12,9 @@ pub enum Action {
     StopStart,
     /// The module is stopped.
     Stop,
-    /// The application is stopped, and started again when it is well again.
+    /// The application is stopped, and started again when the resource recovers.
     Wait,
-    /// It is only told.
+    /// The failure is only reported.
     NoAction,
 }
 
@@ -47,7 +47,7 @@ impl Action {
         }
     }
 
-    /// What is asked of the module's life; `None`: nothing.
+    /// The request to the module's state machine, if any.
     #[must_use]
     pub const fn request(self) -> Option<Request> {
         match self {

@@ -24,7 +24,7 @@ pub const CHECKS: usize = 64;
 const INTERVAL: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(24 * 3600);
 const TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(3600);
 const START: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(24 * 3600);
-/// Verdicts in a row.
+/// Consecutive results.
 const ROW: RangeInclusive<u32> = 1..=1000;
 /// Bytes of a compiled regular expression, as of processes.
 const REGEX_BYTES: usize = 1 << 20;
@@ -35,9 +35,9 @@ const LEASE: &str = "lease";
 struct Kind {
     /// Its key, also the first word of the resource's name ([`Probe::kind`]).
     key: &'static str,
-    /// Its text; `None`: it is none.
+    /// Parses its value; `None` if it is invalid.
     read: fn(&str) -> Option<Probe>,
-    /// What is said of a text that is none.
+    /// The message for an invalid value.
     wrong: &'static str,
     /// How to write it, with an example in quotes.
     remedy: &'static str,
@@ -124,7 +124,7 @@ pub struct Target {
     pub port: u16,
 }
 
-/// What is looked at.
+/// What a check tests.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Probe {
     /// A connection can be opened.
@@ -135,7 +135,7 @@ pub enum Probe {
         at: Target,
         /// Path and query.
         path: String,
-        /// Answers that are good.
+        /// The status codes that pass.
         status: RangeInclusiveStatus,
         /// The body matches this regular expression.
         body: Option<String>,
@@ -154,7 +154,7 @@ pub enum Probe {
     Lease,
 }
 
-/// First and last status of HTTP that is good.
+/// The first and last HTTP status code that pass.
 pub type RangeInclusiveStatus = (u16, u16);
 
 impl Probe {
@@ -173,7 +173,7 @@ impl Probe {
         }
     }
 
-    /// Whether it looks at the application itself, and not at what that depends on.
+    /// Whether it tests the application itself rather than a dependency.
     const fn is_own(&self) -> bool {
         match self {
             Self::Tcp(_) | Self::Http { .. } | Self::Program(_) => true,
@@ -187,19 +187,19 @@ impl Probe {
 pub struct Check {
     /// Its name in the module.
     pub name: String,
-    /// What is looked at.
+    /// What it tests.
     pub probe: Probe,
-    /// From the end of one look to the next.
+    /// The time from the end of one run to the start of the next.
     pub interval: Duration,
-    /// Longest look.
+    /// The timeout of one run.
     pub timeout: Duration,
-    /// How many looks in a row count.
+    /// How many consecutive results change its state.
     pub damping: Damping,
     /// When it is made.
     pub when: When,
     /// What happens when it goes down.
     pub action: Action,
-    /// So long after `start_both` nothing bad is said of what has not been good yet.
+    /// The grace period after `start_both`: failures are ignored until the check has passed once.
     pub start_within: Duration,
 }
 
@@ -230,7 +230,7 @@ pub(crate) fn read<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>) -> Vec<(Ch
 /// What a probe needs of the rest of the definition.
 pub(crate) fn fit(reader: &mut Reader<'_>, check: &Check, line: u32, definition: &Definition, files: &Files) {
     match &check.probe {
-        // While the application runs it is this node's.
+        // The virtual IP leads to this node only while the application runs.
         Probe::Tcp(at) | Probe::Http { at, .. } if check.when == When::Always => {
             let ip = at.host.parse::<IpAddr>().ok();
             if let Some(ip) = ip.filter(|ip| definition.services.iter().any(|(s, _)| s.vip.ip == *ip)) {
@@ -374,7 +374,7 @@ fn wrong<T>(
     None
 }
 
-/// The page at a URL, with any good answer.
+/// The page at a URL, with any 2xx status.
 fn page(url: &str) -> Option<Probe> {
     let uri: Uri = url.parse().ok().filter(|uri: &Uri| uri.scheme_str() == Some("http"))?;
     let at = authority(uri.authority()?, Some(80))?;

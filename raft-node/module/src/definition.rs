@@ -22,7 +22,7 @@ use crate::tree::{self, BIN};
 /// The scripts in `bin/` that Farm calls; all others are helpers of these.
 pub const CALLED: [&str; 5] = ["prestart", "start_both", "stop_both", "poststop", "transition"];
 
-/// Restarts are counted over a day when nothing is said.
+/// By default, restarts are counted over a day.
 const LOOP_INTERVAL: Span = Span::seconds(24 * 3600);
 
 /// What a node does with a module when it boots.
@@ -75,9 +75,9 @@ pub struct Definition {
     pub boot: Boot,
     /// Restarts within [`Self::loop_interval`] after which a node gives up.
     pub maxloop: u32,
-    /// The time in which restarts are counted; zero: since ever.
+    /// The period in which restarts are counted; zero means no limit.
     pub loop_interval: Span,
-    /// How long connections may stay after a planned change; `None`: nothing was said.
+    /// The drain timeout after a planned change; `None` if not set.
     pub drain: Option<Span>,
     /// Variables of the scripts, besides those of Farm.
     pub env: BTreeMap<String, String>,
@@ -89,9 +89,9 @@ pub struct Definition {
     pub weights: BTreeMap<String, Weight>,
     /// Processes that are watched.
     pub processes: Vec<Process>,
-    /// What else is looked at.
+    /// Health checks.
     pub checks: Vec<Check>,
-    /// What follows from how all that is, besides each one's own action.
+    /// Rules over processes and checks, in addition to their own actions.
     pub rules: Vec<Rule>,
     /// The files, `module.toml` among them.
     pub files: Files,
@@ -114,7 +114,7 @@ impl Definition {
         found.or(Some(definition))
     }
 
-    /// A module that says nothing.
+    /// A module with default settings.
     pub(crate) fn empty(name: &str, kind: ModuleKind) -> Self {
         Self {
             name: ModuleName(name.into()),
@@ -181,7 +181,7 @@ fn text(files: &Files, found: &mut Findings) -> Option<String> {
         found.file(SETTINGS, "the file is missing", "create it with at least: kind = \"farm\"");
         return None;
     };
-    // A longer one is found with the other files.
+    // A file that is too long is reported by the check of all files.
     let bytes = Some(&file.bytes).filter(|bytes| bytes.len() <= FILE_BYTES)?;
     if let Some(line) = unreadable_line(bytes) {
         let line = u32::try_from(line).unwrap_or(u32::MAX);

@@ -14,7 +14,7 @@ use crate::process::{Process, Scope, What};
 use crate::rule::Rule;
 use crate::units::size_text;
 
-/// When a change counts.
+/// When a change takes effect.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Effect {
     /// At once, while the application keeps running.
@@ -30,7 +30,7 @@ pub enum Effect {
 pub struct Change {
     /// What changes.
     pub text: String,
-    /// When it counts.
+    /// When it takes effect.
     pub effect: Effect,
 }
 

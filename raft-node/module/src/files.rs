@@ -1,4 +1,4 @@
-//! The files of a module, and the one piece that they travel in.
+//! The files of a module, and their packed form.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::tree::odd;
 
-/// Files of a module: one directory that a person still overlooks.
+/// Files of a module: few enough for a person to review.
 pub const FILES: usize = 64;
 /// Bytes of one file: scripts and configuration, not the application itself.
 pub const FILE_BYTES: usize = 256 * 1024;
@@ -63,10 +63,10 @@ impl Files {
         self.0.values().map(|file| file.bytes.len()).sum()
     }
 
-    /// One piece; the same bytes for the same files.
+    /// Packs the files. The same files give the same bytes.
     ///
     /// # Panics
-    /// Never: memory takes what is written.
+    /// Never, because writing to memory cannot fail.
     #[must_use]
     pub fn pack(&self) -> Vec<u8> {
         let packed = self.0.iter().map(|(path, file)| Packed(path, &file.bytes, file.executable));
@@ -74,7 +74,7 @@ impl Files {
         postcard::to_extend(&list, vec![LAYOUT]).expect("a vector takes what is written")
     }
 
-    /// The files of one piece.
+    /// Unpacks the files.
     ///
     /// # Errors
     /// [`Damaged`], for whatever [`Files::pack`] does not make of files within the limits.

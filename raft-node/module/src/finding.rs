@@ -6,7 +6,7 @@ use core::fmt;
 pub(crate) const SETTINGS: &str = "module.toml";
 /// The module as a whole.
 pub(crate) const WHOLE: &str = ".";
-/// Findings that are told at once. Nobody reads more, and a hostile file could make millions.
+/// The most findings that are reported, because a hostile file could cause millions.
 const MOST: usize = 100;
 
 /// One thing that is wrong with a module, where, and what to do about it.
@@ -16,7 +16,7 @@ pub struct Finding {
     pub file: String,
     /// Line of the file, from 1; `None` when it is about the whole file.
     pub line: Option<u32>,
-    /// What is so.
+    /// What is wrong.
     pub fact: String,
     /// What to do.
     pub remedy: String,

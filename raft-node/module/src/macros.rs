@@ -47,7 +47,7 @@ fn unknown(name: &str, macros: &BTreeMap<String, String>) -> Wrong {
     (format!("%{name}% is not a macro of this module ({known})"), remedy)
 }
 
-/// Whether a macro or a variable may be called so: `A-Z 0-9 _`, no digit first.
+/// Whether this is a valid name for a macro or a variable: `A-Z 0-9 _`, no digit first.
 pub(crate) fn is_name(name: &str) -> bool {
     let legal = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
     name.len() <= 63

@@ -45,11 +45,11 @@ pub struct Process {
     pub name: String,
     /// What is looked for.
     pub what: What,
-    /// Fewer are too few.
+    /// The minimum number of instances.
     pub at_least: u32,
-    /// More are too many.
+    /// The maximum number of instances.
     pub at_most: Option<u32>,
-    /// What happens then.
+    /// What happens if the number is out of range.
     pub action: Action,
 }
 

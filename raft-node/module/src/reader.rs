@@ -22,7 +22,7 @@ pub(crate) struct At<T> {
 
 /// A table whose keys are taken one by one; what is left over is unknown.
 pub(crate) struct Table<'t> {
-    /// How its keys are named before the operator: empty, `[env]`, `[[vip]]`.
+    /// The prefix of its keys in messages: empty, `[env]`, `[[vip]]`.
     head: String,
     /// Where it begins.
     pub(crate) line: u32,
@@ -30,7 +30,7 @@ pub(crate) struct Table<'t> {
     known: Vec<&'static str>,
 }
 
-/// A value, and how it is named before the operator.
+/// A value, with its name for messages.
 struct Value<'t> {
     key: String,
     line: u32,
@@ -72,7 +72,7 @@ pub(crate) struct Reader<'t> {
 }
 
 impl<'t> Reader<'t> {
-    /// The whole text as a table; `None` when it is no TOML, which is then found.
+    /// The whole text as a table. Reports an error and returns `None` if it is not valid TOML.
     pub(crate) fn open(text: &'t str, found: &'t mut Findings) -> (Self, Option<Table<'t>>) {
         let ends = text.match_indices('\n').map(|(at, _)| at).collect();
         let reader = Self { text, ends, macros: BTreeMap::new(), found };
@@ -91,7 +91,7 @@ impl<'t> Reader<'t> {
         u32::try_from(before + 1).unwrap_or(u32::MAX)
     }
 
-    /// What is left of a table is unknown.
+    /// Reports the remaining keys of a table as unknown.
     pub(crate) fn finish(&mut self, table: Table<'t>) {
         for key in table.entries.keys() {
             let line = self.line_of(key.span().start);
@@ -117,7 +117,7 @@ impl<'t> Reader<'t> {
         None
     }
 
-    /// Finds that `key` is missing; asked before it is taken.
+    /// Reports an error if `key` is missing. Call it before the key is taken.
     pub(crate) fn need(&mut self, table: &Table<'t>, key: &str, example: &str) {
         if !table.contains(key) {
             let fact = format!("{} is missing", table.named(key));
@@ -206,7 +206,7 @@ impl<'t> Reader<'t> {
         Some(At { value: text, line: value.line })
     }
 
-    /// A length of time.
+    /// A duration.
     pub(crate) fn duration(
         &mut self,
         table: &mut Table<'t>,

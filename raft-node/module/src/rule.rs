@@ -1,4 +1,4 @@
-//! `[[rule]]`: what the checks by themselves cannot say.
+//! `[[rule]]`: conditions that combine several resources.
 //!
 //! ```text
 //! condition = all-of { "or" all-of }
@@ -22,11 +22,11 @@ use crate::action::Action;
 use crate::process::check_name;
 use crate::reader::{At, Reader, Table};
 
-/// Rules of a module: what a person still overlooks.
+/// Rules of a module: few enough for a person to review.
 pub const RULES: usize = 64;
 /// Bytes of a condition.
 const CONDITION_BYTES: usize = 1024;
-/// Parentheses within each other: more than anybody reads, and less than the stack of a thread holds.
+/// Nesting depth of parentheses: enough for any readable rule, and safe for the stack.
 const DEPTH: usize = 16;
 
 /// A rule of a definition.
@@ -36,9 +36,9 @@ pub struct Rule {
     pub name: String,
     /// The condition as it is written.
     pub text: String,
-    /// And as it is meant.
+    /// The parsed condition.
     pub condition: Condition,
-    /// What happens when it comes to hold.
+    /// What happens when the condition becomes true.
     pub action: Action,
 }
 
@@ -117,7 +117,7 @@ fn understood(reader: &mut Reader<'_>, text: &At<String>, resources: &BTreeSet<S
 /// The condition that a text means.
 ///
 /// # Errors
-/// Where it is not understood, in characters, and what is wanted there.
+/// The position of the syntax error, in characters, and what was expected there.
 pub(crate) fn parse(text: &str) -> Result<Condition, (usize, String)> {
     if text.len() > CONDITION_BYTES {
         return Err((CONDITION_BYTES, format!("an end, after {CONDITION_BYTES} bytes at most,")));

@@ -17,9 +17,9 @@ use crate::reader::{Reader, Table};
 use crate::rule;
 use crate::traffic;
 
-/// Macros, and variables, of a module: what a person still overlooks. More belongs into a file.
+/// Macros, and variables, of a module: few enough for a person to review. More belong in a file.
 const NAMES: usize = 64;
-/// Longest length of time: a year. What is longer is a mistake.
+/// The longest duration: a year. A longer one is a mistake.
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Time limits of scripts: at least a second, and at most a day.
 const SCRIPT: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(24 * 3600);

@@ -1,4 +1,4 @@
-//! Which files of a module a shell reads, and that they are as it reads them; and Python scripts.
+//! Finds the shell and Python scripts of a module, and normalizes their encoding.
 
 use std::collections::BTreeMap;
 

@@ -20,18 +20,18 @@ pub fn text(bytes: &[u8]) -> String {
     text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text)
 }
 
-/// How UTF-16 is read, where it is that.
+/// The decoder for the text, if it is UTF-16.
 fn unit(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     match bytes {
-        // No text has zeros: one beside a letter is half of it.
+        // Text contains no NUL, so a zero byte beside a letter is half of a UTF-16 unit.
         [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => Some(u16::from_le_bytes),
         [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => Some(u16::from_be_bytes),
         _ => None,
     }
 }
 
-/// The first line of a TOML text, from 1, of which nobody can tell the code page: words of Windows-1252 have no three letters
-/// in a row that ASCII lacks. What comments say does not matter.
+/// The first line of a TOML text, from 1, whose code page is unknown. Words in Windows-1252 do not have three non-ASCII letters
+/// in a row. Comments are ignored.
 #[must_use]
 pub fn unreadable_line(bytes: &[u8]) -> Option<usize> {
     let is_foreign = |line: &[u8]| {
@@ -47,7 +47,7 @@ fn windows(byte: &u8) -> char {
     special.unwrap_or(char::from(*byte))
 }
 
-/// What readers of TOML say, and what that means to somebody who has never heard of floats and sequences.
+/// Messages of the TOML parser, and their wording for readers who are not programmers.
 const WORDS: [(&str, &str); 5] = [
     ("invalid float, expected `nan`", "a text needs quotation marks"),
     ("invalid float, expected nothing", "a text needs quotation marks"),

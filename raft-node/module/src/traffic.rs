@@ -85,7 +85,7 @@ fn read_address<'t>(
     }
 }
 
-/// The VLAN if one is named; an error when it is none.
+/// The VLAN, if one is given; an error if it is invalid.
 fn read_vlan<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>, head: &str) -> Result<Option<Vlan>, ()> {
     let named = table.contains("vlan");
     let Some(text) = reader.word(table, "vlan") else { return if named { Err(()) } else { Ok(None) } };

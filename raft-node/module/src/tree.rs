@@ -1,4 +1,4 @@
-//! Whether the files themselves are good: paths, sizes, scripts.
+//! Validates the files of a module: paths, sizes, scripts.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::finding::{Findings, WHOLE};
 /// Where the scripts are.
 pub(crate) const BIN: &str = "bin/";
 
-/// Why `path` is none that a module may have.
+/// Why `path` is not allowed in a module.
 pub(crate) fn odd(files: &Files, path: &str) -> Option<String> {
     let legal = |c: char| c.is_ascii_alphanumeric() || "._+@-/".contains(c);
     if path.is_empty() || path.len() > PATH_BYTES {
@@ -73,7 +73,7 @@ pub(crate) fn check_scripts(files: &Files, watches: Option<&str>, found: &mut Fi
                 Some(_) | None => "bin/ has scripts for".into(),
             };
             let fact = format!("the script is missing, but {why} an application");
-            // Windows hides endings, and does not tell capitals.
+            // Windows hides file extensions and ignores case.
             let begins =
                 |script: &str| script.split('.').next().is_some_and(|n| n.eq_ignore_ascii_case(name));
             let similar = scripts.keys().find(|script| begins(script));

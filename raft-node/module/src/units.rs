@@ -1,8 +1,8 @@
-//! Lengths of time and sizes, always with a unit.
+//! Durations and sizes, always with a unit.
 
 use core::time::Duration;
 
-/// Why a text is none.
+/// Why a text is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NoAmount {
     /// Only a number.
@@ -15,7 +15,7 @@ fn only_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit() || b == b'.')
 }
 
-/// `5m`, `1h 30m`, `0s`, also in capitals: `5M` is no five months.
+/// `5m`, `1h 30m`, `0s`, also in capitals: `5M` means five minutes, not five months.
 pub(crate) fn duration(text: &str) -> Result<Duration, NoAmount> {
     if only_digits(text.trim()) {
         return Err(NoAmount::Unit);

@@ -110,7 +110,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Electors that have only the log believe what the entry says; it must be neither more nor less than the truth.
+    /// The entry must name exactly the losers, because electors that have not applied the log rely on it.
     fn check_losers(&self, losers: &[NodeId], transfers: &[Transfer]) -> Result<(), Problem> {
         let named: BTreeSet<NodeId> = losers.iter().copied().collect();
         let lose = batch_losers(&self.modules, transfers);

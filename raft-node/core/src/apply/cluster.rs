@@ -17,7 +17,7 @@ pub(super) struct Founding<'a> {
     pub name: &'a str,
     pub hash_key: HashKey,
     pub nonce: u64,
-    /// Of the command: the level of the founder's build.
+    /// The level of the command, which is the level that the founder supports.
     pub level: FeatureLevel,
 }
 

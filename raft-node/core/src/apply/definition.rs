@@ -12,7 +12,7 @@ use crate::model::{Definition, Mode, Module, ModuleName, Outline, Readiness, Rev
 use crate::state::ClusterState;
 
 impl ClusterState {
-    /// All of it, or nothing: it is tried on a copy.
+    /// Atomic: the changes are made on a copy first.
     pub(super) fn module_apply(
         &mut self,
         name: &ModuleName,
@@ -37,7 +37,7 @@ impl ClusterState {
         let module = next.modules.get_mut(name).ok_or_else(|| unknown_module(name))?;
         module.weights.clone_from(&outline.weights);
         module.drain = outline.drain;
-        // A client that did not get the answer asks again.
+        // A client that did not get the answer may retry.
         if newest(module).is_none_or(|revision| revision.content != *content) {
             define(module, outline, Revision { number, content: content.clone() });
             events.push(Event {
@@ -63,7 +63,7 @@ impl ClusterState {
         })
     }
 
-    /// What runs would be stopped by nothing.
+    /// A running application needs its scripts, because only they can stop it.
     fn check_scripts_stay(&self, name: &ModuleName, outline: &Outline) -> Result<(), Problem> {
         let runs = self.modules.get(name).is_some_and(runs);
         ensure(outline.application || !runs, || {
@@ -86,8 +86,8 @@ impl ClusterState {
         }
     }
 
-    /// New services come, then those that are no longer named go: a virtual IP whose only service becomes another one
-    /// stays. What is in both is not touched.
+    /// Adds the new services before it removes the old ones, so that a virtual IP stays if its only service is replaced.
+    /// Services in both definitions are not touched.
     fn change_services(
         &mut self,
         name: &ModuleName,
@@ -151,13 +151,13 @@ fn runs(module: &Module) -> bool {
     application.is_some_and(|on| on.values().any(|readiness| *readiness != Readiness::Closed))
 }
 
-/// Nodes carry the two kinds out by different means: one does not become the other.
+/// The kind cannot change, because nodes run each kind in a different way.
 pub(super) fn kind_conflict(name: &ModuleName) -> Problem {
     let fact = format!("the kind of {name} cannot change: remove the module, then apply it again");
     Problem::new("kind_conflict", fact, format!("farmctl module remove {name}"))
 }
 
-/// Nodes would for a moment hash, or deliver, by two rules: it has to go before it comes back.
+/// Criterion and mode cannot change in place, because nodes would briefly hash or deliver by different rules.
 fn check_unchanged(name: &ModuleName, module: &Module, service: &Service, mode: Mode) -> Result<(), Problem> {
     let at = service.vip.at(service.port);
     let cure = || format!("farmctl module apply {name}");

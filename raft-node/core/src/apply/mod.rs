@@ -20,11 +20,12 @@ use crate::event::{Event, Kind};
 use crate::id::{EntryId, Epoch, FeatureLevel, NodeId};
 use crate::state::ClusterState;
 
-/// What this build knows. A command above it ends its part in the cluster until it is upgraded.
+/// The highest feature level that this build supports. After a command above it, the node cannot take part until it is
+/// upgraded.
 pub const LEVEL: FeatureLevel = FeatureLevel(2);
 
-/// The log holds a command that this build does not know. The state is unchanged and from here on not the
-/// cluster's: stop applying and close.
+/// The log holds a command that this build does not support. The state is unchanged and now out of date: the node must stop
+/// applying the log and stop accepting clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the log needs feature level {needs}, but this version supports {knows}; upgrade farmd on this node")]
 pub struct UnknownLevel {
@@ -34,7 +35,7 @@ pub struct UnknownLevel {
     pub knows: FeatureLevel,
 }
 
-/// What applying a command came to.
+/// The result of applying a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outcome {
     /// The change, or why there is none.
@@ -74,7 +75,7 @@ fn happened(kind: Kind) -> Done {
     Ok((vec![Event { kind, cause: None }], None))
 }
 
-/// Holds when `condition`, else refuses.
+/// Refuses unless `condition` is true.
 fn ensure(condition: bool, refusal: impl FnOnce() -> Problem) -> Result<(), Problem> {
     if condition { Ok(()) } else { Err(refusal()) }
 }

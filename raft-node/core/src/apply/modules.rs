@@ -78,7 +78,8 @@ impl ClusterState {
         self.remove_service(name, service)
     }
 
-    /// What a definition says is changed by another one, or the next that is applied would undo it.
+    /// The services of a defined module change only through its definition, because the next `module apply` would undo any
+    /// other change.
     fn check_undefined(&self, name: &ModuleName) -> Result<(), Problem> {
         let defined = self.modules.get(name).is_some_and(|m| m.definition.is_some());
         ensure(!defined, || {

@@ -80,7 +80,7 @@ impl ClusterState {
         let doubted = self.is_unsure() && node.membership == Membership::Overruled;
         let follows = |n: &Node| n.membership == Membership::Member && n.id != self.generation.survivor;
         ensure(!doubted || !self.nodes.values().any(follows), || {
-            // They would take the one that began the new generation for a stranger, or it them.
+            // Those nodes and the node that starts the new generation would reject each other.
             let fact = format!(
                 "{name} may have changed the cluster while this server served alone, and other nodes have joined this one since: stop farmd here, and recover this server"
             );
@@ -88,7 +88,7 @@ impl ClusterState {
         })?;
         self.nodes.entry(id).and_modify(|n| n.membership = Membership::Leaving);
         if doubted && !self.is_unsure() {
-            // People say that it is over, whatever it was.
+            // By removing the node, the operator discards any decision that it made.
             let Generation { survivor, nonce, .. } = self.generation;
             self.generation = self.generation.next(Decided::People, survivor, nonce);
         }
@@ -108,7 +108,7 @@ impl ClusterState {
         happened(Kind::NodeRemoved { node: id, name })
     }
 
-    /// Nothing is said about the node any more.
+    /// Removes the node and its settings.
     pub(super) fn forget(&mut self, id: NodeId) {
         self.nodes.remove(&id);
         self.maintenance.remove(&id);
@@ -120,7 +120,7 @@ impl ClusterState {
         }
     }
 
-    /// That it neither owns, drains nor waits for evidence, nor grants.
+    /// Checks that the node owns and drains no buckets, waits for no evidence, and is not an elector.
     pub(super) fn ensure_free(&self, id: NodeId) -> Result<(), Problem> {
         self.ensure_no_elector(id)?;
         let name = self.name_of(id);
@@ -175,7 +175,7 @@ impl ClusterState {
         happened(kind(name))
     }
 
-    /// What must hold of a member beside all others.
+    /// Validates a member, alone and against the other members.
     pub(super) fn check_node(&self, node: &Node) -> Result<(), Problem> {
         check_name("node", &node.name)?;
         if !node.room.is_empty() {
@@ -211,7 +211,7 @@ impl ClusterState {
     }
 }
 
-/// Whether `node` is the former self of a newcomer called `name`.
+/// Whether `node` is the previous membership of a joining node called `name`.
 pub(super) fn is_former(node: &Node, name: &str) -> bool {
     node.membership == Membership::Overruled && node.name == name
 }

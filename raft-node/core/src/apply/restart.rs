@@ -20,7 +20,7 @@ impl ClusterState {
             let fact = format!("without {name}, no node could renew its lease: all nodes need longer leases");
             Problem::new("lease_for_all", fact, cure())
         })?;
-        // One that is over but not forgotten does not stand in the way of the next: the longer leases are the same.
+        // A restart that has ended but is still recorded does not block the next one, because the longer leases are the same.
         if let Some(other) = self.restarts.iter().find(|(_, r)| r.over.is_none()).map(|(id, _)| *id) {
             let fact = format!("the daemon of {} is being restarted", self.name_of(other));
             return Err(Problem::new("restart_open", fact, "farmctl watch"));
@@ -49,7 +49,7 @@ impl ClusterState {
         Ok((Vec::new(), None))
     }
 
-    /// Whether the electors other than `id` are too few to grant anybody a lease.
+    /// Whether the electors other than `id` are too few to grant a lease.
     #[must_use]
     pub fn needs_everybody(&self, id: NodeId) -> bool {
         !self.electors.majority(|elector| elector != id)

@@ -1,4 +1,4 @@
-//! A new cluster from what was kept of another one: its configuration without its members.
+//! Creates a new cluster from a backup, with the old configuration but without the old members.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use crate::model::{BucketState, Membership, Node, Role};
 use crate::restart::Restarts;
 use crate::state::ClusterState;
 
-/// What the new cluster does not have from the old one.
+/// The values that do not come from the backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Anew {
-    /// Its identity: a member of the old one that is still somewhere is a stranger.
+    /// A new identity, so that surviving members of the old cluster are rejected.
     pub cluster: ClusterId,
     /// Tells its first generation from others.
     pub nonce: u64,
@@ -29,7 +29,7 @@ impl ClusterState {
     /// an owner, and applications wait to be started.
     ///
     /// # Errors
-    /// What the cluster would refuse of its founder; `old_version` where this build does not know all of the state.
+    /// The founder is invalid, or this version does not support the whole state (`old_version`).
     pub fn founded_anew(&self, anew: Anew) -> Result<Self, Problem> {
         let Anew { cluster, nonce, founder } = anew;
         let mut state = Self { cluster, ..self.clone() };

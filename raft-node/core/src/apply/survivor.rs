@@ -12,7 +12,7 @@ use crate::model::{Membership, Node};
 use crate::state::ClusterState;
 
 impl ClusterState {
-    /// The survivor alone votes and grants from now on. What it granted to the others before, its own elector knows.
+    /// From now on only the survivor votes and grants leases. Its own elector knows the earlier grants to other nodes.
     pub(super) fn take_over(&mut self, generation: Generation, overruled: &[NodeId]) -> Done {
         let survivor = self.member(generation.survivor)?;
         let name = survivor.name.clone();
@@ -36,10 +36,11 @@ impl ClusterState {
         happened(Kind::TakenOver { name, overruled, generation: generation.number })
     }
 
-    /// What people change while one server serves that started alone would be lost if the other one had taken over before.
+    /// Refuses changes while a server that started alone is serving, because they would be lost if the peer had taken over
+    /// earlier.
     ///
     /// # Errors
-    /// `served_alone`: it is so now.
+    /// `served_alone`.
     pub fn refuse_if_unsure(&self) -> Result<(), Problem> {
         ensure(!self.is_unsure(), || {
             let fact = "this server started without the other server: settings cannot be changed until the other one is back or has been removed";
@@ -72,7 +73,7 @@ impl ClusterState {
         Ok(Some(id))
     }
 
-    /// What people had said of `former` holds for `id`. Its applications have to be started there.
+    /// Gives `id` the settings of `former`. Its applications have to be started again.
     pub(super) fn succeed(&mut self, former: NodeId, id: NodeId) {
         if let Some(maintenance) = self.maintenance.remove(&former) {
             self.maintenance.insert(id, maintenance);

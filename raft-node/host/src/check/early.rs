@@ -1,6 +1,6 @@
-//! Servers that answer before they have read what they are asked, and close: scripts behind inetd do. Their answer may be
-//! there before the request is sent, and what they leave unread turns their farewell into a RST, which also meets the
-//! request where that comes later. To the client on this stream they behave like any other server.
+//! Supports servers that respond and close without reading the request, such as scripts behind inetd. Their response may arrive
+//! before the request is sent. Unread data makes them close with a RST, which may also fail the write of the request. This
+//! stream hides both from the HTTP client.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -9,11 +9,11 @@ use std::task::{Context, Poll, Waker, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Nothing is heard before something was said, and a connection that is broken off has merely ended.
+/// Delays reads until the first write, and treats a reset as the end of the stream.
 pub(super) struct Early {
     stream: TcpStream,
     spoken: bool,
-    /// Who listened before anything was said.
+    /// The task that tried to read before the first write.
     listener: Option<Waker>,
 }
 
@@ -52,7 +52,7 @@ impl AsyncWrite for Early {
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
-    /// Who has gone needs no farewell.
+    /// A connection that the peer has closed needs no shutdown.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context) -> Poll<io::Result<()>> {
         let _ = ready!(Pin::new(&mut self.stream).poll_shutdown(cx));
         Poll::Ready(Ok(()))

@@ -1,4 +1,4 @@
-//! Which program has a port: mostly the answer to why another one does not start.
+//! Finds the program that listens on a port, which often explains why another program fails to start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
@@ -38,7 +38,7 @@ impl Display for Holder {
 }
 
 /// The first program outside of the control group `own` that listens on one of these TCP ports, in the network namespace of
-/// the calling thread. Reads the descriptors of all processes: for starts and failures, not for again and again.
+/// the calling thread. Reads the descriptors of all processes, so it is too slow for periodic use.
 #[must_use]
 pub fn holder(ports: &[u16], own: &Path) -> Option<Holder> {
     let own = Cgroup::at(own).processes().unwrap_or_default();
@@ -88,7 +88,7 @@ fn processes() -> impl Iterator<Item = u32> {
     pids.into_iter()
 }
 
-/// Where it listens; a process that has ended meanwhile does nowhere.
+/// The address on which it listens; `None` if the process has ended.
 fn has_one(pid: u32, sockets: &BTreeMap<String, SocketAddr>) -> Option<SocketAddr> {
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
     let mut targets = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok());

@@ -17,17 +17,17 @@ use super::{Found, Limit, Target, bad, tcp, unknown};
 
 /// Status line and fields of an answer; servers mostly send less than 1 KiB.
 const HEAD_BYTES: usize = 64 << 10;
-/// Of a body. A page that says how a service is, is small.
+/// The limit for a body. Health pages are small.
 const BODY_BYTES: usize = 1 << 20;
 
-/// What to ask for and what should come.
+/// The request and the expected response.
 #[derive(Clone, Debug)]
 pub struct Page<'a> {
     /// The field `Host`; the target where it is empty.
     pub host: &'a str,
     /// Path and query, with the `/` it begins with.
     pub path: &'a str,
-    /// These answers are good.
+    /// The status codes that pass.
     pub status: RangeInclusive<u16>,
     /// Must be found in the body: all of it, or its first MiB.
     pub body: Option<&'a Regex>,
@@ -46,7 +46,7 @@ pub(super) async fn check(to: &Target, wanted: &Page<'_>, limit: Limit) -> Found
         client.allow_obsolete_multiline_headers_in_responses(true).ignore_invalid_headers_in_responses(true);
         let (sender, connection) =
             client.handshake(TokioIo::new(Early::new(stream))).await.or_else(|e| bad(broken(&asked, &e)))?;
-        // The connection moves what the exchange waits for. Once it has ended all of it has come.
+        // The connection future drives the exchange. When it ends, all data has arrived.
         match select(Box::pin(converse(sender, request, wanted, &asked)), Box::pin(connection)).await {
             Either::Left((found, _)) => found,
             Either::Right((_, exchange)) => exchange.await,
@@ -79,7 +79,7 @@ async fn converse(
     }
 }
 
-/// Looked through when it is complete: a pattern may ask for its end.
+/// The body is searched only when it is complete, because a pattern may match its end.
 async fn body(mut response: Response<Incoming>, pattern: &Regex, asked: &str) -> Found {
     let mut body = Vec::new();
     while let Some(frame) = response.frame().await {

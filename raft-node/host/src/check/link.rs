@@ -65,7 +65,7 @@ impl Host {
         }
     }
 
-    /// Where to ask for an address that `held` says where it is.
+    /// The link on which to probe for the address `held`.
     fn asked(&self, held: &Configured, on: &AskOn) -> Found<&LinkInfo> {
         let ip = held.ip;
         match on {

@@ -1,7 +1,7 @@
-//! Single checks: one question each, asked once within a time limit. How often, and what follows, is the caller's.
+//! Health checks. Each function runs one check once, with a timeout. The caller decides on intervals and actions.
 //!
-//! They must be called within a tokio runtime. Each acts in the network namespace of the thread that first polls it. Where its future is dropped it leaves nothing
-//! running.
+//! They need a tokio runtime. Each runs in the network namespace of the thread that first polls it. Dropping its future stops
+//! everything that it started.
 
 mod early;
 mod holder;
@@ -28,12 +28,11 @@ pub use program::Program;
 /// What a check found. The text is one sentence for an operator: what was asked, and what came instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// All is as it should be.
+    /// The check passed.
     Good,
-    /// It is not.
+    /// The check failed.
     Bad(String),
-    /// The check itself could not be made: no descriptor is left, something is forbidden. Says nothing about what was to
-    /// be checked.
+    /// The check could not run, for example for lack of descriptors or permissions. This says nothing about its target.
     Unknown(String),
 }
 
@@ -56,7 +55,7 @@ pub enum Host {
 }
 
 impl From<&str> for Host {
-    /// What is no address is a name.
+    /// Any text that is not an IP address is a host name.
     fn from(text: &str) -> Self {
         text.parse().map_or_else(|_| Self::Name(text.into()), Self::Address)
     }
@@ -103,7 +102,7 @@ pub async fn address(ip: IpAddr, unique: Option<&AskOn>, limit: Duration) -> Fin
     finding(link::address(ip, unique, Limit::new(limit)).await)
 }
 
-/// Whether a program says so.
+/// Whether a program exits with code 0.
 pub async fn program(program: &Program, limit: Duration) -> Finding {
     finding(program.check(Limit::new(limit)).await)
 }
@@ -123,7 +122,7 @@ fn unknown<T>(text: impl Into<String>) -> Found<T> {
     Err(Finding::Unknown(text.into()))
 }
 
-/// How long a check may take, and when that is over. Shown as the time it may take.
+/// The timeout of a check and its deadline. Displayed as the timeout.
 #[derive(Clone, Copy)]
 struct Limit {
     length: Duration,
@@ -131,7 +130,7 @@ struct Limit {
 }
 
 impl Limit {
-    /// No caller waits longer; an [`Instant`] has an end.
+    /// An upper bound that keeps an [`Instant`] from overflowing.
     const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
 
     fn new(length: Duration) -> Self {
@@ -154,7 +153,7 @@ impl Limit {
         }
     }
 
-    /// What comes of `work`, or `late` where that takes too long.
+    /// The result of `work`, or `late` if it times out.
     async fn of<T>(&self, work: impl Future<Output = Found<T>>, late: impl FnOnce() -> String) -> Found<T> {
         match timeout_at(self.ends, work).await {
             Ok(found) => found,
@@ -169,14 +168,14 @@ impl Display for Limit {
     }
 }
 
-/// What it means that the connection to `whom` failed. An error of the network is a result; an error of this host, such as a
-/// lack of descriptors or its own filter, is not.
-fn unreachable(whom: impl Display, error: &io::Error) -> Finding {
+/// Classifies a failed connection to `peer`. A network error fails the check. A local error, such as a lack of descriptors or
+/// this host's firewall, makes the result unknown.
+fn unreachable(peer: impl Display, error: &io::Error) -> Finding {
     let why = words(error);
     match errno(error) {
-        Some(Errno::ECONNREFUSED) => Finding::Bad(format!("{whom} refused the connection")),
+        Some(Errno::ECONNREFUSED) => Finding::Bad(format!("{peer} refused the connection")),
         Some(Errno::ECONNRESET | Errno::EPIPE | Errno::ECONNABORTED) => {
-            Finding::Bad(format!("{whom} reset the connection"))
+            Finding::Bad(format!("{peer} reset the connection"))
         }
         // As the kernel passes on ICMP errors (`icmp_err_convert`, `tab_unreach` of IPv6), and says itself of routes.
         Some(
@@ -189,8 +188,8 @@ fn unreachable(whom: impl Display, error: &io::Error) -> Finding {
             | Errno::EPROTO
             | Errno::EACCES
             | Errno::ETIMEDOUT,
-        ) => Finding::Bad(format!("{whom} cannot be reached: {why}")),
-        _ => Finding::Unknown(format!("{whom} cannot be checked: {why}")),
+        ) => Finding::Bad(format!("{peer} cannot be reached: {why}")),
+        _ => Finding::Unknown(format!("{peer} cannot be checked: {why}")),
     }
 }
 
@@ -198,7 +197,7 @@ fn errno(error: &io::Error) -> Option<Errno> {
     error.raw_os_error().map(Errno::from_raw)
 }
 
-/// As the manual words it, without the number.
+/// The error message, without its number.
 fn words(error: &io::Error) -> String {
     errno(error).map_or_else(|| error.to_string(), |errno| errno.desc().to_owned())
 }
@@ -220,7 +219,7 @@ mod tests {
         assert_eq!(found(Errno::EHOSTUNREACH), Finding::Bad(away.into()));
     }
 
-    /// A silent first address leaves time for the second.
+    /// An unreachable first address leaves time for the second.
     #[test]
     fn time_is_shared_out_among_those_that_are_left() {
         let limit = Limit::new(Duration::from_secs(3));

@@ -1,5 +1,5 @@
-//! Looks names up as the C library does, in a process of its own: that call blocks for as long as name servers are
-//! silent, and only a process can be ended meanwhile.
+//! Resolves names through the C library in a separate process, because the call blocks while name servers do not respond, and
+//! only a process can be killed.
 
 use std::net::IpAddr;
 use std::process::{Output, Stdio};
@@ -34,7 +34,7 @@ async fn lookup_by(mut command: Command, name: &str, limit: Limit) -> Found<Vec<
 fn read(name: &str, output: &Output) -> Found<Vec<IpAddr>> {
     let mut addresses = Vec::new();
     for line in String::from_utf8_lossy(&output.stdout).lines() {
-        // A link-local address with its interface is none that can be used without.
+        // A link-local address cannot be used without its interface.
         if let Some(ip) = line.split_whitespace().next().and_then(|ip| ip.parse().ok())
             && !addresses.contains(&ip)
         {
@@ -89,7 +89,7 @@ mod tests {
         assert!(matches!(missing, Err(Finding::Unknown(_))), "{missing:?}");
     }
 
-    /// Silent name servers would hold the C library's call for half a minute.
+    /// Unreachable name servers would block the C library's call for half a minute.
     #[tokio::test]
     async fn a_lookup_that_hangs_is_ended_with_the_limit() {
         let directory = tempfile::tempdir().unwrap();

@@ -18,7 +18,7 @@ use crate::random;
 
 /// Header of an echo: type, code, checksum, identifier, sequence.
 const HEADER: usize = 8;
-/// Tells this echo from all others, of whatever program.
+/// Distinguishes this echo from those of other checks and programs.
 type Nonce = [u8; 16];
 /// As much as any link carries at once; an answer has 24 bytes behind its IP header.
 const BUFFER: usize = 1500;
@@ -31,7 +31,7 @@ pub(super) async fn check(to: IpAddr, limit: Limit) -> Found {
     let exchange = async {
         match echo.exchange().await {
             Ok(()) => Ok(()),
-            // Says what a broken TCP connection says, but there is none.
+            // The error is that of a broken TCP connection, although there is no connection.
             Err(error) if errno(&error) == Some(Errno::ECONNREFUSED) => bad(format!("{to} refuses pings")),
             Err(error) => Err(unreachable(to, &error)),
         }
@@ -65,7 +65,7 @@ pub(super) async fn carries(to: IpAddr, size: u16, limit: Limit) -> Found {
             Err(error) if errno(&error) == Some(Errno::EMSGSIZE) => {
                 bad(format!("a packet of {size} bytes does not fit on the way to {to}"))
             }
-            // So says a cable between two namespaces whose other end takes less.
+            // A veth pair returns this if its other end has a smaller MTU.
             Err(error) if errno(&error) == Some(Errno::ENOBUFS) => bad(lost()),
             Err(error) => Err(unreachable(to, &error)),
         }
@@ -79,7 +79,7 @@ struct Echo {
     to: IpAddr,
     id: u16,
     nonce: Nonce,
-    /// Bytes of nothing behind it.
+    /// Bytes of padding.
     padding: usize,
     /// Whether what is received begins with the IP header.
     headed: bool,
@@ -115,7 +115,7 @@ impl Echo {
         Ok(Self { socket, to, id, nonce, padding: 0, headed })
     }
 
-    /// Whatever the kernel remembers of the path: it is to be tried.
+    /// Ignores the kernel's cached path MTU, because the path itself is being tested.
     fn unfragmented(&self) -> io::Result<()> {
         let socket = self.socket.get_ref();
         match self.to {
@@ -125,7 +125,7 @@ impl Echo {
         Ok(())
     }
 
-    /// Returns when the answer has come. Errors are about the way to it.
+    /// Returns when the reply has arrived. Errors concern the path to the host.
     async fn exchange(&self) -> io::Result<()> {
         let mut socket = self.socket.get_ref();
         socket.connect(&SocketAddr::new(self.to, 0).into())?;

@@ -1,4 +1,4 @@
-//! A program that checks: exit status 0 is good, 1 is bad, and its first line says why.
+//! Runs a program as a check: exit code 0 passes, 1 fails, and the first line of output says why.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -27,14 +27,14 @@ const GONE: Duration = Duration::from_secs(1);
 /// other result fails too, also if it, or a program that it calls, is not installed: what cannot be checked is not proven to
 /// work. The result is unknown only if this host cannot start any program.
 ///
-/// At the limit all of it is killed at once, without SIGTERM: a check has nothing to put in order.
+/// At the timeout all of its processes are killed without SIGTERM, because a check has nothing to clean up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Program {
     /// The program.
     pub program: PathBuf,
     /// Its arguments.
     pub arguments: Vec<OsString>,
-    /// Its environment; beside that it has a `PATH` and nothing.
+    /// Its environment. Only `PATH` is added.
     pub environment: Vec<(OsString, OsString)>,
     /// Its working directory.
     pub directory: PathBuf,
@@ -65,7 +65,7 @@ impl Program {
         Cgroup::at(&self.cgroup)
     }
 
-    /// Makes the group, without what a run before has left in it.
+    /// Creates the control group, and kills processes left from an earlier run.
     async fn sweep(&self, limit: Limit) -> Found {
         let group = self.group();
         let swept = async {
@@ -167,7 +167,7 @@ impl Output {
         text.trim().to_owned()
     }
 
-    /// Empty lines before the first that says something are none.
+    /// Leading empty lines are skipped.
     fn take(&mut self, written: &[u8]) {
         for byte in written {
             match byte {

@@ -17,8 +17,8 @@ pub(super) async fn check(to: &Target, limit: Limit) -> Found {
     Ok(())
 }
 
-/// The first address that can be connected to. Each is tried for its share of the time that is left, so that a silent
-/// one hides no other.
+/// Connects to the first address that accepts. Each gets an equal share of the remaining time, so that an unreachable address
+/// does not hide the others.
 pub(super) async fn connect(to: &Target, limit: Limit) -> Found<TcpStream> {
     let addresses = match &to.host {
         Host::Address(ip) => vec![*ip],
@@ -53,8 +53,8 @@ fn is_own(stream: &TcpStream) -> bool {
     matches!((stream.local_addr(), stream.peer_addr()), (Ok(local), Ok(peer)) if local == peer)
 }
 
-/// Ours first, then what the other side still says is read: with something unread, close(2) would send a RST, which
-/// servers log as an error.
+/// Closes this side, then reads the remaining data, because with unread data close(2) sends a RST, which servers log as an
+/// error.
 async fn close(mut stream: TcpStream, limit: Limit) {
     let mut heard = [0; 4096];
     let goodbye = async {
