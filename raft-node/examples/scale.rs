@@ -261,7 +261,11 @@ fn node(number: u8, role: Role) -> Node {
 
 fn service(number: u16, module: u16) -> Body {
     let vip = IpAddr::from([10, 77, 0, 100 + module as u8]).into();
-    let service =
-        Service { vip, protocol: Protocol::Tcp, port: 1000 + number, criterion: Criterion::SourceAddress };
+    let service = Service {
+        vip,
+        protocol: Protocol::Tcp,
+        port: 1000 + number,
+        settings: Criterion::SourceAddress.into(),
+    };
     Body::ServiceAdd { module: ModuleName(format!("m{module}")), service, mode: Mode::Directed }
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use farm_core::id::NodeId;
 use farm_core::model::{
     Criterion, Link, Maintenance, Membership, Mode, ModuleKind, Node, Phase, Profile, Protocol, Readiness,
-    Role, Service,
+    Role, Service, ServiceSettings,
 };
 use farm_core::time::UnixTime;
 use farm_proto::v1;
@@ -101,11 +101,12 @@ impl Wire for Service {
     type Proto = v1::Service;
 
     fn to_wire(&self) -> v1::Service {
+        let ServiceSettings { criterion } = self.settings;
         v1::Service {
             vip: self.vip.ip.to_string(),
             protocol: self.protocol.to_wire(),
             port: self.port.into(),
-            criterion: self.criterion.to_wire(),
+            criterion: criterion.to_wire(),
             vlan: text::of_vlan(self.vip.vlan),
         }
     }
@@ -115,7 +116,7 @@ impl Wire for Service {
             vip: text::vip("Service.vip", &p.vip, &p.vlan)?,
             protocol: Protocol::from_wire(p.protocol)?,
             port: text::port("Service.port", p.port)?,
-            criterion: Criterion::from_wire(p.criterion)?,
+            settings: ServiceSettings { criterion: Criterion::from_wire(p.criterion)? },
         })
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use farm_core::id::{Epoch, NodeId};
 use farm_core::model::{
-    BUCKETS, BucketSet, BucketState, Criterion, Definition, Mode, Module, ModuleKind, ModuleName, Outline,
-    Phase, Protocol, Readiness, Revision, Service, VirtualIp, Weight,
+    BUCKETS, BucketSet, BucketState, Definition, Mode, Module, ModuleKind, ModuleName, Outline, Phase,
+    Readiness, Revision, Service, VirtualIp, Weight,
 };
 use farm_core::time::Span;
 use farm_proto::v1;
@@ -24,7 +24,11 @@ pub fn module_to_wire(name: &ModuleName, module: &Module) -> v1::Module {
         name: name.0.clone(),
         kind: module.kind.to_wire(),
         vips: module.vips.iter().map(vip).collect(),
-        services: module.services.iter().map(service_to_wire).collect(),
+        services: module
+            .services
+            .iter()
+            .map(|(key, settings)| Service::new(*key, *settings).to_wire())
+            .collect(),
         weights: module.weights.iter().map(weight_to_wire).collect(),
         assignment: Some(v1::Assignment { groups: groups(&module.assignment) }),
         slot: module.slot.into(),
@@ -96,13 +100,6 @@ fn weight_to_wire((node, weight): (&NodeId, &Weight)) -> v1::NodeWeight {
     v1::NodeWeight { node: node.0, weight: weight.0.into() }
 }
 
-type ServiceEntry<'a> = (&'a (VirtualIp, Protocol, u16), &'a Criterion);
-
-fn service_to_wire((key, criterion): ServiceEntry<'_>) -> v1::Service {
-    let (vip, protocol, port) = *key;
-    Service { vip, protocol, port, criterion: *criterion }.to_wire()
-}
-
 pub(super) fn parse_module(p: v1::Module) -> Result<(ModuleName, Module), WireError> {
     let name = text::module("Module.name", p.name)?;
     let slot = u8::try_from(p.slot).map_err(|_| WireError::invalid("Module.slot", p.slot, "at most 255"))?;
@@ -112,7 +109,7 @@ pub(super) fn parse_module(p: v1::Module) -> Result<(ModuleName, Module), WireEr
         kind: ModuleKind::from_wire(p.kind)?,
         slot,
         vips: p.vips.into_iter().map(parse_vip).collect::<Result<_, _>>()?,
-        services: services.into_iter().map(|s| ((s.vip, s.protocol, s.port), s.criterion)).collect(),
+        services: services.into_iter().map(|s| (s.key(), s.settings)).collect(),
         weights: p.weights.into_iter().map(parse_weight).collect::<Result<_, _>>()?,
         drain: p.drain_ms.map(|ms| Span::millis(ms.min(Span::MAX_MILLIS))),
         definition: p.definition.map(parse_definition).transpose()?,

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use farm_core::electors::{Change, Electors, Seal};
 use farm_core::id::{ClusterId, EntryId, Epoch, FeatureLevel, Generation, NodeId};
-use farm_core::model::{BUCKETS, HashKey, ModuleName, Node, Pending, Profile, Protocol};
+use farm_core::model::{BUCKETS, HashKey, ModuleName, Node, Pending, Profile, Protocol, ServiceKey};
 use farm_core::restart::Restart;
-use farm_core::state::{ClusterState, Retired, ServiceKey};
+use farm_core::state::{ClusterState, Retired};
 use farm_core::tiebreak::TieBreak;
 use farm_core::time::Span;
 use farm_proto::v1;

@@ -13,10 +13,10 @@ use farm_core::lease::{Grant, Renewal};
 use farm_core::model::{
     BUCKETS, BucketSet, BucketState, Criterion, Definition, HashKey, Link, Maintenance, Membership, Mode,
     Module, ModuleKind, ModuleName, Node, Outline, Pending, Phase, Profile, Protocol, Readiness, Revision,
-    Role, Service, VirtualIp, Vlan, Weight,
+    Role, Service, ServiceKey, ServiceSettings, VirtualIp, Vlan, Weight,
 };
 use farm_core::restart::Restart;
-use farm_core::state::{ClusterState, Retired, ServiceKey};
+use farm_core::state::{ClusterState, Retired};
 use farm_core::tiebreak::{Rehearsal, TieBreak};
 use farm_core::time::{Span, UnixTime};
 use farm_proto::v1;
@@ -120,7 +120,7 @@ fn service() -> impl Strategy<Value = Service> {
         vip,
         protocol,
         port,
-        criterion,
+        settings: ServiceSettings { criterion },
     })
 }
 
@@ -250,6 +250,7 @@ fn configuration() -> impl Strategy<Value = Body> {
         (module(), 0..Span::MAX_MILLIS)
             .prop_map(|(module, ms)| Body::DrainSet { module, limit: Span::millis(ms) }),
         profile().prop_map(Body::ProfileSet),
+        name().prop_map(Body::ClusterRename),
         any::<u32>().prop_map(|level| Body::FinalizeLevel(FeatureLevel(level))),
     ]
 }
@@ -342,7 +343,7 @@ fn a_module() -> impl Strategy<Value = Module> {
     let parts = (kind, any::<u8>(), btree_map(vip(), mode(), 0..3), services, weights, assignment());
     (parts, option::of(definition())).prop_map(
         |((kind, slot, vips, services, weights, assignment), definition)| {
-            let services = services.into_iter().map(|s| ((s.vip, s.protocol, s.port), s.criterion)).collect();
+            let services = services.into_iter().map(|s| (s.key(), s.settings)).collect();
             let drain = (slot % 2 == 0).then_some(Span::millis(slot.into()));
             Module { kind, slot, vips, services, weights, drain, definition, assignment }
         },

@@ -273,14 +273,27 @@ pub enum Protocol {
 }
 
 /// What is hashed to find a client's bucket.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Criterion {
     /// The address: all connections of a client go to one node.
+    #[default]
     SourceAddress,
     /// Address and port: each connection on its own.
     SourcePort,
     /// The /64 of an IPv6 address: hosts change their addresses within it (RFC 8981). Of IPv4 the address.
     SourceNetwork,
+}
+
+impl Criterion {
+    /// As it is written in `module.toml`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::SourceAddress => "source-address",
+            Self::SourcePort => "source-port",
+            Self::SourceNetwork => "source-network",
+        }
+    }
 }
 
 /// How frames reach the node that accepts them.
@@ -301,8 +314,56 @@ pub struct Service {
     pub protocol: Protocol,
     /// Port, not 0.
     pub port: u16,
+    /// How it is served.
+    pub settings: ServiceSettings,
+}
+
+impl Service {
+    /// The service for an entry of [`Module::services`].
+    #[must_use]
+    pub const fn new((vip, protocol, port): ServiceKey, settings: ServiceSettings) -> Self {
+        Self { vip, protocol, port, settings }
+    }
+
+    /// Its key in [`Module::services`].
+    #[must_use]
+    pub const fn key(&self) -> ServiceKey {
+        (self.vip, self.protocol, self.port)
+    }
+}
+
+/// What identifies a service: virtual IP, protocol, port.
+pub type ServiceKey = (VirtualIp, Protocol, u16);
+
+/// Everything about a service that is not part of its key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct ServiceSettings {
     /// Balancing criterion.
     pub criterion: Criterion,
+}
+
+impl ServiceSettings {
+    /// The name of a setting that differs in `new`. Settings cannot change while the service exists.
+    #[must_use]
+    pub fn conflict(&self, new: &Self) -> Option<&'static str> {
+        let Self { criterion } = self;
+        (*criterion != new.criterion).then_some("criterion")
+    }
+}
+
+/// The default settings with this criterion.
+impl From<Criterion> for ServiceSettings {
+    fn from(criterion: Criterion) -> Self {
+        Self { criterion }
+    }
+}
+
+/// As `module apply` shows them.
+impl fmt::Display for ServiceSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { criterion } = self;
+        f.write_str(criterion.name())
+    }
 }
 
 /// Timing profile (docs/protocol.md).
@@ -424,8 +485,8 @@ pub struct Module {
     pub slot: u8,
     /// Virtual IPs and their delivery modes.
     pub vips: BTreeMap<VirtualIp, Mode>,
-    /// Services; keyed by what identifies them.
-    pub services: BTreeMap<(VirtualIp, Protocol, u16), Criterion>,
+    /// Services.
+    pub services: BTreeMap<ServiceKey, ServiceSettings>,
     /// Weights that were set; others have [`Weight::DEFAULT`].
     pub weights: BTreeMap<NodeId, Weight>,
     /// Drain timeout: how long connections may stay on their previous node after a planned change; `None` if not set.

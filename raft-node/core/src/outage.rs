@@ -305,7 +305,7 @@ mod tests {
         };
         let vip = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100));
         let module = Module {
-            services: [((vip.into(), Protocol::Tcp, 80), Criterion::SourceAddress)].into(),
+            services: [((vip.into(), Protocol::Tcp, 80), Criterion::SourceAddress.into())].into(),
             assignment: vec![stable(one), stable(two)],
             ..Module::new(ModuleKind::Farm, 0, 2)
         };

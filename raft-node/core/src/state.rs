@@ -6,15 +6,12 @@ use crate::electors::Electors;
 use crate::id::{ClusterId, EntryId, Epoch, FeatureLevel, Generation, NodeId};
 use crate::lease::AppliedFences;
 use crate::model::{
-    BUCKETS, HashKey, Maintenance, Membership, Module, ModuleName, Node, Pending, Profile, Protocol,
-    Readiness, Role, VirtualIp,
+    BUCKETS, HashKey, Maintenance, Membership, Module, ModuleName, Node, Pending, Profile, Readiness, Role,
+    ServiceKey, VirtualIp,
 };
 use crate::restart::{self, Restart, Restarts};
 use crate::tiebreak::TieBreak;
 use crate::time::Span;
-
-/// What identifies a service: virtual IP, protocol, port.
-pub type ServiceKey = (VirtualIp, Protocol, u16);
 
 /// The whole replicated state. `nodes` is empty until the cluster is founded.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

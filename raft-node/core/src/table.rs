@@ -86,8 +86,8 @@ fn render_module(
     for (vip, mode) in &module.vips {
         let Some(link) = link_for(own, *vip) else { continue };
         let id = builder.vip(vip.ip, module.slot, link, mode_of(*mode), virtual_mac(state.cluster, *vip))?;
-        for ((_, protocol, port), criterion) in module.services.iter().filter(|((ip, _, _), _)| ip == vip) {
-            builder.service(id, protocol_of(*protocol), *port, criterion_of(*criterion))?;
+        for ((_, protocol, port), settings) in module.services.iter().filter(|((ip, _, _), _)| ip == vip) {
+            builder.service(id, protocol_of(*protocol), *port, criterion_of(settings.criterion))?;
         }
     }
     for (bucket, bucket_state) in module.assignment.iter().enumerate() {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use farm_core::event::{mode_name, protocol_name};
-use farm_core::model::{Criterion, Mode, ModuleKind, Protocol, Service, VirtualIp};
+use farm_core::model::{Mode, ModuleKind, ServiceKey, ServiceSettings, VirtualIp};
 use farm_core::time::Span;
 
 use crate::check;
@@ -107,13 +107,13 @@ impl Changes {
             let (vip, protocol, port) = key;
             let what = format!("service {vip} {} port {port}", protocol_name(*protocol));
             match (before.get(key), after.get(key)) {
-                (None, Some((criterion, mode))) => {
-                    let how = format!("{}, {}", criterion_name(*criterion), mode_name(*mode));
+                (None, Some((settings, mode))) => {
+                    let how = format!("{settings}, {}", mode_name(*mode));
                     self.add(Effect::AtOnce, format!("{what} is added ({how})"));
                 }
                 (Some(_), None) => self.add(Effect::AtOnce, format!("{what} is removed")),
                 (Some((before, _)), Some((after, _))) => {
-                    self.value(Effect::AtOnce, &what, (before, after), |c| criterion_name(*c).into());
+                    self.value(Effect::AtOnce, &what, (before, after), ToString::to_string);
                 }
                 (None, None) => {}
             }
@@ -193,11 +193,8 @@ fn modes(definition: &Definition) -> BTreeMap<VirtualIp, Mode> {
     definition.services.iter().map(|(service, mode)| (service.vip, *mode)).collect()
 }
 
-fn services(definition: &Definition) -> BTreeMap<(VirtualIp, Protocol, u16), (Criterion, Mode)> {
-    let entry = |(service, mode): &(Service, Mode)| {
-        ((service.vip, service.protocol, service.port), (service.criterion, *mode))
-    };
-    definition.services.iter().map(entry).collect()
+fn services(definition: &Definition) -> BTreeMap<ServiceKey, (ServiceSettings, Mode)> {
+    definition.services.iter().map(|(service, mode)| (service.key(), (service.settings, *mode))).collect()
 }
 
 fn or_nothing<T: ToString>(value: Option<&T>) -> String {
@@ -235,13 +232,5 @@ const fn boot_name(boot: Boot) -> &'static str {
         Boot::Auto => "auto",
         Boot::On => "on",
         Boot::Off => "off",
-    }
-}
-
-const fn criterion_name(criterion: Criterion) -> &'static str {
-    match criterion {
-        Criterion::SourceAddress => "source-address",
-        Criterion::SourcePort => "source-port",
-        Criterion::SourceNetwork => "source-network",
     }
 }

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use farm_core::event::protocol_name;
 use farm_core::limits;
-use farm_core::model::{Criterion, Mode, ModuleKind, NoVlan, Protocol, Service, VirtualIp, Vlan, is_unicast};
+use farm_core::model::{
+    Criterion, Mode, ModuleKind, NoVlan, Protocol, Service, ServiceSettings, VirtualIp, Vlan, is_unicast,
+};
 
 use crate::reader::{At, Reader, Table};
 
@@ -120,21 +122,21 @@ fn read_service<'t>(
     let protocol = reader.choice(&mut table, "protocol", &protocols);
     reader.need(&table, "port", "80");
     let port = reader.number(&mut table, "port", 1..=u32::from(u16::MAX));
-    let has_criterion = table.contains("criterion");
-    let criteria = [
-        ("source-address", Criterion::SourceAddress),
-        ("source-port", Criterion::SourcePort),
-        ("source-network", Criterion::SourceNetwork),
-    ];
-    let criterion = reader.choice(&mut table, "criterion", &criteria);
-    let criterion = if has_criterion { criterion } else { Some(Criterion::SourceAddress) };
+    let settings = read_settings(reader, &mut table);
     reader.finish(table);
     if named && ip.is_none() {
         return None;
     }
     let vip = choose(reader, vips, whole, (ip, vlan.ok()?, line))?;
     let port = u16::try_from(port?.value).ok()?;
-    Some(At { value: Service { vip, protocol: protocol?, port, criterion: criterion? }, line })
+    Some(At { value: Service { vip, protocol: protocol?, port, settings: settings? }, line })
+}
+
+fn read_settings<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>) -> Option<ServiceSettings> {
+    let named = table.contains("criterion");
+    let criteria = [Criterion::SourceAddress, Criterion::SourcePort, Criterion::SourceNetwork];
+    let criterion = reader.choice(table, "criterion", &criteria.map(|c| (c.name(), c)));
+    Some(ServiceSettings { criterion: if named { criterion? } else { Criterion::default() } })
 }
 
 /// The virtual IP that a service means: by its address and VLAN, as far as they are named.
@@ -187,7 +189,7 @@ fn choose(
 fn check_services(reader: &mut Reader<'_>, services: &[At<Service>]) {
     let mut seen = BTreeSet::new();
     for At { value: service, line } in services {
-        if !seen.insert((service.vip, service.protocol, service.port)) {
+        if !seen.insert(service.key()) {
             let (vip, protocol, port) = (service.vip, protocol_name(service.protocol), service.port);
             let fact = format!("service {vip} {protocol} port {port} is declared twice");
             reader.found.line(*line, fact, "keep one of them");

@@ -331,7 +331,7 @@ mod tests {
         let module = |kind| Module {
             services: [(
                 (std::net::IpAddr::from([192, 0, 2, 1]).into(), farm_core::model::Protocol::Tcp, 80),
-                farm_core::model::Criterion::SourceAddress,
+                farm_core::model::Criterion::SourceAddress.into(),
             )]
             .into(),
             ..Module::new(kind, 0, 1)

@@ -90,8 +90,8 @@ struct Found {
 
 fn find(state: &ClusterState, vip: VirtualIp, protocol: Protocol, port: u16) -> Result<Found, Status> {
     for (name, module) in &state.modules {
-        if let Some(criterion) = module.services.get(&(vip, protocol, port)) {
-            return Ok(Found { module: name.clone(), criterion: *criterion });
+        if let Some(settings) = module.services.get(&(vip, protocol, port)) {
+            return Ok(Found { module: name.clone(), criterion: settings.criterion });
         }
     }
     let fact = format!("no service at {}", vip.at(port));

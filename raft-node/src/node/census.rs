@@ -18,9 +18,9 @@ type Services = BTreeMap<(IpAddr, u16), BTreeSet<Criterion>>;
 /// with the same address in two of them it counts by the criteria of both.
 fn services(module: &Module, transport: Protocol) -> Services {
     let mut services = Services::new();
-    for ((vip, protocol, port), criterion) in &module.services {
+    for ((vip, protocol, port), settings) in &module.services {
         if *protocol == transport {
-            services.entry((vip.ip, *port)).or_default().insert(*criterion);
+            services.entry((vip.ip, *port)).or_default().insert(settings.criterion);
         }
     }
     services

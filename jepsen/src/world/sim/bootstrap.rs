@@ -33,7 +33,7 @@ pub fn service(port: u16) -> Service {
         vip: IpAddr::from([10, 0, 0, 100]).into(),
         protocol: Protocol::Tcp,
         port,
-        criterion: Criterion::SourceAddress,
+        settings: Criterion::SourceAddress.into(),
     }
 }
 

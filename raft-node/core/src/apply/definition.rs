@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::modules::{key, unknown_module};
+use super::modules::unknown_module;
 use super::{Done, ensure, happened};
 use crate::Problem;
 use crate::event::{Event, Kind, mode_name};
@@ -95,17 +95,16 @@ impl ClusterState {
         events: &mut Vec<Event>,
     ) -> Result<(), Problem> {
         let module = self.modules.get(name).ok_or_else(|| unknown_module(name))?.clone();
-        let is_new = |service: &Service| !module.services.contains_key(&key(service));
+        let is_new = |service: &Service| !module.services.contains_key(&service.key());
         for (service, mode) in outline.services.iter().filter(|(service, _)| !is_new(service)) {
             check_unchanged(name, &module, service, *mode)?;
         }
         for (service, mode) in outline.services.iter().filter(|(service, _)| is_new(service)) {
             events.extend(self.add_service(name, service, *mode)?.0);
         }
-        let named = |k: &_| outline.services.iter().any(|(service, _)| key(service) == *k);
-        for ((vip, protocol, port), criterion) in module.services.iter().filter(|(k, _)| !named(k)) {
-            let service = Service { vip: *vip, protocol: *protocol, port: *port, criterion: *criterion };
-            events.extend(self.remove_service(name, &service)?.0);
+        let named = |k: &_| outline.services.iter().any(|(service, _)| service.key() == *k);
+        for key in module.services.keys().filter(|key| !named(key)) {
+            events.extend(self.remove_service(name, *key)?.0);
         }
         Ok(())
     }
@@ -157,16 +156,17 @@ pub(super) fn kind_conflict(name: &ModuleName) -> Problem {
     Problem::new("kind_conflict", fact, format!("farmctl module remove {name}"))
 }
 
-/// Criterion and mode cannot change in place, because nodes would briefly hash or deliver by different rules.
+/// Settings and mode cannot change in place, because nodes would briefly hash or deliver by different rules.
 fn check_unchanged(name: &ModuleName, module: &Module, service: &Service, mode: Mode) -> Result<(), Problem> {
     let at = service.vip.at(service.port);
     let cure = || format!("farmctl module apply {name}");
-    ensure(module.services.get(&key(service)) == Some(&service.criterion), || {
+    if let Some(setting) = module.services.get(&service.key()).and_then(|old| old.conflict(&service.settings))
+    {
         let fact = format!(
-            "the criterion of {at} cannot change while it is served: remove the service, apply, add it again and apply"
+            "the {setting} of {at} cannot change while it is served: remove the service, apply, add it again and apply"
         );
-        Problem::new("criterion_conflict", fact, cure())
-    })?;
+        return Err(Problem::new("criterion_conflict", fact, cure()));
+    }
     ensure(module.vips.get(&service.vip) == Some(&mode), || {
         let has = module.vips.get(&service.vip).map_or("no", |mode| mode_name(*mode));
         let fact = format!(

@@ -10,10 +10,10 @@ use crate::event::{Event, Kind, mode_name, protocol_name};
 use crate::id::NodeId;
 use crate::limits;
 use crate::model::{
-    BucketState, Mode, Module, ModuleKind, ModuleName, Node, Readiness, Role, Service, VirtualIp, Weight,
-    is_unicast,
+    BucketState, Mode, Module, ModuleKind, ModuleName, Node, Readiness, Role, Service, ServiceKey, VirtualIp,
+    Weight, is_unicast,
 };
-use crate::state::{ClusterState, Retired, ServiceKey};
+use crate::state::{ClusterState, Retired};
 use crate::time::Span;
 
 impl ClusterState {
@@ -42,8 +42,8 @@ impl ClusterState {
         }
         let module = self.modules.remove(name).ok_or_else(|| unknown_module(name))?;
         let parties = parties(&module);
-        for (vip, protocol, port) in module.services.keys() {
-            self.retire((*vip, *protocol, *port), &parties);
+        for key in module.services.keys() {
+            self.retire(*key, &parties);
         }
         happened(Kind::ModuleRemoved { module: name.clone() })
     }
@@ -65,9 +65,9 @@ impl ClusterState {
         })?;
         let module = self.modules.entry(name.clone()).or_insert(module);
         module.vips.insert(service.vip, mode);
-        module.services.insert(key(service), service.criterion);
+        module.services.insert(service.key(), service.settings);
         let created = (!known).then(|| Kind::ModuleCreated { module: name.clone() });
-        let (vip, protocol, port) = key(service);
+        let (vip, protocol, port) = service.key();
         let added = Kind::ServiceAdded { module: name.clone(), vip, protocol, port, mode };
         let events = created.into_iter().chain([added]).map(|kind| Event { kind, cause: None }).collect();
         Ok((events, None))
@@ -75,7 +75,7 @@ impl ClusterState {
 
     pub(super) fn service_remove(&mut self, name: &ModuleName, service: &Service) -> Done {
         self.check_undefined(name)?;
-        self.remove_service(name, service)
+        self.remove_service(name, service.key())
     }
 
     /// The services of a defined module change only through its definition, because the next `module apply` would undo any
@@ -88,10 +88,10 @@ impl ClusterState {
         })
     }
 
-    pub(super) fn remove_service(&mut self, name: &ModuleName, service: &Service) -> Done {
+    pub(super) fn remove_service(&mut self, name: &ModuleName, key: ServiceKey) -> Done {
         let module = self.modules.get_mut(name).ok_or_else(|| unknown_module(name))?;
-        let (vip, protocol, port) = key(service);
-        ensure(module.services.remove(&key(service)).is_some(), || {
+        let (vip, protocol, port) = key;
+        ensure(module.services.remove(&key).is_some(), || {
             let fact = format!("{name} has no service {vip} {} port {port}", protocol_name(protocol));
             Problem::new("unknown_service", fact, "farmctl service list")
         })?;
@@ -99,7 +99,7 @@ impl ClusterState {
             module.vips.remove(&vip);
         }
         let parties = parties(module);
-        self.retire(key(service), &parties);
+        self.retire(key, &parties);
         happened(Kind::ServiceRemoved { module: name.clone(), vip, protocol, port })
     }
 
@@ -207,7 +207,7 @@ impl ClusterState {
     /// with its last service, only when that holds for all its services.
     fn check_retired(&self, service: &Service) -> Result<(), Problem> {
         let carried = self.module_of(service.vip).is_some();
-        let bars = |k: &ServiceKey| *k == key(service) || (!carried && k.0 == service.vip);
+        let bars = |k: &ServiceKey| *k == service.key() || (!carried && k.0 == service.vip);
         let waiting = self.retired.iter().find(|(k, _)| bars(k)).map(|(_, r)| r);
         waiting.map_or(Ok(()), |retired| {
             let nodes = retired.unfenced.iter().copied().chain(retired.pending.iter().map(|p| p.node));
@@ -230,7 +230,7 @@ fn check_same_vip(module: &Module, service: &Service, mode: Mode) -> Result<(), 
         let fact = format!("{vip} uses {} mode, not {}", has.map_or("no", mode_name), mode_name(mode));
         Problem::new("mode_conflict", fact, "farmctl service list")
     })?;
-    ensure(!module.services.contains_key(&key(service)), || {
+    ensure(!module.services.contains_key(&service.key()), || {
         let fact = format!(
             "there is already a service {vip} {} port {}",
             protocol_name(service.protocol),
@@ -242,10 +242,6 @@ fn check_same_vip(module: &Module, service: &Service, mode: Mode) -> Result<(), 
 
 pub(super) fn unknown_module(name: &ModuleName) -> Problem {
     Problem::new("unknown_module", format!("there is no module {name}"), "farmctl service list")
-}
-
-pub(super) const fn key(service: &Service) -> ServiceKey {
-    (service.vip, service.protocol, service.port)
 }
 
 fn parties(module: &Module) -> BTreeSet<NodeId> {

@@ -361,7 +361,7 @@ fn a_module_is_applied_as_a_whole_or_not_at_all() {
     let before = log.state.clone();
     let bad = Service { vip: vip([10, 9, 0, 2]).vip, ..service(82) };
     assert_eq!(log.any(module_apply(outline(&[service(80), bad]), b"two")), Err("vip_uncovered"));
-    let other = Service { criterion: Criterion::SourcePort, ..service(80) };
+    let other = Service { settings: Criterion::SourcePort.into(), ..service(80) };
     assert_eq!(log.any(module_apply(outline(&[other]), b"two")), Err("criterion_conflict"));
     let flood = Outline { services: vec![(service(80), Mode::Flood)], ..outline(&[]) };
     assert_eq!(log.any(module_apply(flood, b"two")), Err("mode_conflict"));

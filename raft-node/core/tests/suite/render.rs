@@ -55,7 +55,7 @@ fn a_virtual_ip_is_on_the_link_of_its_vlan() {
     let twin = VirtualIp { ip, vlan };
     let module = state.modules.values_mut().next().unwrap();
     module.vips.insert(twin, Mode::Flood);
-    module.services.insert((twin, Protocol::Tcp, 443), Criterion::SourcePort);
+    module.services.insert((twin, Protocol::Tcp, 443), Criterion::SourcePort.into());
     let table = render(&state, NodeId(1)).unwrap();
     let [in_vlan, plain] = [0, 1].map(|link| table.vip(link, &Address::from(ip)).unwrap());
     assert_eq!((in_vlan.link, plain.link), (0, 1));
