@@ -1,9 +1,11 @@
-//! The wire and disk formats of Farm. Nothing but generated code: meaning lives in the `.proto` files,
+//! The wire, disk and JSON formats of Farm, as generated code. Their meaning lives in the `.proto` files,
 //! conversion into the core's types lives in `farm-wire`.
-#![allow(missing_docs, clippy::all)]
 #![forbid(unsafe_code)]
 
+pub mod json;
+
 /// Package `farm.v1`.
+#[allow(missing_docs, clippy::all)]
 pub mod v1 {
     tonic::include_proto!("farm.v1");
 }

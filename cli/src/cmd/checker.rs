@@ -8,8 +8,8 @@ use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Output;
+use crate::render;
 use crate::values::{Until, module_name, name};
-use crate::{render, view};
 
 /// Disable or enable a health check.
 #[derive(Debug, Subcommand)]
@@ -64,6 +64,6 @@ pub async fn run(checker: Checker, global: &Global, out: &mut Output<'_>) -> Res
     // Times are in UTC. The output shows that.
     let until = until.map(|Until(at)| format!(" until {}", humantime::format_rfc3339_seconds(at)));
     let of = format!("{resource} of {module}{}", until.unwrap_or_default());
-    out.show(&view::ModuleControlled::from(&answer), || render::controlled(&of, action, &answer))?;
+    out.show(&answer, || render::controlled(&of, action, &answer))?;
     Ok(if failed { Exit::Refused } else { Exit::Done })
 }

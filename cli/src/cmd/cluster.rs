@@ -71,14 +71,14 @@ async fn init(
     let request = v1::InitRequest { name: name.clone(), profile };
     let daemon = Daemon::connect(global).await?;
     let answer = daemon.call(LONG, async |mut c| c.init(request).await).await?;
-    out.show(&view::Init::from(&answer), || render::init(&name, &answer))?;
+    out.show(&answer, || render::init(&name, &answer))?;
     Ok(Exit::Done)
 }
 
 async fn show(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let status = ask_status(global).await?;
     let colour = out.colour;
-    out.show(&view::Status::from(&status), || render::status(&status, colour))?;
+    out.show(&status, || render::status(&status, colour))?;
     Ok(if status.member { Exit::Done } else { Exit::NotMember })
 }
 
@@ -87,7 +87,7 @@ async fn check(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let request = v1::ClusterCheckRequest {};
     let answer = daemon.call(ORDINARY, async |mut c| c.cluster_check(request).await).await?;
     let colour = out.colour;
-    out.show(&view::ClusterCheck::from(&answer), || render::losses(&answer, colour))?;
+    out.show(&answer, || render::losses(&answer, colour))?;
     let survives = answer.losses.iter().all(|loss| loss.reasons.is_empty());
     Ok(if survives { Exit::Done } else { Exit::Failed })
 }
@@ -96,7 +96,7 @@ async fn check(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
 pub(super) async fn screen(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let status = ask_status(global).await?;
     let colour = out.colour;
-    out.show(&view::Status::from(&status), || render::screen(&status, colour))?;
+    out.show(&status, || render::screen(&status, colour))?;
     Ok(if status.member { Exit::Done } else { Exit::NotMember })
 }
 

@@ -8,7 +8,7 @@ use crate::client::{Daemon, LONG};
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Output;
-use crate::{render, view};
+use crate::render;
 
 /// Arguments of `farmctl doctor`.
 #[derive(Debug, Args)]
@@ -22,7 +22,7 @@ pub(super) async fn run(doctor: Doctor, global: &Global, out: &mut Output<'_>) -
     let daemon = Daemon::connect(global).await?;
     let request = v1::DoctorRequest { node: doctor.node };
     let answer = daemon.call(LONG, async |mut c| c.doctor(request).await).await?;
-    out.show(&view::Doctor::from(&answer), || render::doctor(&answer))?;
+    out.show(&answer, || render::doctor(&answer))?;
     let fault = answer.findings.iter().any(|finding| finding.level() == v1::DoctorLevel::Fault);
     Ok(if fault { Exit::Failed } else { Exit::Done })
 }

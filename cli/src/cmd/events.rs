@@ -9,8 +9,8 @@ use crate::client::{Daemon, ORDINARY, follow};
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Output;
+use crate::render;
 use crate::values::name;
-use crate::{render, view};
 
 /// Arguments of `farmctl events`.
 #[derive(Debug, Args)]
@@ -51,7 +51,7 @@ pub(super) async fn show(
         let event = if follows { Some(follow(&mut stream).await?) } else { daemon.next(&mut stream).await? };
         let Some(event) = event else { return Ok(Exit::Done) };
         if out.json {
-            out.json(&view::Event::from(&event))?;
+            out.json(&event)?;
         } else {
             out.line(&line(&event, &names))?;
         }

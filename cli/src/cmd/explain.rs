@@ -9,8 +9,8 @@ use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Output;
+use crate::render;
 use crate::values::{ClientAddress, ServiceAddress, vlan};
-use crate::{render, view};
 
 /// Arguments of `farmctl explain`.
 #[derive(Debug, Args)]
@@ -47,7 +47,7 @@ pub(super) async fn run(command: Explain, global: &Global, out: &mut Output<'_>)
     let daemon = Daemon::connect(global).await?;
     let answer = daemon.call(ORDINARY, async |mut c| c.explain(command.request()).await).await?;
     if out.json {
-        out.json(&view::Explain::from(&answer))?;
+        out.json(&answer)?;
     } else {
         let names = names(&daemon).await;
         out.text(&render::explain(&command.client, &command.named(), &answer, &names))?;

@@ -35,7 +35,6 @@ use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::render::Names;
-use crate::view;
 
 /// Carries out a command.
 ///
@@ -89,6 +88,6 @@ async fn names(daemon: &Daemon) -> Names {
 
 /// Reports a change that was made.
 fn done(out: &mut Output<'_>, done: &v1::Done, what: &str) -> Result<Exit, Error> {
-    out.show(&view::Done::from(done), || format!("{what} (epoch {})\n", done.epoch))?;
+    out.show(done, || format!("{what} (epoch {})\n", done.epoch))?;
     Ok(Exit::Done)
 }

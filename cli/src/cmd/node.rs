@@ -139,7 +139,7 @@ async fn join(peer: &HostPort, global: &Global, out: &mut Output<'_>) -> Result<
     let daemon = Daemon::connect(global).await?;
     let request = v1::JoinClusterRequest { peer };
     let answer = daemon.call(LONG, async |mut c| c.join(request).await).await?;
-    out.show(&view::Join::from(&answer), || render::join(&answer))?;
+    out.show(&answer, || render::join(&answer))?;
     Ok(Exit::Done)
 }
 
@@ -197,7 +197,7 @@ async fn maintenance_off(name: Option<String>, global: &Global, out: &mut Output
 
 async fn list(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let status = ask_status(global).await?;
-    let nodes = view::Nodes { nodes: status.nodes.iter().map(Into::into).collect() };
+    let nodes = view::Nodes { nodes: status.nodes.clone() };
     let colour = out.colour;
     out.show(&nodes, || render::node_list(&status, colour))?;
     Ok(if status.member { Exit::Done } else { Exit::NotMember })
@@ -207,7 +207,7 @@ async fn counters(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> 
     let daemon = Daemon::connect(global).await?;
     let answer = daemon.call(ORDINARY, async |mut c| c.counters(v1::CountersRequest {}).await).await?;
     if out.json {
-        out.json(&view::Counters::from(&answer))?;
+        out.json(&answer)?;
     } else {
         out.text(&render::counters(&answer, &names(&daemon).await))?;
     }

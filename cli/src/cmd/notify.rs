@@ -8,7 +8,6 @@ use crate::client::{Daemon, LONG};
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Output;
-use crate::view;
 
 /// Manage notifications.
 #[derive(Debug, Subcommand)]
@@ -26,7 +25,7 @@ pub(super) async fn run(notify: &Notify, global: &Global, out: &mut Output<'_>) 
         "" => format!("{}: sent\n", way.way),
         failed => format!("{}: {failed}\n", way.way),
     };
-    out.show(&view::NotifyTest::from(&answer), || match answer.ways.as_slice() {
+    out.show(&answer, || match answer.ways.as_slice() {
         [] => "no notifications are configured: add [notify] to farmd.toml on this node\n".into(),
         ways => ways.iter().map(line).collect(),
     })?;

@@ -11,7 +11,6 @@ use crate::client::{Daemon, LONG, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::output::Output;
-use crate::view;
 
 /// Interval at which the state of the node is read until it is back.
 const EVERY: Duration = Duration::from_millis(100);
@@ -36,7 +35,7 @@ pub(super) async fn run(
         }
     }
     if out.json {
-        out.json(&view::Done::from(&last))?;
+        out.json(&last)?;
     }
     Ok(Exit::Done)
 }

@@ -65,7 +65,7 @@ pub(super) async fn run(script: Script, global: &Global, out: &mut Output<'_>) -
     let answer = daemon.call(ORDINARY, async |mut c| c.script(request).await).await?;
     let asks = matches!(verb, ScriptVerb::Incloop | ScriptVerb::Checkloop);
     if out.json {
-        out.json(&crate::view::ScriptResponse::from(&answer))?;
+        out.json(&answer)?;
     }
     Ok(if asks && answer.limit_reached { Exit::Refused } else { Exit::Done })
 }

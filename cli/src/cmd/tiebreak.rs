@@ -12,8 +12,8 @@ use crate::client::{Daemon, LONG};
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Output;
+use crate::render;
 use crate::values::limit;
-use crate::{render, view};
 
 /// Arguments of `farmctl cluster tie-break`.
 #[derive(Debug, Args)]
@@ -80,7 +80,7 @@ async fn rehearse(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> 
 }
 
 fn show_result(answer: &v1::TieBreakResponse, out: &mut Output<'_>) -> Result<Exit, Error> {
-    out.show(&view::TieBreakSet::from(answer), || render::tie_break(answer.tie_break.as_ref(), ""))?;
+    out.show(answer, || render::tie_break(answer.tie_break.as_ref(), ""))?;
     let rehearsed = answer.tie_break.as_ref().and_then(|t| t.rehearsed.as_ref());
     let failed = rehearsed.is_some_and(|rehearsed| !rehearsed.failure.is_empty());
     Ok(if failed { Exit::Failed } else { Exit::Done })
@@ -89,8 +89,6 @@ fn show_result(answer: &v1::TieBreakResponse, out: &mut Output<'_>) -> Result<Ex
 async fn show(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let status = ask_status(global).await?;
     let answer = v1::TieBreakResponse { tie_break: status.tie_break.clone() };
-    out.show(&view::TieBreakSet::from(&answer), || {
-        render::tie_break(answer.tie_break.as_ref(), &status.contest)
-    })?;
+    out.show(&answer, || render::tie_break(answer.tie_break.as_ref(), &status.contest))?;
     Ok(if status.member { Exit::Done } else { Exit::NotMember })
 }

@@ -10,7 +10,7 @@ use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Output;
-use crate::{render, values, view};
+use crate::{render, values};
 
 /// Arguments of `farmctl why`.
 #[derive(Debug, Args)]
@@ -28,7 +28,7 @@ pub(super) async fn run(why: Why, global: &Global, out: &mut Output<'_>) -> Resu
         None => v1::WhyRequest { about: why.about, at_ms: 0 },
     };
     let answer = daemon.call(ORDINARY, async |mut c| c.why(request.clone()).await).await?;
-    out.show(&view::Why::from(&answer), || render::why(&request, &answer))?;
+    out.show(&answer, || render::why(&request, &answer))?;
     Ok(Exit::Done)
 }
 

@@ -60,11 +60,8 @@ impl Names {
 /// A service as text: `10.0.0.100:80/tcp`, `10.0.0.100:80/tcp vlan 30`.
 #[must_use]
 pub fn service(service: &v1::Service) -> String {
-    at(&view::Service::from(service))
-}
-
-fn at(service: &view::Service) -> String {
-    let view::Service { vip, port, protocol, vlan, .. } = service;
+    let v1::Service { vip, port, protocol, vlan, .. } = service;
+    let protocol = view::protocol(*protocol);
     let ip = if vip.contains(':') { format!("[{vip}]") } else { vip.clone() };
     format!("{ip}:{port}/{protocol}{}", in_vlan(vlan))
 }
@@ -86,8 +83,8 @@ pub fn services(status: &v1::StatusResponse, list: &view::Services) -> String {
     }
     let mut table = table::Table::new(&["MODULE", "SERVICE", "CRITERION", "MODE"]);
     for row in &list.services {
-        let at = at(&row.service);
-        table.row([&row.module, &at, &row.service.criterion, &row.mode].map(|t| table::Text::plain(t)));
+        let (at, criterion) = (service(&row.service), view::criterion(row.service.criterion));
+        table.row([&row.module, &at, &criterion, &row.mode].map(|t| table::Text::plain(t)));
     }
     table.draw(false)
 }

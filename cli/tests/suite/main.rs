@@ -3,5 +3,6 @@
 mod arguments;
 mod calls;
 mod common;
+mod json;
 mod live;
 mod rendering;

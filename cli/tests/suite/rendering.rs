@@ -2,8 +2,6 @@
 
 use crate::common;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use common::{counters, green, red};
 use farm_proto::v1;
 use farmctl::args::parse_cure;
@@ -353,7 +351,7 @@ fn json(value: &impl serde::Serialize) -> Value {
 
 #[test]
 fn json_of_a_status_is_as_documented() {
-    let status = json(&view::Status::from(&red()));
+    let status = json(&red());
     assert_eq!(status["schema"], 1);
     assert_eq!(status["cluster"], "ab".repeat(16));
     assert_eq!(status["profile"], "fast");
@@ -369,86 +367,4 @@ fn json_of_a_status_is_as_documented() {
     assert_eq!(list["services"][0]["module"], "web");
     assert_eq!(list["services"][0]["vip"], "192.0.2.100");
     assert_eq!(list["services"][0]["mode"], "directed");
-}
-
-/// Fields of every message in the .proto files.
-fn messages() -> BTreeMap<String, BTreeSet<String>> {
-    let text = concat!(
-        include_str!("../../../proto/farm/v1/api.proto"),
-        include_str!("../../../proto/farm/v1/model.proto")
-    );
-    let code: String =
-        text.lines().map(|l| format!("{}\n", l.split("//").next().unwrap_or_default())).collect();
-    let body = |rest: &str| {
-        let (name, fields) = rest.split_once('{').unwrap();
-        let fields = fields.split_once('}').unwrap().0;
-        let field =
-            |f: &str| f.split_once('=').map(|(left, _)| left.split_whitespace().last().unwrap().to_owned());
-        (name.trim().to_owned(), fields.split(';').filter_map(field).collect())
-    };
-    code.split("message ").skip(1).map(body).collect()
-}
-
-fn same_fields(message: &str, shown: &Value, left_out: &[&str]) {
-    let mut expected = messages().remove(message).unwrap_or_else(|| panic!("no message {message}"));
-    left_out.iter().for_each(|f| assert!(expected.remove(*f), "{message} has no {f}"));
-    let shown: BTreeSet<String> =
-        shown.as_object().unwrap().keys().filter(|k| *k != "schema").cloned().collect();
-    assert_eq!(shown, expected, "{message}");
-}
-
-#[test]
-fn json_names_are_the_names_of_the_protocol() {
-    let status = json(&view::Status::from(&red()));
-    let (node, module) = (&status["nodes"][0], &status["modules"][0]);
-    same_fields("StatusResponse", &status, &[]);
-    same_fields("Generation", &status["generation"], &[]);
-    same_fields("Condition", &status["conditions"][0], &[]);
-    same_fields("NodeStatus", node, &[]);
-    same_fields("Node", &node["node"], &[]);
-    same_fields("Address", &node["node"]["addresses"][0], &[]);
-    same_fields("Link", &node["node"]["links"][0], &[]);
-    same_fields("ModuleStatus", module, &[]);
-    same_fields("Share", &module["shares"][0], &[]);
-    same_fields("Module", &module["module"], &["assignment"]);
-    same_fields("VirtualIp", &module["module"]["vips"][0], &[]);
-    same_fields("Service", &module["module"]["services"][0], &[]);
-    same_fields("NodeWeight", &module["module"]["weights"][0], &[]);
-    same_fields("ExplainResponse", &json(&view::Explain::from(&explained(true))), &[]);
-    let counted = json(&view::Counters::from(&counters()));
-    same_fields("CountersResponse", &counted, &[]);
-    same_fields("Counter", &counted["counters"][0], &[]);
-    same_fields("Event", &json(&view::Event::from(&event())), &[]);
-    same_fields("InitResponse", &json(&view::Init::from(&v1::InitResponse::default())), &[]);
-    same_fields("JoinClusterResponse", &json(&view::Join::from(&v1::JoinClusterResponse::default())), &[]);
-    let definition = v1::ModuleDefinition {
-        revisions: vec![v1::Revision::default()],
-        readiness: vec![v1::NodeReadiness::default()],
-        ..Default::default()
-    };
-    let definition = json(&view::ModuleDefinition::from(&definition));
-    same_fields("ModuleDefinition", &definition, &[]);
-    same_fields("Revision", &definition["revisions"][0], &["content"]);
-    same_fields("NodeReadiness", &definition["readiness"][0], &[]);
-    let life = v1::ModuleLife { resources: vec![v1::Resource::default()], ..Default::default() };
-    let life = json(&view::ModuleLife::from(&life));
-    same_fields("ModuleLife", &life, &[]);
-    same_fields("Resource", &life["resources"][0], &[]);
-    same_fields(
-        "ModuleApplyResponse",
-        &json(&view::ModuleApplied::from(&v1::ModuleApplyResponse::default())),
-        &[],
-    );
-    same_fields("ModuleChange", &json(&view::ModuleChange::from(&v1::ModuleChange::default())), &[]);
-    same_fields("Finding", &json(&view::Finding::from(&v1::Finding::default())), &[]);
-    same_fields(
-        "ModuleControlled",
-        &json(&view::NodeControlled::from(&v1::ModuleControlled::default())),
-        &[],
-    );
-    same_fields("ModuleFiles", &json(&view::ModuleFiles::from(&v1::ModuleFiles::default())), &[]);
-    same_fields("ModuleFile", &json(&view::ModuleFile::from(&v1::ModuleFile::default())), &["content"]);
-    same_fields("ModuleLogLines", &json(&view::ModuleLogLines::from(&v1::ModuleLogLines::default())), &[]);
-    same_fields("ScriptResponse", &json(&view::ScriptResponse::from(&v1::ScriptResponse::default())), &[]);
-    same_fields("Done", &json(&view::Done::from(&v1::Done::default())), &[]);
 }

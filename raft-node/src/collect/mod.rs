@@ -127,7 +127,7 @@ impl Collector {
 
     fn events(&self) -> Vec<u8> {
         let line = |record| {
-            let event = farm_view::Event::from(&v1::Event::from(record));
+            let event = v1::Event::from(record);
             // As above.
             serde_json::to_string(&Stamped::new(&event)).unwrap_or_default() + "\n"
         };
@@ -154,11 +154,11 @@ fn file(path: &std::path::Path) -> Result<Vec<u8>, String> {
 
 #[derive(Serialize)]
 struct Findings {
-    findings: Vec<farm_view::DoctorFinding>,
+    findings: Vec<v1::DoctorFinding>,
 }
 
 fn findings(examined: v1::ExamineResponse) -> Findings {
-    Findings { findings: examined.findings.iter().map(Into::into).collect() }
+    Findings { findings: examined.findings }
 }
 
 /// The files of the newest revision.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::response::sse::{Event, Sse};
 use farm_proto::v1;
 use farm_telemetry::journal::{Journal, Record};
-use farm_view::{Live, Stamped, Status};
+use farm_view::{Live, Stamped};
 use futures::{Stream, StreamExt, stream};
 use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -47,7 +47,7 @@ impl Lately {
 
     /// As `farmctl cluster status --json` prints it.
     pub(super) async fn json(&self, daemon: &Daemon) -> String {
-        json(&Status::from(&*self.status(daemon).await))
+        json(&*self.status(daemon).await)
     }
 
     /// A permit for one more page; `None` if the limit is reached.
@@ -94,7 +94,7 @@ fn happened(journal: &Journal) -> impl Stream<Item = Event> + use<> {
 }
 
 fn event(record: Record) -> String {
-    json(&farm_view::Event::from(&v1::Event::from(record)))
+    json(&v1::Event::from(record))
 }
 
 fn json<T: Serialize>(body: &T) -> String {

@@ -10,8 +10,8 @@ use crate::client::{Daemon, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::output::Output;
+use crate::render;
 use crate::values::module_name;
-use crate::{render, view};
 
 pub(super) async fn apply(
     at: &Path,
@@ -68,7 +68,7 @@ fn applied(
     out: &mut Output<'_>,
 ) -> Result<Exit, Error> {
     let shown = || format!("{note}{}", render::applied(module, answer, dry_run));
-    out.show(&view::ModuleApplied::from(answer), shown)?;
+    out.show(answer, shown)?;
     Ok(if answer.findings.is_empty() { Exit::Done } else { Exit::Refused })
 }
 
@@ -84,7 +84,7 @@ pub(super) async fn new(
     directory::write(Path::new(&name), &answer.files)?;
     let answer = v1::ModuleFiles { module: name.clone(), ..answer };
     let said = format!("created {name}/; edit {name}/module.toml, then run: farmctl module apply {name}\n");
-    out.show(&view::ModuleFiles::from(&answer), || said)?;
+    out.show(&answer, || said)?;
     Ok(Exit::Done)
 }
 
@@ -100,6 +100,6 @@ pub(super) async fn export(
     let answer = daemon.call(ORDINARY, async |mut c| c.module_export(request).await).await?;
     directory::write(at, &answer.files)?;
     let said = format!("wrote revision {} of {module} to {}\n", answer.revision, at.display());
-    out.show(&view::ModuleFiles::from(&answer), || said)?;
+    out.show(&answer, || said)?;
     Ok(Exit::Done)
 }

@@ -12,8 +12,8 @@ use crate::client::{Daemon, ORDINARY, follow};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::output::Output;
+use crate::render;
 use crate::values::{module_name, name};
-use crate::{render, view};
 
 /// Timeout of `--wait`: twice that of a script.
 const WAIT: Duration = Duration::from_secs(10 * 60);
@@ -72,7 +72,7 @@ pub(super) async fn run(
         let waited = timeout_at(Instant::now() + limit, arrive(&mut stream, &module, &nodes, action)).await;
         waited.map_err(|_| Problem::timeout(limit))??;
     }
-    out.show(&view::ModuleControlled::from(&answer), || render::controlled(&module, action, &answer))?;
+    out.show(&answer, || render::controlled(&module, action, &answer))?;
     Ok(if failed { Exit::Refused } else { Exit::Done })
 }
 

@@ -9,8 +9,8 @@ use crate::cmd::events;
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Output;
+use crate::render;
 use crate::values::{module_name, name};
-use crate::{render, view};
 
 /// Arguments of `farmctl module log`.
 #[derive(Debug, Args)]
@@ -61,8 +61,6 @@ pub(super) async fn written(log: Applog, global: &Global, out: &mut Output<'_>) 
     loop {
         let told = if follows { Some(follow(&mut stream).await?) } else { daemon.next(&mut stream).await? };
         let Some(told) = told else { return Ok(Exit::Done) };
-        out.show(&view::ModuleLogLines::from(&told), || {
-            told.lines.iter().map(|line| format!("{line}\n")).collect()
-        })?;
+        out.show(&told, || told.lines.iter().map(|line| format!("{line}\n")).collect())?;
     }
 }

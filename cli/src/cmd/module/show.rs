@@ -9,7 +9,7 @@ use crate::{render, view};
 
 pub(super) async fn list(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let status = ask_status(global).await?;
-    let modules = view::Modules { modules: status.modules.iter().map(Into::into).collect() };
+    let modules = view::Modules { modules: status.modules.clone() };
     out.show(&modules, || render::module_list(&status))?;
     Ok(Exit::Done)
 }
@@ -21,6 +21,6 @@ pub(super) async fn show(module: &str, global: &Global, out: &mut Output<'_>) ->
         let fact = format!("there is no module {module}");
         Problem::new(Exit::Refused, "unknown_module", fact, "farmctl module list")
     })?;
-    out.show(&view::ModuleStatus::from(found), || render::module(found, &status))?;
+    out.show(found, || render::module(found, &status))?;
     Ok(Exit::Done)
 }

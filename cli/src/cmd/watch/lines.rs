@@ -10,7 +10,7 @@ use crate::client::follow;
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::output::Output;
-use crate::{render, told, view};
+use crate::{render, told};
 
 pub(super) async fn run(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let mut last = None;
@@ -55,7 +55,7 @@ fn show(
     out: &mut Output<'_>,
 ) -> Result<(), Error> {
     if out.json {
-        return out.json(&view::Status::from(next));
+        return out.json(next);
     }
     render::changes(last, next).iter().try_for_each(|line| out.line(line))
 }
