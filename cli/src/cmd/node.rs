@@ -1,11 +1,12 @@
 //! `farmctl node …`
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use clap::{Args, Subcommand};
 use farm_proto::v1;
 
-use super::{ask_status, done, drain, names, restart, shutdown};
+use super::{ask_status, done, drain, names, restart, shutdown, status};
 use crate::args::Global;
 use crate::client::{Daemon, LONG, ORDINARY};
 use crate::error::{Error, Problem};
@@ -214,17 +215,36 @@ async fn counters(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> 
     Ok(Exit::Done)
 }
 
-async fn set(request: v1::NodeSetRequest, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+async fn set(mut request: v1::NodeSetRequest, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
+    if !request.addresses.is_empty() {
+        use_known_spelling(&mut request, &status(&daemon).await?);
+    }
     let said = format!("{} updated", request.node);
     let answer = daemon.call(ORDINARY, async |mut c| c.node_set(request).await).await?;
     done(out, &answer, &said)
 }
 
-/// Refuses a network that is given twice, because it is unclear which address is meant.
+/// Replaces `LAN` by the cluster's `lan`, because the cluster would treat them as two networks. The spelling stays if the
+/// cluster already uses it, or if the request renames the network by removing the other spelling.
+fn use_known_spelling(request: &mut v1::NodeSetRequest, status: &v1::StatusResponse) {
+    let addresses = status.nodes.iter().flat_map(|entry| &entry.node).flat_map(|node| &node.addresses);
+    let known: Vec<&String> =
+        addresses.map(|a| &a.network).filter(|n| !request.no_networks.contains(n)).collect();
+    for address in request.addresses.iter_mut().filter(|a| !known.contains(&&a.network)) {
+        if let Some(network) = known.iter().find(|n| n.eq_ignore_ascii_case(&address.network)) {
+            address.network.clone_from(network);
+        }
+    }
+}
+
+/// Refuses a network that is given twice, because it is unclear which address is meant. Removing one spelling and setting
+/// another one is allowed.
 fn unique(addresses: &[NetworkAddress], without: &[String]) -> Result<(), Problem> {
-    let mut seen = std::collections::BTreeSet::new();
-    match addresses.iter().map(|a| &a.network).chain(without).find(|network| !seen.insert(*network)) {
+    let (mut exact, mut folded) = (BTreeSet::new(), BTreeSet::new());
+    let mut set = addresses.iter().map(|a| &a.network);
+    let twice = set.clone().chain(without).find(|network| !exact.insert(*network));
+    match twice.or_else(|| set.find(|network| !folded.insert(network.to_ascii_lowercase()))) {
         None => Ok(()),
         Some(twice) => {
             let fact = format!("the network {twice} is given twice");

@@ -503,6 +503,21 @@ fn coded(grpc: Code, code: &str, fact: &str, cure: &str) -> Status {
 }
 
 #[tokio::test]
+async fn node_set_does_not_create_a_network_that_differs_only_in_case() {
+    for (arguments, network) in
+        [("LAN=192.0.2.9", "lan"), ("Backup=192.0.2.9", "Backup"), ("LAN=192.0.2.9 --no-address lan", "LAN")]
+    {
+        let daemon = Daemon::start(Answers::Good);
+        daemon.run(&format!("node set node1 --address {arguments}")).await.0.unwrap();
+        let asked = daemon.asked();
+        assert!(asked.contains(&format!("network: {network:?}")), "{arguments}: {asked}");
+    }
+    let daemon = Daemon::start(Answers::Good);
+    let (result, _) = daemon.run("node set node1 --address backup=192.0.2.9 Backup=192.0.2.10").await;
+    assert_eq!(problem(result).fact, "the network Backup is given twice");
+}
+
+#[tokio::test]
 async fn every_change_says_what_it_did_and_asks_what_it_was_told() {
     let daemon = Daemon::start(Answers::Good);
     let table = [
