@@ -433,7 +433,7 @@ struct Heard(UnboundedSender<String>);
 
 impl std::io::Write for Heard {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        // Nobody listens any more at the end of a test.
+        // The receiver is gone at the end of a test.
         let _ = self.0.send(String::from_utf8(bytes.to_vec()).unwrap());
         Ok(bytes.len())
     }
@@ -500,6 +500,21 @@ fn coded(grpc: Code, code: &str, fact: &str, cure: &str) -> Status {
     status.metadata_mut().insert("farm-code", code.parse().unwrap());
     status.metadata_mut().insert("farm-cure", cure.parse().unwrap());
     status
+}
+
+#[tokio::test]
+async fn node_set_does_not_create_a_network_that_differs_only_in_case() {
+    for (arguments, network) in
+        [("LAN=192.0.2.9", "lan"), ("Backup=192.0.2.9", "Backup"), ("LAN=192.0.2.9 --no-address lan", "LAN")]
+    {
+        let daemon = Daemon::start(Answers::Good);
+        daemon.run(&format!("node set node1 --address {arguments}")).await.0.unwrap();
+        let asked = daemon.asked();
+        assert!(asked.contains(&format!("network: {network:?}")), "{arguments}: {asked}");
+    }
+    let daemon = Daemon::start(Answers::Good);
+    let (result, _) = daemon.run("node set node1 --address backup=192.0.2.9 Backup=192.0.2.10").await;
+    assert_eq!(problem(result).fact, "the network Backup is given twice");
 }
 
 #[tokio::test]
@@ -806,7 +821,7 @@ async fn what_one_node_does_not_do_is_refused_and_the_others_did_it() {
 }
 
 #[tokio::test]
-async fn a_socket_that_nobody_serves_is_unreachable() {
+async fn a_socket_without_a_daemon_is_unreachable() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("farmd.sock");
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
@@ -816,8 +831,8 @@ async fn a_socket_that_nobody_serves_is_unreachable() {
 }
 
 #[tokio::test]
-async fn a_port_that_nobody_serves_is_unreachable() {
-    // Bound but not listening: connections are refused, and nobody else can take the port.
+async fn a_port_without_a_daemon_is_unreachable() {
+    // Bound but not listening: connections are refused, and no other process can take the port.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.local_addr().unwrap();
@@ -924,7 +939,7 @@ impl OnTerminal {
         let terminal = std::fs::File::from(pty.master);
         let (tell, drawn) = std::sync::mpsc::channel();
         let reading = terminal.try_clone().unwrap();
-        // At its end nobody holds the other side: that is an error, and the end.
+        // When the program ends, the other side is closed and the read fails.
         std::thread::spawn(move || {
             BufReader::new(reading).bytes().map_while(Result::ok).try_for_each(|byte| tell.send(byte))
         });

@@ -35,7 +35,7 @@ pub(super) fn collect(
 }
 
 async fn of_cluster(handles: Arc<Handles>, parts: Parts) {
-    let status = farm_view::Status::from(&handles.health.status().await);
+    let status = handles.health.status().await;
     let text = String::from_utf8_lossy(&json(&status)).into_owned();
     let part = v1::CollectedPart {
         path: "status.json".into(),

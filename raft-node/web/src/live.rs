@@ -8,7 +8,7 @@ use axum::response::sse::{Event, Sse};
 use farm_proto::v1;
 use farm_proto::v1::farm_server::Farm;
 use farm_telemetry::journal::{Journal, Record};
-use farm_view::{Live, Stamped, Status};
+use farm_view::{Live, Stamped};
 use futures::{Stream, StreamExt, stream};
 use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -48,7 +48,7 @@ impl<F: Farm> Lately<F> {
     /// As `farmctl cluster status --json` prints it.
     pub(crate) async fn json(&self) -> Result<String, String> {
         match &*self.status().await {
-            Ok(status) => Ok(json(&Status::from(status))),
+            Ok(status) => Ok(json(status)),
             Err(refused) => Err(refused.message().to_owned()),
         }
     }
@@ -96,7 +96,7 @@ fn happened(journal: &Journal) -> impl Stream<Item = Event> + use<> {
 }
 
 fn event(record: Record) -> String {
-    json(&farm_view::Event::from(&v1::Event::from(record)))
+    json(&v1::Event::from(record))
 }
 
 fn json<T: Serialize>(body: &T) -> String {
