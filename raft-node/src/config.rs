@@ -490,9 +490,9 @@ mod tests {
         assert_eq!(listen(""), [at("10.0.0.1:9010"), at("127.0.0.1:9010")]);
         assert_eq!(listen("[ports]\nhttp = 81\n[http]\nlisten = [\"10.0.0.1\"]\n"), [at("10.0.0.1:81")]);
         assert!(listen("[http]\nlisten = []\n").is_empty(), "switched off");
-        let trial = GOOD.replace("10.0.0.1", "127.0.0.1");
-        let trial = Config::parse(&trial, Path::new("x"), None).expect("valid").http;
-        assert_eq!(trial, [at("127.0.0.1:9010")], "once");
+        let test = GOOD.replace("10.0.0.1", "127.0.0.1");
+        let test = Config::parse(&test, Path::new("x"), None).expect("valid").http;
+        assert_eq!(test, [at("127.0.0.1:9010")], "once");
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! Two nodes and a router: every reachable state of a contest. The machines are the core's own
-//! [`farm_core::tiebreak::decide::Arbiter`]; around them are clocks that run at different rates, messages that are lost, wait as long
+//! [`farm_core::tiebreak::decide::Decider`]; around them are clocks that run at different rates, messages that are lost, wait as long
 //! as they like and overtake one another, nodes that stand still, crash and restart, and a router whose table has one place.
 //!
 //! Time advances in ticks of nine, ten or eleven clock units. Each sender has one message of each kind in flight; a
@@ -9,7 +9,7 @@
 
 use std::fmt::{self, Write as _};
 
-use farm_core::tiebreak::decide::{Act, Arbiter, Kind, Loss, Phase, Rules};
+use farm_core::tiebreak::decide::{Act, Decider, Kind, Loss, Phase, Rules};
 use farm_core::time::{BootTime, Span};
 
 use super::protocol::store::{Known, fingerprint};
@@ -77,7 +77,7 @@ pub enum Broken {
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Node {
-    arbiter: Arbiter,
+    decider: Decider,
     clock: BootTime,
     up: bool,
     /// In the kernel: it holds whatever becomes of the daemon.
@@ -138,11 +138,11 @@ type Step = (usize, Turn);
 
 impl Node {
     fn new(number: usize) -> Self {
-        let mut arbiter = Self::arbiter(number);
-        arbiter.answered(BootTime(0));
-        arbiter.heard(BootTime(0));
+        let mut decider = Self::decider(number);
+        decider.answered(BootTime(0));
+        decider.heard(BootTime(0));
         Self {
-            arbiter,
+            decider,
             clock: BootTime(0),
             up: true,
             lease: BootTime(0) + LEASE,
@@ -159,8 +159,8 @@ impl Node {
         }
     }
 
-    fn arbiter(number: usize) -> Arbiter {
-        Arbiter::new(RULES, Kind::Exclusive, 1, number == 1)
+    fn decider(number: usize) -> Decider {
+        Decider::new(RULES, Kind::Exclusive, 1, number == 1)
     }
 
     fn carry_out(&mut self, acts: &[Act]) {
@@ -177,7 +177,7 @@ impl Node {
 
     fn run(&mut self) {
         self.renewal = Some(self.clock).filter(|_| !self.alone);
-        let acts = self.arbiter.tick(self.clock, true);
+        let acts = self.decider.tick(self.clock, true);
         self.carry_out(&acts);
     }
 
@@ -291,19 +291,19 @@ impl State {
         }
         let node = &mut self.nodes[n];
         if let Some(sent) = node.answer.take_if(|_| turn.answer) {
-            node.arbiter.heard(node.clock);
-            node.arbiter.answered(sent);
+            node.decider.heard(node.clock);
+            node.decider.answered(sent);
             node.lease = node.lease.max(sent + LEASE);
         }
         if let Some(sent) = node.pong.take_if(|_| turn.pong) {
-            node.arbiter.pong(0, sent, node.clock);
+            node.decider.pong(0, sent, node.clock);
         }
         if turn.written && node.withdrawing {
             (node.withdrawing, node.recorded) = (false, false);
-            node.arbiter.refused();
+            node.decider.refused();
         } else if turn.written {
             (node.recording, node.recorded) = (false, true);
-            let acts = node.arbiter.recorded(node.clock);
+            let acts = node.decider.recorded(node.clock);
             node.carry_out(&acts);
         }
         if turn.run {
@@ -337,7 +337,7 @@ impl State {
     fn restart(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         (node.up, node.alone) = (true, node.recorded);
-        node.arbiter = Node::arbiter(n);
+        node.decider = Node::decider(n);
         // It may have answered the moment before.
         node.granted = node.clock;
     }
@@ -349,8 +349,8 @@ impl State {
         if peer.alone {
             return;
         }
-        peer.arbiter.heard(peer.clock);
-        if !peer.arbiter.hushed() {
+        peer.decider.heard(peer.clock);
+        if !peer.decider.muted() {
             peer.granted = peer.clock;
             self.nodes[from].answer = sent;
         }
@@ -366,8 +366,8 @@ impl State {
     }
 
     fn met(&self, before: &Self, step: Step) -> Vec<Met> {
-        let contest = |n: &Node| matches!(n.arbiter.phase(), Phase::Contest { .. });
-        let lost = |n: &Node, was: &Node| match n.arbiter.phase() {
+        let contest = |n: &Node| matches!(n.decider.phase(), Phase::Claiming { .. });
+        let lost = |n: &Node, was: &Node| match n.decider.phase() {
             Phase::Spent { loss, .. } if contest(was) => Some(loss),
             _ => None,
         };
@@ -487,7 +487,7 @@ fn story(way: &[Step], config: &Config) -> String {
     let mut text = String::new();
     for step in way {
         state.take(*step, config);
-        let phases = state.nodes.each_ref().map(|n| (n.clock.0, n.arbiter.phase(), n.alone));
+        let phases = state.nodes.each_ref().map(|n| (n.clock.0, n.decider.phase(), n.alone));
         // Writing into a string does not fail.
         let _ = writeln!(text, "  {}: {}; holder {:?}, {phases:?}", step.0, step.1, state.holder);
     }

@@ -35,8 +35,8 @@ pub fn schedule(bug: Bug, seed: u64) -> Schedule {
         | Bug::ClaimAgain
         | Bug::NoHold
         | Bug::GapIgnored
-        | Bug::NoHush
-        | Bug::CountInContest
+        | Bug::NoMute
+        | Bug::CountInTieBreak
         | Bug::EligibleByCommitted
         | Bug::ActBeforeRecord
         | Bug::AnswerBeforeWithdrawn

@@ -124,8 +124,8 @@ planted! {
     report_before_flip: ReportBeforeFlip;
     lower_epoch_after_restart: LowerEpochAfterRestart;
     joint_without_seal: JointWithoutSeal;
-    no_hush: NoHush;
-    count_in_contest: CountInContest;
+    no_hush: NoMute;
+    count_in_tie_break: CountInTieBreak;
     eligible_by_committed: EligibleByCommitted;
     act_before_record: ActBeforeRecord;
     answer_before_withdrawn: AnswerBeforeWithdrawn;

@@ -5,7 +5,7 @@ use farm_core::id::{ClusterId, EntryId, Epoch, FeatureLevel, Generation, NodeId}
 use farm_core::model::{
     HashKey, Mode, ModuleKind, ModuleName, Node, Outline, Profile, Readiness, Service, Weight,
 };
-use farm_core::tiebreak::{Rehearsal, TieBreak};
+use farm_core::tiebreak::{SelfTest, TieBreak};
 use farm_core::time::{Span, UnixTime};
 use farm_proto::v1;
 use v1::command::Body as Proto;
@@ -141,7 +141,7 @@ fn body_to_wire(body: &Body) -> Proto {
         Body::RestartForget { node, begun } => restart_forget_to_wire(*node, begun),
         Body::ClusterRename(name) => Proto::ClusterRename(v1::ClusterRename { name: name.clone() }),
         Body::TieBreakSet(to) => tie_break_to_wire(to.as_ref()),
-        Body::TieBreakRehearsed { tried, rehearsal } => rehearsed_to_wire(tried, rehearsal),
+        Body::TieBreakTested { tried, rehearsal } => rehearsed_to_wire(tried, rehearsal),
         Body::ProfileSet(profile) => Proto::ProfileSet(v1::ProfileSet { profile: profile.to_wire() }),
         Body::FinalizeLevel(level) => Proto::FinalizeLevel(v1::FinalizeLevel { feature_level: level.0 }),
         Body::Prepare(list) => Proto::Prepare(v1::Prepare { transfers: all_to_wire(list) }),
@@ -276,13 +276,13 @@ fn tie_break_to_wire(to: Option<&TieBreak>) -> Proto {
     Proto::TieBreakSet(v1::TieBreakSet { tie_break: to.map(Wire::to_wire) })
 }
 
-fn rehearsed_to_wire(tried: &TieBreak, rehearsal: &Rehearsal) -> Proto {
+fn rehearsed_to_wire(tried: &TieBreak, rehearsal: &SelfTest) -> Proto {
     let (tried, rehearsal) = (Some(tried.to_wire()), Some(rehearsal.to_wire()));
     Proto::TieBreakRehearsed(v1::TieBreakRehearsed { tried, rehearsal })
 }
 
 fn parse_rehearsed(p: v1::TieBreakRehearsed) -> Result<Body, WireError> {
-    Ok(Body::TieBreakRehearsed {
+    Ok(Body::TieBreakTested {
         tried: required("TieBreakRehearsed.tried", p.tried)?,
         rehearsal: Box::new(required("TieBreakRehearsed.rehearsal", p.rehearsal)?),
     })

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use farm_core::model::Profile;
 use farm_core::tiebreak::decide::Kind;
-use farm_core::tiebreak::{Mac, Rehearsal, TieBreak};
+use farm_core::tiebreak::{Mac, SelfTest, TieBreak};
 use farm_core::time::{Span, UnixTime};
 use farm_proto::v1;
 
@@ -36,12 +36,12 @@ impl Wire for TieBreak {
             routers: p.routers.into_iter().map(router).collect::<Result<BTreeMap<_, _>, WireError>>()?,
             address,
             start_alone: (p.start_alone_ms > 0).then(|| Span::millis(p.start_alone_ms)),
-            rehearsed: p.rehearsed.map(Rehearsal::from_wire).transpose()?,
+            rehearsed: p.rehearsed.map(SelfTest::from_wire).transpose()?,
         })
     }
 }
 
-impl Wire for Rehearsal {
+impl Wire for SelfTest {
     type Proto = v1::Rehearsal;
 
     fn to_wire(&self) -> v1::Rehearsal {

@@ -17,7 +17,7 @@ use farm_core::model::{
 use farm_core::restart::Restart;
 use farm_core::state::{ClusterState, Retired};
 use farm_core::tiebreak::decide::Kind;
-use farm_core::tiebreak::{Rehearsal, TieBreak};
+use farm_core::tiebreak::{SelfTest, TieBreak};
 use farm_core::time::{Span, UnixTime};
 use farm_proto::v1;
 use farm_wire::{Wire, WireError, decode, encode};
@@ -124,10 +124,10 @@ fn service() -> impl Strategy<Value = Service> {
     })
 }
 
-fn rehearsal() -> impl Strategy<Value = Rehearsal> {
+fn rehearsal() -> impl Strategy<Value = SelfTest> {
     let unfit = btree_map(ip(), name(), 0..2);
     (any::<u64>(), btree_set(node_id(), 0..3), profile(), name(), any::<bool>(), unfit).prop_map(
-        |(at, nodes, profile, failure, again, unfit)| Rehearsal {
+        |(at, nodes, profile, failure, again, unfit)| SelfTest {
             at: UnixTime(at),
             nodes,
             profile,
@@ -210,7 +210,7 @@ fn members() -> impl Strategy<Value = Body> {
             .prop_map(|(generation, overruled)| Body::TakeOver { generation, overruled }),
         option::of(tie_break()).prop_map(Body::TieBreakSet),
         (tie_break(), rehearsal().prop_map(Box::new))
-            .prop_map(|(tried, rehearsal)| Body::TieBreakRehearsed { tried, rehearsal }),
+            .prop_map(|(tried, rehearsal)| Body::TieBreakTested { tried, rehearsal }),
         node_id().prop_map(Body::NodeRemove),
         (node_id(), 0..Span::MAX_MILLIS, any::<bool>()).prop_map(|(node, ms, everybody)| {
             Body::RestartBegin { node, lease: Span::millis(ms), everybody }

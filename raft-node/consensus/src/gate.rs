@@ -12,7 +12,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Code, Request, Status};
 
-use crate::runs::{Own, Runs};
+use crate::runs::{OwnStore, Runs};
 
 const CLUSTER: &str = "farm-cluster";
 const GENERATION: &str = "farm-generation";
@@ -158,11 +158,11 @@ struct Inner {
     /// The address of a caller that showed a higher generation.
     told_by: Mutex<Option<IpAddr>>,
     /// The members that have checked this run of the own store, and accept it.
-    believers: watch::Sender<BTreeSet<NodeId>>,
+    verified_by: watch::Sender<BTreeSet<NodeId>>,
     /// Set while this node looks for a way to go on without its peer: no answer of Raft's leaves.
-    hushed: AtomicBool,
+    muted: AtomicBool,
     /// The same for one that started alone.
-    vigil: AtomicBool,
+    start_alone: AtomicBool,
     refused: AtomicU64,
     /// The last entry of the log that was committed before this node had it, or before it started.
     late: AtomicU64,
@@ -208,9 +208,9 @@ impl Gate {
                 runs,
                 trouble,
                 told_by: Mutex::default(),
-                believers: watch::Sender::default(),
-                hushed: AtomicBool::new(false),
-                vigil: AtomicBool::new(false),
+                verified_by: watch::Sender::default(),
+                muted: AtomicBool::new(false),
+                start_alone: AtomicBool::new(false),
                 refused: AtomicU64::new(0),
                 late: AtomicU64::new(0),
             }),
@@ -251,20 +251,20 @@ impl Gate {
     }
 
     /// From now on (`true`) no answer of Raft's leaves this node. What a peer may count as kept here was in the log before.
-    pub fn hush(&self, hushed: bool) {
-        self.inner.hushed.store(hushed, Ordering::SeqCst);
+    pub fn mute(&self, muted: bool) {
+        self.inner.muted.store(muted, Ordering::SeqCst);
     }
 
-    /// As [`Gate::hush`], for a node that started alone and is about to serve; a contest that is not open changes nothing
+    /// As [`Gate::mute`], for a node that started alone and is about to serve; a contest that is not open changes nothing
     /// about it.
-    pub fn keep_vigil(&self, hushed: bool) {
-        self.inner.vigil.store(hushed, Ordering::SeqCst);
+    pub fn mute_for_start_alone(&self, muted: bool) {
+        self.inner.start_alone.store(muted, Ordering::SeqCst);
     }
 
     /// Whether the answers of Raft are held back, because a tie-break is being decided.
     #[must_use]
-    pub fn is_hushed(&self) -> bool {
-        self.inner.hushed.load(Ordering::SeqCst) || self.inner.vigil.load(Ordering::SeqCst)
+    pub fn is_muted(&self) -> bool {
+        self.inner.muted.load(Ordering::SeqCst) || self.inner.start_alone.load(Ordering::SeqCst)
     }
 
     /// The log of `node` has gone back in time while it ran: nothing that it says counts any more, and it is told.
@@ -295,8 +295,8 @@ impl Gate {
     /// The members that have checked this run of the own store and accept it: they have called it by its number, or answered
     /// it.
     #[must_use]
-    pub fn believers(&self) -> watch::Receiver<BTreeSet<NodeId>> {
-        self.inner.believers.subscribe()
+    pub fn verified_by(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+        self.inner.verified_by.subscribe()
     }
 
     /// Writes the identity of this node into the metadata of a message or answer.
@@ -312,7 +312,7 @@ impl Gate {
         if let Some(me) = inner.me {
             put(NODE, me.to_string());
         }
-        if let Some(Mark { run, began, holds }) = inner.runs.own().map(Own::mark) {
+        if let Some(Mark { run, began, holds }) = inner.runs.own().map(OwnStore::mark) {
             put(RUN, run.to_string());
             put(BEGAN, began.to_string());
             put(HOLDS, holds.to_string());
@@ -432,7 +432,7 @@ impl Gate {
     /// It has judged this run, and has not refused it.
     fn believed(&self, by: &Caller) {
         if let Some(node) = by.node.filter(|_| by.member) {
-            self.inner.believers.send_if_modified(|believers| believers.insert(node));
+            self.inner.verified_by.send_if_modified(|verified_by| verified_by.insert(node));
         }
     }
 

@@ -17,7 +17,7 @@ use crate::types::{Endpoint, Entry, LogId, Members, Payload, Proposal, SnapshotM
 
 /// The last word of a store about everything, whether it was agreed on or not.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Held {
+pub struct StoredState {
     /// Whose store it is.
     pub me: NodeId,
     /// Of which cluster.
@@ -36,7 +36,7 @@ pub struct Held {
     pub overruled: BTreeSet<NodeId>,
 }
 
-impl Held {
+impl StoredState {
     /// Reads all of `disk`; `None` if it belongs to no member yet.
     ///
     /// # Errors

@@ -51,10 +51,10 @@ use farm_core::time::UnixTime;
 use farm_telemetry::journal::now_ms;
 pub use founded::found;
 pub use gate::{Caller, Denied, Gate, Stamp, refusal};
-pub use held::Held;
+pub use held::StoredState;
 pub use hooks::LogWatch;
 pub use link::{CallError, Client, Link};
-pub use machine::Happened;
+pub use machine::LogEvent;
 use machine::{Machine, Published};
 pub use members::MembersError;
 use openraft::errors::ClientWriteError;
@@ -62,7 +62,7 @@ use openraft::impls::ProgressResponder;
 pub use peers::{Peers, Proposed, ask_to_join, bracketed};
 pub use proposer::Proposer;
 pub use role::{Role, no_leader};
-pub use runs::{Own, Runs};
+pub use runs::{OwnStore, Runs};
 pub use server::PeerHandler;
 pub use start::owner;
 use store::Asks;
@@ -301,7 +301,7 @@ impl Handle {
 
     /// What happens from now on. A subscriber that falls 4096 events behind is told how many it missed.
     #[must_use]
-    pub fn events(&self) -> broadcast::Receiver<Happened> {
+    pub fn events(&self) -> broadcast::Receiver<LogEvent> {
         self.inner.published.events.subscribe()
     }
 
@@ -334,7 +334,7 @@ impl Handle {
     ///
     /// # Errors
     /// [`ProposeError::Stopped`].
-    pub async fn stand(&self, after: u64) -> Result<(), ProposeError> {
+    pub async fn campaign(&self, after: u64) -> Result<(), ProposeError> {
         if self.inner.asks.beyond(after) {
             return Ok(());
         }

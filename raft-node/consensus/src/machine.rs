@@ -30,7 +30,7 @@ pub type Reply = Option<Outcome>;
 
 /// An event of the log. Every member sees the same ones, in the same order.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Happened {
+pub struct LogEvent {
     /// The entry that made it.
     pub entry: EntryId,
     /// Its position among the events of that entry.
@@ -47,7 +47,7 @@ pub struct Happened {
 #[derive(Clone)]
 pub(crate) struct Published {
     pub(crate) state: watch::Sender<Arc<Snapshot>>,
-    pub(crate) events: broadcast::Sender<Happened>,
+    pub(crate) events: broadcast::Sender<LogEvent>,
 }
 
 impl Published {
@@ -123,7 +123,7 @@ impl Machine {
                 for (position, event) in outcome.events.iter().enumerate() {
                     // Nobody may be listening.
                     let event = event.clone();
-                    let _ = self.published.events.send(Happened { entry, position, event, at_ms, late });
+                    let _ = self.published.events.send(LogEvent { entry, position, event, at_ms, late });
                 }
                 Some(outcome)
             }

@@ -148,7 +148,7 @@ impl PeerNetwork {
         let message = request.to_wire();
         let answer = self.call(timeout, |mut c| async move { c.append(message).await }).await;
         let answer = answer.map_err(|e| self.failed(RPCTypes::AppendEntries, &e))?;
-        if self.link.gate().is_hushed() {
+        if self.link.gate().is_muted() {
             // While this node decides whether to continue without its peer, no answer of the peer may count: a change of
             // voters or electors could be committed after this node has checked its own log.
             let error = io::Error::other("this node is deciding whether to continue alone");

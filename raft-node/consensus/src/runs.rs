@@ -31,14 +31,14 @@ const SEEN: &str = "runs seen";
 
 /// What this node says of its own store. It grows while that runs; clones share it.
 #[derive(Clone, Debug)]
-pub struct Own {
+pub struct OwnStore {
     run: Run,
     began: Extent,
     term: Arc<AtomicU64>,
     index: Arc<AtomicU64>,
 }
 
-impl Own {
+impl OwnStore {
     /// `run` has begun, with so much.
     #[must_use]
     pub fn new(run: Run, began: Extent) -> Self {
@@ -83,7 +83,7 @@ struct Seen {
 /// The own run, and the newest that was seen of each member. Unknown and empty for who has no store.
 #[derive(Clone, Debug)]
 pub struct Runs {
-    own: Option<Own>,
+    own: Option<OwnStore>,
     seen: watch::Sender<BTreeMap<NodeId, Seen>>,
 }
 
@@ -98,14 +98,14 @@ impl Runs {
     ///
     /// # Errors
     /// The store cannot be read or written, or there is no randomness.
-    pub async fn begin(me: NodeId, disk: &Arc<dyn LogStore>) -> io::Result<(Own, Self)> {
+    pub async fn begin(me: NodeId, disk: &Arc<dyn LogStore>) -> io::Result<(OwnStore, Self)> {
         let unreadable = |e| io::Error::new(io::ErrorKind::InvalidData, e);
         let last = disk.meta(RUN).map(v1::StoreRun::decode).transpose().map_err(unreadable)?;
         let number = last.unwrap_or_default().number + 1;
         let record = v1::StoreRun { number, ..v1::StoreRun::default() };
         durable(|done| disk.put_meta(RUN, record.encode_to_vec().into(), done)).await?;
         let run = Run { number, nonce: u64::from_le_bytes(farm_host::random()?) };
-        let own = Own::new(run, extent(&**disk)?);
+        let own = OwnStore::new(run, extent(&**disk)?);
         let seen = disk.meta(SEEN).map(v1::StoreRuns::decode).transpose().map_err(unreadable)?;
         let other = |r: v1::StoreRun| {
             let run = Run { number: r.number, nonce: r.nonce };
@@ -118,7 +118,7 @@ impl Runs {
 
     /// The own one.
     #[must_use]
-    pub fn own(&self) -> Option<&Own> {
+    pub fn own(&self) -> Option<&OwnStore> {
         self.own.as_ref()
     }
 
@@ -268,7 +268,7 @@ mod tests {
     fn nobody_else_is_this_node() {
         let own = run(5, 1);
         let seen = BTreeMap::from([(ME, Seen { run: own, holds: FRESH, lacks: None })]);
-        let runs = Runs { own: Some(Own::new(own, FRESH)), seen: watch::Sender::new(seen) };
+        let runs = Runs { own: Some(OwnStore::new(own, FRESH)), seen: watch::Sender::new(seen) };
         assert!(runs.admits(Some(ME), ME, own, None));
         assert!(!runs.admits(Some(ME), ME, run(6, 1), None) && !runs.admits(Some(ME), ME, run(4, 1), None));
     }

@@ -69,7 +69,7 @@ pub(crate) struct PeerService {
 impl PeerService {
     /// An answer of Raft's, which others count as kept or voted.
     fn count<T>(&self, message: T) -> Result<Response<T>, Status> {
-        if self.gate.is_hushed() {
+        if self.gate.is_muted() {
             return Err(Status::unavailable("this node is deciding whether to continue alone"));
         }
         self.answer(message)

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::codec::{self, RaftWire, bytes};
 use crate::hooks::LogWatch;
-use crate::runs::Own;
+use crate::runs::OwnStore;
 use crate::types::{Entry, LogId, Payload, Proposal, Types, Vote, entry_id};
 
 /// Record of the last entry known to be committed. Written along with the log, never waited for: after a crash it may
@@ -29,7 +29,7 @@ const READ_MAX: usize = 2 << 20;
 pub(crate) struct Log {
     disk: Arc<dyn farm_store::LogStore>,
     watch: Arc<dyn LogWatch>,
-    own: Own,
+    own: OwnStore,
     kept: Kept,
     agreed: Agreed,
     asks: Asks,
@@ -63,7 +63,7 @@ impl Kept {
 }
 
 impl Log {
-    pub(crate) fn new(disk: Arc<dyn farm_store::LogStore>, watch: Arc<dyn LogWatch>, own: Own) -> Self {
+    pub(crate) fn new(disk: Arc<dyn farm_store::LogStore>, watch: Arc<dyn LogWatch>, own: OwnStore) -> Self {
         let kept = Kept(watch::Sender::new(disk.bounds().end().unwrap_or_default()));
         Self { disk, watch, own, kept, agreed: Agreed::default(), asks: Asks::default() }
     }

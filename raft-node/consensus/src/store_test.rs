@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use crate::gate::Gate;
 use crate::hooks::LogWatch;
 use crate::machine::{Machine, Published};
-use crate::runs::{Own, Runs};
+use crate::runs::{OwnStore, Runs};
 use crate::store::Log;
 use crate::types::{Entry, LeaderId, LogId, Payload, Proposal, Types};
 
@@ -69,8 +69,8 @@ fn gate() -> Gate {
     )
 }
 
-fn own() -> Own {
-    Own::new(Run { number: 1, nonce: 1 }, Extent::default())
+fn own() -> OwnStore {
+    OwnStore::new(Run { number: 1, nonce: 1 }, Extent::default())
 }
 
 struct Builder;

@@ -118,7 +118,7 @@ pub enum Ineligible {
 
 impl Handle {
     /// Whether exactly this node and `peer` vote and grant, by the last word of the own log, committed or not. To be asked
-    /// after the last answer to the peer has left ([`super::Gate::hush`]): what it may count as kept here is then in that
+    /// after the last answer to the peer has left ([`super::Gate::mute`]): what it may count as kept here is then in that
     /// log.
     ///
     /// # Errors
@@ -212,7 +212,7 @@ impl Handle {
 
     /// What this node has decided and the state does not say yet, as the command that says it.
     #[must_use]
-    pub fn unsaid(&self) -> Option<Command> {
+    pub fn pending_takeover(&self) -> Option<Command> {
         let decided = self.inner.decided.borrow().clone()?;
         let said = self.state().borrow().state.generation >= decided.generation;
         let TakeOver { generation, overruled } = decided;

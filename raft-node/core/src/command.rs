@@ -8,7 +8,7 @@ use crate::model::{
     BucketSet, HashKey, Maintenance, Mode, ModuleKind, ModuleName, Node, Outline, Profile, Readiness,
     Service, Weight,
 };
-use crate::tiebreak::{Rehearsal, TieBreak};
+use crate::tiebreak::{SelfTest, TieBreak};
 use crate::time::{Span, UnixTime};
 
 /// One command of the log.
@@ -203,11 +203,11 @@ pub enum Body {
     /// Sets the tie-break; `None` removes it.
     TieBreakSet(Option<TieBreak>),
     /// Records the result of a self-test. Does nothing if another tie-break was set in the meantime.
-    TieBreakRehearsed {
+    TieBreakTested {
         /// The tie-break that was tested, without the result of an earlier self-test.
         tried: TieBreak,
         /// The result.
-        rehearsal: Box<Rehearsal>,
+        rehearsal: Box<SelfTest>,
     },
     /// Timing profile.
     ProfileSet(Profile),
@@ -296,7 +296,7 @@ impl Body {
             Self::RestartForget { .. } => (1, &[Leases]),
             Self::ClusterRename(_) => (2, &[Asked, CanWait]),
             Self::TieBreakSet(_) => (1, &[Asked, CanWait]),
-            Self::TieBreakRehearsed { .. } => (1, &[]),
+            Self::TieBreakTested { .. } => (1, &[]),
             Self::ProfileSet(_) => (1, &[Asked, Leases, CanWait]),
             Self::FinalizeLevel(_) => (1, &[Asked, CanWait]),
             Self::Prepare(_) => (1, &[Epoch, Step]),

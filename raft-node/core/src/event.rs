@@ -44,7 +44,7 @@ pub enum Kind {
     RestartBegun { name: String },
     RestartEnded { name: String },
     TieBreakSet { to: Option<TieBreak> },
-    TieBreakRehearsed { failure: String, unfit: Vec<String> },
+    TieBreakTested { failure: String, unfit: Vec<String> },
     ProfileSet { profile: Profile },
     LevelFinalized { level: FeatureLevel },
     Assigned { module: ModuleName, buckets: usize },
@@ -89,7 +89,7 @@ impl Kind {
             Self::RestartBegun { .. } => "restart_begun",
             Self::RestartEnded { .. } => "restart_ended",
             Self::TieBreakSet { .. } => "tie_break_set",
-            Self::TieBreakRehearsed { .. } => "tie_break_rehearsed",
+            Self::TieBreakTested { .. } => "tie_break_rehearsed",
             Self::ProfileSet { .. } => "profile_set",
             Self::LevelFinalized { .. } => "level_finalized",
             Self::Assigned { .. } => "buckets_assigned",
@@ -113,7 +113,7 @@ impl Kind {
             | Self::ClusterRenamed { .. }
             | Self::ProfileSet { .. }
             | Self::TieBreakSet { .. }
-            | Self::TieBreakRehearsed { .. }
+            | Self::TieBreakTested { .. }
             | Self::TakenOver { .. }
             | Self::LevelFinalized { .. } => "cluster".into(),
             Self::NodeJoined { name, .. }
@@ -202,7 +202,7 @@ impl Kind {
             Self::RestartBegun { name } => format!("the daemon of {name} restarts; its filter keeps running"),
             Self::RestartEnded { name } => format!("the restart of the daemon of {name} has ended"),
             Self::TieBreakSet { to } => tie_break(to.as_ref()),
-            Self::TieBreakRehearsed { failure, unfit } => rehearsed(failure, unfit),
+            Self::TieBreakTested { failure, unfit } => rehearsed(failure, unfit),
             Self::ProfileSet { profile } => format!("the timing profile is {}", profile_name(*profile)),
             Self::LevelFinalized { level } => format!("the cluster uses feature level {level}"),
             Self::Assigned { module, buckets } => {

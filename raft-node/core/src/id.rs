@@ -84,7 +84,7 @@ impl Generation {
     pub const fn next(self, by: Decided, survivor: NodeId, nonce: u64) -> Self {
         let (number, lonely) = match by {
             Decided::TieBreak => (self.number + 1, 0),
-            Decided::Vigil => (self.number, self.lonely + 1),
+            Decided::StartAlone => (self.number, self.lonely + 1),
             Decided::People => ((self.number / Self::BY_HAND + 1) * Self::BY_HAND, 0),
         };
         Self { number, lonely, survivor, nonce }
@@ -97,7 +97,7 @@ pub enum Decided {
     /// It won the tie-break against its peer.
     TieBreak,
     /// It started alone, and held the lock for long enough.
-    Vigil,
+    StartAlone,
     /// `farmctl recover`.
     People,
 }

@@ -52,9 +52,9 @@ pub enum Bug {
     /// It does not matter whether answers stop (docs/protocol.md).
     GapIgnored,
     /// A node that has claimed the lock still answers Raft's requests (ADR 22). Planted by the shell.
-    NoHush,
+    NoMute,
     /// It still counts its peer's answers. Planted by the shell.
-    CountInContest,
+    CountInTieBreak,
     /// Voters and electors are taken from committed entries only. Planted by the shell.
     EligibleByCommitted,
     /// A survivor acts before its decision is durable. Planted by the shell.
@@ -95,8 +95,8 @@ impl Bug {
 
     /// The takeover bugs, which the model of two voters with a log detects.
     pub const ALONE: [Self; 7] = [
-        Self::NoHush,
-        Self::CountInContest,
+        Self::NoMute,
+        Self::CountInTieBreak,
         Self::EligibleByCommitted,
         Self::ActBeforeRecord,
         Self::AnswerBeforeWithdrawn,

@@ -13,7 +13,7 @@ use nix::time::ClockId;
 ///
 /// # Errors
 /// The kernel has no timer left; then nothing stopped.
-pub fn stand_still(length: Duration) -> io::Result<()> {
+pub fn freeze(length: Duration) -> io::Result<()> {
     let wake = SigEvent::new(SigevNotify::SigevSignal { signal: Signal::SIGCONT, si_value: 0 });
     // Also where the machine sleeps meanwhile.
     let mut timer = Timer::new(ClockId::CLOCK_BOOTTIME, wake)?;

@@ -20,7 +20,7 @@ pub type Nonce = [u8; 16];
 
 /// What a node says beside its renewal; older builds say less.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Aside {
+pub struct RenewalExtras {
     /// What its store holds.
     pub mark: Option<Mark>,
     /// Whom it reaches.
@@ -31,7 +31,7 @@ pub struct Aside {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseMessage {
     /// A node asks for its next lease.
-    Renewal(Renewal, Aside),
+    Renewal(Renewal, RenewalExtras),
     /// An elector grants it.
     Grant(Grant),
     /// Somebody asks whether datagrams come here.
@@ -74,7 +74,7 @@ impl Sealer {
     /// The bytes to send.
     #[must_use]
     pub fn seal(&self, message: &LeaseMessage) -> Vec<u8> {
-        let none = Aside::default();
+        let none = RenewalExtras::default();
         let (kind, aside) = match message {
             LeaseMessage::Renewal(r, aside) => (v1::lease_body::Kind::Renewal(r.to_wire()), aside),
             LeaseMessage::Grant(g) => (v1::lease_body::Kind::Grant(g.to_wire()), &none),
@@ -86,7 +86,12 @@ impl Sealer {
         v1::Sealed { body: body.into(), mac: mac.into() }.encode_to_vec()
     }
 
-    fn enclose(&self, kind: Option<v1::lease_body::Kind>, aside: &Aside, level: FeatureLevel) -> Vec<u8> {
+    fn enclose(
+        &self,
+        kind: Option<v1::lease_body::Kind>,
+        aside: &RenewalExtras,
+        level: FeatureLevel,
+    ) -> Vec<u8> {
         let (mark, reach) = (aside.mark.map(|mark| mark.to_wire()), aside.reach.as_ref().map(Wire::to_wire));
         let cluster = self.cluster.0.to_vec().into();
         v1::LeaseBody { cluster, feature_level: level.0, mark, reach, kind }.encode_to_vec()
@@ -112,7 +117,7 @@ impl Sealer {
         match body.kind.ok_or(DatagramError::Malformed)? {
             v1::lease_body::Kind::Renewal(r) => {
                 let (mark, reach) = (body.mark.map(Mark::from_wire), body.reach.map(Reach::from_wire));
-                let aside = || Ok(Aside { mark: mark.transpose()?, reach: reach.transpose()? });
+                let aside = || Ok(RenewalExtras { mark: mark.transpose()?, reach: reach.transpose()? });
                 aside().and_then(|aside| Ok(LeaseMessage::Renewal(Renewal::from_wire(r)?, aside)))
             }
             v1::lease_body::Kind::Grant(g) => Grant::from_wire(g).map(LeaseMessage::Grant),
@@ -165,7 +170,10 @@ mod tests {
         // Ids are indices of the log; the busiest cluster takes years to come to this one.
         let others = (1..32).map(|id| NodeId(id + (1 << 28))).collect();
         let reach = Some(Reach { reached: others, ..Reach::default() });
-        LeaseMessage::Renewal(renewal, Aside { mark: Some(Mark { run, began: most, holds: most }), reach })
+        LeaseMessage::Renewal(
+            renewal,
+            RenewalExtras { mark: Some(Mark { run, began: most, holds: most }), reach },
+        )
     }
 
     #[test]

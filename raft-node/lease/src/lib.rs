@@ -19,7 +19,9 @@ use datagram::Sealer;
 use farm_core::time::BootTime;
 use farm_dataplane::clock::boot_now;
 use farm_dataplane::realtime;
-pub use orders::{HeardBy, Identity, LeaseHandle, LeaseReadings, LeaseState, Observation, Order, Routes};
+pub use orders::{
+    Identity, LastRenewals, LeaseHandle, LeaseReadings, LeaseState, Observation, Order, Routes,
+};
 pub use peer_watch::PeerWatch;
 use socket::LeaseSockets;
 use thread::LeaseThread;

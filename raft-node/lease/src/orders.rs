@@ -26,7 +26,7 @@ use farm_telemetry::histogram::SharedHistogram;
 use tokio::sync::{mpsc as tokio_mpsc, oneshot};
 
 use crate::PeerWatch;
-use crate::datagram::Aside;
+use crate::datagram::RenewalExtras;
 use crate::paths::Paths;
 
 /// Orders that may wait: a burst of appended Moves plus a few tables. Senders block beyond it.
@@ -84,9 +84,9 @@ pub enum Order {
     /// run goes on with its lease. Before that no deadline is written.
     Inherited,
     /// Others have judged the store of this run, and count on it: it may grant leases.
-    Believed,
+    StoreVerified,
     /// This run knows a leader: it may ask for leases also where it goes on with none.
-    Led,
+    LeaderKnown,
     /// Publish this table: flip, grace period, and only then report its epoch.
     Publish(Image),
     /// This node's table needs nothing of the filter: the epoch counts as applied.
@@ -138,11 +138,11 @@ pub struct Observation {
     /// What.
     pub heard: Heard,
     /// What it said beside.
-    pub aside: Aside,
+    pub aside: RenewalExtras,
 }
 
 /// Latest observations by node.
-pub type HeardBy = Arc<Mutex<BTreeMap<NodeId, Observation>>>;
+pub type LastRenewals = Arc<Mutex<BTreeMap<NodeId, Observation>>>;
 
 /// Bounds of the margins in seconds: fine where a lease of the profile `fast` ends, coarse where one of `virtual` does. At
 /// the first one the lease had run out.
@@ -298,7 +298,7 @@ impl LeaseHandle {
 
     /// Whether this node has a lease now.
     #[must_use]
-    pub fn lasts(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         self.deadline() > boot_now()
     }
 

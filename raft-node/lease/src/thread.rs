@@ -20,7 +20,7 @@ use nix::poll::{PollFd, PollFlags};
 use nix::sys::time::TimeSpec;
 use tokio::sync::oneshot;
 
-use crate::datagram::{Aside, DATAGRAM_MAX, LeaseMessage, Sealer};
+use crate::datagram::{DATAGRAM_MAX, LeaseMessage, RenewalExtras, Sealer};
 use crate::orders::{Identity, LeaseState, Observation, Order, ThreadEnd};
 use crate::socket::LeaseSockets;
 use crate::{PeerWatch, now};
@@ -70,9 +70,9 @@ pub(crate) struct LeaseThread {
     started: BootTime,
     /// What the run before left in the filter is known: see [`Order::Inherited`].
     inherited: bool,
-    /// Others count on the store of this run: see [`Order::Believed`].
+    /// Others count on the store of this run: see [`Order::StoreVerified`].
     believed: bool,
-    /// A lease was in force when it began, or a leader is known since: see [`Order::Led`].
+    /// A lease was in force when it began, or a leader is known since: see [`Order::LeaderKnown`].
     placed: bool,
     /// A table that could not be published, or not completely; tried again in every round.
     unpublished: Option<Image>,
@@ -177,8 +177,8 @@ impl LeaseThread {
                         self.machines.as_ref().map_or(Expiry::NotFenced, |m| m.elector.expiry(&ask, now()));
                     let _ = reply.send(answer);
                 }
-                Order::Believed => self.believed = true,
-                Order::Led => self.placed = true,
+                Order::StoreVerified => self.believed = true,
+                Order::LeaderKnown => self.placed = true,
                 Order::Watch(watch, former) => self.replace_watch(watch, former),
                 Order::Recorded => self.watch.iter_mut().for_each(|c| c.recorded(now())),
                 Order::Refused => self.watch.iter_mut().for_each(|c| c.refused()),
@@ -405,7 +405,7 @@ impl LeaseThread {
         // A closed filter answers no probe, and that says nothing about the network.
         let open = renewal.leased && self.shut.is_none();
         let reach = self.reach.clone().filter(|_| open);
-        let aside = Aside { mark: self.end.store.get().map(|mark| mark()), reach };
+        let aside = RenewalExtras { mark: self.end.store.get().map(|mark| mark()), reach };
         let bytes = self.sealer.seal(&LeaseMessage::Renewal(renewal, aside.clone()));
         for elector in holder.electors().all() {
             match self.routes.get(&elector) {
@@ -454,7 +454,7 @@ impl LeaseThread {
     }
 
     /// Check, stamp and answer: one step of this thread, which also reports expiry.
-    fn grant(&mut self, renewal: &Renewal, aside: Aside) -> Option<Grant> {
+    fn grant(&mut self, renewal: &Renewal, aside: RenewalExtras) -> Option<Grant> {
         let machines = self.machines.as_mut()?;
         if let Some(watch) = self.watch.as_mut().filter(|watch| watch.peer() == renewal.node)
             && machines.generation == renewal.generation

@@ -9,7 +9,7 @@ use farm_core::id::{ClusterId, Epoch, Generation, Incarnation, NodeId, Seq};
 use farm_core::lease::{AppliedFences, Grant, Renewal, Timing};
 use farm_core::model::Profile;
 use farm_core::restart::Restarts;
-use farm_lease::datagram::{Aside, LeaseMessage, Sealer};
+use farm_lease::datagram::{LeaseMessage, RenewalExtras, Sealer};
 use farm_lease::socket::LeaseSockets;
 use farm_lease::{Identity, LeaseState, Order, spawn};
 
@@ -54,7 +54,7 @@ impl Peer {
                 leased: true,
                 lease: timing.lease,
             },
-            Aside::default(),
+            RenewalExtras::default(),
         ));
         self.say(&LeaseMessage::Call([3; 16]));
         let mut granted = None;
@@ -90,7 +90,7 @@ fn an_elector_grants_nothing_before_others_count_on_its_store() {
     lease.install(AppliedFences::default());
     let mut peer = Peer::new();
     assert_eq!(peer.ask(), None, "its store may have forgotten whom it must not grant any");
-    lease.give(Order::Believed);
+    lease.give(Order::StoreVerified);
     let begun = Instant::now();
     let granted = std::iter::repeat_with(|| peer.ask()).find(|g| g.is_some() || begun.elapsed() > PATIENCE);
     let granted = granted.flatten().expect("a grant");

@@ -140,10 +140,10 @@ fn verdicts(
 
 /// How an established connection is told from a new one, where no socket of this node tells.
 fn preserved(handles: &Handles, service: SocketAddr, protocol: Protocol) -> &'static str {
-    let elsewhere = &handles.host.elsewhere;
-    if elsewhere.trouble().is_some() {
+    let socketless = &handles.host.socketless;
+    if socketless.trouble().is_some() {
         "; connections without a socket on this node are cut when their clients are moved to another node (farmctl cluster status)"
-    } else if elsewhere.has(&farm_traffic::service(service, protocol)) {
+    } else if socketless.has(&farm_traffic::service(service, protocol)) {
         "; no socket on this node serves it, so the filter remembers the connections that it accepted"
     } else {
         ""

@@ -14,8 +14,8 @@ use farm_supervisor::Modules;
 use farm_traffic::HostView;
 use farm_wire::condition;
 
-use crate::failover::prober::Sight;
-use crate::operations::notify::Told;
+use crate::failover::prober::ProbeResults;
+use crate::operations::notify::Notified;
 use crate::tiebreak::TieBreaker;
 
 /// The parts of a node that tell.
@@ -29,11 +29,11 @@ pub struct SelfReport {
     /// Its modules.
     pub modules: Arc<Modules>,
     /// What people were told.
-    pub told: Arc<Told>,
+    pub told: Arc<Notified>,
     /// Whether the routers of the tie-break answer it.
     pub tie_break: Arc<TieBreaker>,
     /// Whom it reaches as a client.
-    pub sight: Arc<Sight>,
+    pub probes: Arc<ProbeResults>,
     /// How full its disk is.
     pub disk: Gauge,
 }
@@ -46,7 +46,7 @@ impl SelfReport {
             module: module.0.clone(),
             sockets: *sockets,
         };
-        let sight = self.sight.get();
+        let probes = self.probes.get();
         v1::LookResponse {
             lease_left_ms: BootTime(self.lease.deadline()).since(farm_lease::now()).as_millis(),
             filter_ok: self.host.sound(),
@@ -59,9 +59,9 @@ impl SelfReport {
             silent_routers: self.tie_break.routers.silent(),
             no_filter: self.host.unattached().map(|refused| refused.to_wire()),
             draining: self.host.drains.left().iter().map(sockets).collect(),
-            reach: sight.reach,
-            unreached: sight.unreached,
-            service_down: sight.down,
+            reach: probes.reach,
+            unreached: probes.unreached,
+            service_down: probes.down,
             disk: pressure(&self.disk).into(),
         }
     }

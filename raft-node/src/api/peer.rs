@@ -11,7 +11,7 @@ use farm_core::id::{Epoch, FeatureLevel, Leadership, NodeId};
 use farm_core::lease::{Ask, Expiry};
 use farm_core::model::{BucketSet, ModuleName, Node};
 use farm_core::time::BootTime;
-use farm_lease::HeardBy;
+use farm_lease::LastRenewals;
 use farm_proto::v1;
 use farm_wire::{Wire, WireError, problem_to_wire};
 use tokio::sync::{mpsc, watch};
@@ -23,7 +23,7 @@ use crate::failover::effects::Feedback;
 use crate::membership::newcomer;
 use crate::operations::collect::Collector;
 use crate::operations::drill;
-use crate::tiebreak::Trial;
+use crate::tiebreak::RouterTest;
 
 /// How long an elector waits for an entry that it is asked about before it says that it has no fence for it.
 const FENCE_WAIT: Duration = Duration::from_millis(200);
@@ -55,7 +55,7 @@ pub struct Lost {
     /// The voters, and what is agreed.
     pub raft: Handle,
     /// Who is heard.
-    pub heard: HeardBy,
+    pub heard: LastRenewals,
     /// Since when.
     pub since: BootTime,
 }
@@ -172,7 +172,7 @@ impl PeerHandler for PeerApi {
     }
 
     async fn pause(&self, _: Caller, request: v1::PauseRequest) -> Result<v1::PauseResponse, Status> {
-        let done = drill::stand_still(&self.collector.journal, &self.collector.config.name, &request);
+        let done = drill::freeze(&self.collector.journal, &self.collector.config.name, &request);
         Ok(v1::PauseResponse { refused: done.err().map(problem_to_wire) })
     }
 
@@ -187,7 +187,7 @@ impl PeerHandler for PeerApi {
     }
 
     async fn echoes(&self, _: Caller, request: v1::EchoesRequest) -> Result<v1::EchoesResponse, Status> {
-        let done = Trial::from_wire(request).map_err(bad)?.run(&self.raft).await;
+        let done = RouterTest::from_wire(request).map_err(bad)?.run(&self.raft).await;
         let problem = done.as_ref().err().map(ToString::to_string).unwrap_or_default();
         Ok(v1::EchoesResponse { answered: done.unwrap_or_default(), problem })
     }

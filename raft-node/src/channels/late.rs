@@ -3,7 +3,7 @@
 
 use farm_core::time::{BootTime, Span};
 
-use super::Said;
+use super::Delivery;
 use super::smtp::Smtp;
 
 /// Pause between two attempts, and how many there are: an hour in all. Who is still not told by then has other mails.
@@ -12,7 +12,7 @@ const ATTEMPTS: u8 = 60;
 
 /// The mail, and to whom it is still to go.
 #[derive(Debug)]
-pub struct Late {
+pub struct MailRetry {
     smtp: Box<Smtp>,
     subject: String,
     body: String,
@@ -20,9 +20,9 @@ pub struct Late {
     left: u8,
 }
 
-impl Late {
+impl MailRetry {
     /// What is left to do of a message that somebody has got.
-    pub fn of(said: &[Said], subject: &str, body: &str, now: BootTime) -> Option<Self> {
+    pub fn of(said: &[Delivery], subject: &str, body: &str, now: BootTime) -> Option<Self> {
         let smtp = said.iter().find_map(|(_, told)| told.as_ref().err()?.later.clone())?;
         Some(Self { smtp, subject: subject.into(), body: body.into(), due: now + PAUSE, left: ATTEMPTS })
     }
@@ -38,7 +38,7 @@ impl Late {
     }
 
     /// Sends it again; what came of it, and what is left to do then.
-    pub async fn again(self, now: BootTime) -> (Said, Option<Self>) {
+    pub async fn again(self, now: BootTime) -> (Delivery, Option<Self>) {
         let told = self.smtp.send(&self.subject, &self.body).await;
         let smtp = told.as_ref().err().and_then(|missed| missed.later.clone());
         let left = self.left.saturating_sub(1);

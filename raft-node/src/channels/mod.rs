@@ -4,13 +4,12 @@ mod command;
 mod late;
 mod smtp;
 
+pub use command::Command;
 use farm_core::notice::Patience;
 use farm_core::time::Span;
 use futures::future::join_all;
+pub use late::MailRetry;
 use serde::Deserialize;
-
-pub use command::Command;
-pub use late::Late;
 pub use smtp::{Smtp, SmtpLines, Undelivered};
 
 /// `[notify]` of farmd.toml, as it is written.
@@ -34,11 +33,11 @@ pub enum Way {
 }
 
 /// A way by its name, and what came of a message there.
-pub type Said = (&'static str, Result<(), Undelivered>);
+pub type Delivery = (&'static str, Result<(), Undelivered>);
 
 impl Way {
     /// Tells it.
-    async fn tell(&self, subject: &str, body: &str) -> Said {
+    async fn tell(&self, subject: &str, body: &str) -> Delivery {
         match self {
             Self::Smtp(smtp) => ("smtp", smtp.send(subject, body).await),
             Self::Command(command) => {
@@ -94,7 +93,7 @@ impl NotifyConfig {
     }
 
     /// Tells it in every way at once; what came of each.
-    pub async fn deliver(&self, subject: &str, body: &str) -> Vec<Said> {
+    pub async fn deliver(&self, subject: &str, body: &str) -> Vec<Delivery> {
         join_all(self.ways.iter().map(|way| way.tell(subject, body))).await
     }
 }

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use farm_core::time::{BootTime, Span};
 
 use super::*;
-use crate::channels::Late;
+use crate::channels::MailRetry;
 
 /// A mail server on loopback that refuses `gone@example.org`, and `later@example.org` once. What it is told comes out line by
 /// line.
@@ -77,7 +77,7 @@ async fn who_is_put_off_gets_the_mail_later_and_nobody_else_again() {
     let sent = smtp(port, &["ops@example.org", "later@example.org"], "").send("subject", "body\n").await;
     assert!(sent.as_ref().is_err_and(|missed| missed.why.contains("450 4.2.0 greylisted")), "{sent:?}");
     let now = BootTime(0);
-    let late = Late::of(&[("smtp", sent)], "subject", "body\n", now).expect("somebody is left");
+    let late = MailRetry::of(&[("smtp", sent)], "subject", "body\n", now).expect("somebody is left");
     assert!(!late.is_due(now) && late.is_due(now + Span::seconds(60)));
     told.try_iter().for_each(drop);
     let ((_, again), left) = late.again(now).await;

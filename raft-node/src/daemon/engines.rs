@@ -17,13 +17,13 @@ use farm_traffic::{FilterHost, HostView};
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 
-use super::start::{Belonging, Setup};
+use super::start::{MemberId, Setup};
 use crate::config::Config;
 use crate::failover::fencing::Fencing;
 use crate::secret::random;
 
 pub(super) fn new_host(setup: &Setup) -> Result<FilterHost, Problem> {
-    let Belonging { cluster, node } = setup.belonging;
+    let MemberId { cluster, node } = setup.member_id;
     let identity =
         layout::Identity { cluster: cluster.0, node: node.0, layout: layout::LAYOUT_VERSION, reserved: 0 };
     FilterHost::new(&setup.config.traffic(), identity)
@@ -48,7 +48,7 @@ pub(super) fn start_lease(
 ) -> Result<(LeaseHandle, mpsc::Receiver<Observation>), Problem> {
     let sockets = LeaseSockets::bind(&setup.config.addresses, setup.config.ports.lease)?;
     let identity =
-        farm_lease::Identity { cluster: setup.belonging.cluster, me: setup.belonging.node, incarnation };
+        farm_lease::Identity { cluster: setup.member_id.cluster, me: setup.member_id.node, incarnation };
     farm_lease::spawn(identity, setup.secret.lease_key(), sockets).map_err(|e| {
         Problem::new(
             "no_lease_thread",
@@ -61,8 +61,8 @@ pub(super) fn start_lease(
 pub(super) async fn start_raft(setup: &Setup, watch: Arc<Fencing>) -> Result<Handle, Problem> {
     let lease = watch.lease.clone();
     let options = farm_consensus::Options {
-        me: setup.belonging.node,
-        cluster: setup.belonging.cluster,
+        me: setup.member_id.node,
+        cluster: setup.member_id.cluster,
         level: LEVEL,
         proof: setup.secret.peer_proof(),
         generation: setup.generation,
@@ -97,7 +97,7 @@ pub(super) struct ModuleNetwork {
 
 impl farm_supervisor::Network for ModuleNetwork {
     fn has_lease(&self) -> bool {
-        self.lease.lasts()
+        self.lease.is_valid()
     }
 
     fn add_addresses<'a>(&'a self, module: &'a ModuleName) -> BoxFuture<'a, ()> {

@@ -28,7 +28,7 @@ use farm_web::Listening;
 use farm_wire::{Wire, problem_from_wire};
 use tokio::sync::{Mutex, mpsc, watch};
 
-use self::start::{Belonging, Member, Setup};
+use self::start::{Member, MemberId, Setup};
 use crate::config::Config;
 use crate::handles::{Handles, Lifecycle};
 use crate::membership::measure;
@@ -121,8 +121,8 @@ impl Daemon {
         };
         let here = self.describe().await?;
         let secret = Secret::load(&self.config.secret_file)?;
-        let belonging = Belonging { cluster, node };
-        let member = self.start(store, belonging, secret, Generation::default(), None).await?;
+        let member_id = MemberId { cluster, node };
+        let member = self.start(store, member_id, secret, Generation::default(), None).await?;
         member.announce_return(here);
         Ok(())
     }
@@ -160,12 +160,12 @@ impl Daemon {
         };
         let cluster: [u8; 16] =
             answer.cluster.as_ref().try_into().map_err(|_| malformed(&"no cluster id"))?;
-        let belonging = Belonging { cluster: ClusterId(cluster), node: NodeId(answer.node) };
+        let member_id = MemberId { cluster: ClusterId(cluster), node: NodeId(answer.node) };
         let generation =
             answer.generation.map(Generation::from_wire).transpose().map_err(|e| malformed(&e))?;
         let profile = Profile::from_wire(answer.profile).map_err(|e| malformed(&e))?;
         let timing = Some(farm_consensus::Timing::of(profile));
-        self.start(store, belonging, secret, generation.unwrap_or_default(), timing).await?;
+        self.start(store, member_id, secret, generation.unwrap_or_default(), timing).await?;
         Ok(v1::JoinClusterResponse { node: answer.node, cluster: answer.cluster, name: answer.cluster_name })
     }
 
@@ -183,16 +183,16 @@ impl Daemon {
     async fn start(
         self: &Arc<Self>,
         store: Store,
-        belonging: Belonging,
+        member_id: MemberId,
         secret: Secret,
         generation: Generation,
         timing: Option<farm_consensus::Timing>,
     ) -> Result<Arc<Member>, Problem> {
-        let (config, journal) = (self.config.clone(), self.journal.of(belonging.node));
+        let (config, journal) = (self.config.clone(), self.journal.of(member_id.node));
         let (program, replace) = (self.program.clone(), self.replace.clone());
         let http = self.http.clone();
         let setup =
-            Setup { config, store, belonging, generation, timing, secret, journal, program, replace, http };
+            Setup { config, store, member_id, generation, timing, secret, journal, program, replace, http };
         let member = Member::start(setup).await?;
         self.member.send_replace(Some(member.clone()));
         // Whichever way it became a member again: it is not on its way any more.
@@ -211,11 +211,11 @@ impl Daemon {
         tokio::select! {
             () = member.handles.cluster.removed() => {
                 // Nothing else would stop them.
-                member.handles.modules.rested().await;
+                member.handles.modules.wait_stopped().await;
                 self.give_up(member, None).await;
             }
             why = member.handles.cluster.overruled() => {
-                member.handles.modules.secluded(&member.handles.cluster).await;
+                member.handles.modules.wait_stopped_without_lease(&member.handles.cluster).await;
                 let teller = member.raft.gate().told_by().map(|ip| SocketAddr::new(ip, self.config.ports.peer));
                 let rejoin = Rejoin::of(&member.handles.cluster, &why, teller);
                 if self.give_up(member, Some(&rejoin)).await {
@@ -357,9 +357,9 @@ impl Lifecycle for Daemon {
         ClusterState::default().dry_run(&command)?;
         let secret = Secret::load_or_create(&self.config.secret_file)?;
         let store = self.open_store()?;
-        let belonging = Belonging { cluster, node: FOUNDER };
+        let member_id = MemberId { cluster, node: FOUNDER };
         let timing = Some(farm_consensus::Timing::of(profile));
-        let member = self.start(store, belonging, secret, Generation::default(), timing).await?;
+        let member = self.start(store, member_id, secret, Generation::default(), timing).await?;
         member.found(&node, command).await?;
         let cluster = cluster.0.to_vec().into();
         Ok(v1::InitResponse { cluster, node: FOUNDER.0, profile: profile.to_wire(), reasons })

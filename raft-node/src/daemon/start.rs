@@ -8,7 +8,7 @@ use farm_core::command::Command;
 use farm_core::id::{ClusterId, Generation, NodeId};
 use farm_core::model::{Node, Role};
 use farm_lease::datagram::Sealer;
-use farm_lease::{HeardBy, Observation, Order};
+use farm_lease::{LastRenewals, Observation, Order};
 use farm_store::Store;
 use farm_telemetry::journal::Journal;
 use farm_traffic::{DuplicatesWatcher, FilterHost, Follower, HostView, report_drains, watch_sockets};
@@ -25,18 +25,18 @@ use crate::failover::driver::{Driver, INPUTS_MAX};
 use crate::failover::effects::{Effects, Feedback, Means};
 use crate::failover::election::campaign_on_leader_loss;
 use crate::failover::fencing::Fencing;
-use crate::failover::prober::{ProberContext, Sight};
+use crate::failover::prober::{ProbeResults, ProberContext};
 use crate::handles::Handles;
-use crate::health::{ConditionSource, Dated, Health, Outages, record_log_events};
+use crate::health::{ConditionHistory, ConditionSource, Health, Outages, record_log_events};
 use crate::membership::program::Program;
 use crate::membership::restart::{Replace, Restarts};
 use crate::membership::{Generations, Presence};
 use crate::metrics;
-use crate::operations::backup::Copies;
+use crate::operations::backup::DailyBackups;
 use crate::operations::collect::Collector;
 use crate::operations::doctor::Doctor;
-use crate::operations::drill::{self, Conductor};
-use crate::operations::notify::{Notifier, Told};
+use crate::operations::drill::{self, Drills};
+use crate::operations::notify::{Notified, Notifier};
 use crate::secret::Secret;
 use crate::tiebreak::{Routers, TieBreakStatus, TieBreaker};
 
@@ -45,7 +45,7 @@ const ALARMS_MAX: usize = 4;
 
 /// The identity of this node in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Belonging {
+pub struct MemberId {
     /// The cluster.
     pub cluster: ClusterId,
     /// This node's id in it.
@@ -59,7 +59,7 @@ pub struct Setup {
     /// The durable log.
     pub store: Store,
     /// The identity of this node.
-    pub belonging: Belonging,
+    pub member_id: MemberId,
     /// Generation that the cluster named when this node joined.
     pub generation: Generation,
     /// Election times until the log says which.
@@ -81,7 +81,7 @@ pub(super) struct Member {
     pub(super) handles: Arc<Handles>,
     pub(super) raft: Handle,
     /// The last renewal of each node. Only the driver writes it.
-    heard: HeardBy,
+    heard: LastRenewals,
     tasks: Tasks,
     /// Stops the follower. Its task holds a receiver until the host is cleaned up.
     stop: watch::Sender<bool>,
@@ -93,22 +93,22 @@ impl Member {
     pub(super) async fn start(setup: Setup) -> Result<Arc<Self>, Problem> {
         let mut host = new_host(&setup)?;
         // Before the node takes part, because loading the filter takes up to a second.
-        host.look_ahead().await;
+        host.trial_load().await;
         let listeners = bind_peers(&setup.config)?;
         let disk = setup.store.gauge();
-        setup.journal.heed(move || disk.has_room());
+        setup.journal.write_only_while(move || disk.has_room());
         let run = draw_incarnation()?;
         let (lease, observations) = start_lease(&setup, run)?;
         let (on_append, appended) = watch::channel(0);
         let fencing = Arc::new(Fencing::new(lease, on_append));
         let raft = start_raft(&setup, fencing.clone()).await?;
         let last_at_start = *appended.borrow();
-        let heard = HeardBy::default();
+        let heard = LastRenewals::default();
         let h = Arc::new(handles(&setup, &raft, &fencing, host.view(), heard.clone()));
 
         let (feedback, inputs) = mpsc::channel(INPUTS_MAX);
         let (drills, drill_calls) = mpsc::channel(drill::CALLS_MAX);
-        let probes = Arc::<Sight>::default();
+        let probes = Arc::<ProbeResults>::default();
         let report = SelfReport {
             run,
             lease: h.lease.clone(),
@@ -116,7 +116,7 @@ impl Member {
             modules: h.modules.clone(),
             tie_break: h.tie_break.clone(),
             told: h.notifier.told.clone(),
-            sight: probes.clone(),
+            probes: probes.clone(),
             disk: setup.store.gauge(),
         };
         let peer_api: Arc<dyn PeerHandler> = Arc::new(PeerApi {
@@ -166,7 +166,7 @@ impl Member {
 
     fn start_traffic(&self, config: &Config, filter: FilterHost, announcements: mpsc::Receiver<()>) {
         let Handles { cluster, peers, journal, lease, host, .. } = &*self.handles;
-        let (me, elsewhere) = (cluster.me(), || host.elsewhere.clone());
+        let (me, socketless) = (cluster.me(), || host.socketless.clone());
         let (alarm, alarms) = mpsc::channel(ALARMS_MAX);
         let follower = Follower::new(me, lease.clone(), filter, journal.clone());
         let following = follower.run(cluster.states(), alarms, announcements, self.stop.subscribe());
@@ -184,9 +184,9 @@ impl Member {
             async move { peers.drain(&module, &state).await }
         };
         let drains = host.drains.clone();
-        self.tasks.spawn(report_drains(me, lease.clone(), cluster.states(), drains, elsewhere(), report));
-        self.tasks.spawn(host.spreads.clone().run(me, cluster.states(), elsewhere()));
-        self.tasks.spawn(watch_sockets(me, lease.clone(), cluster.states(), elsewhere(), journal.clone()));
+        self.tasks.spawn(report_drains(me, lease.clone(), cluster.states(), drains, socketless(), report));
+        self.tasks.spawn(host.spreads.clone().run(me, cluster.states(), socketless()));
+        self.tasks.spawn(watch_sockets(me, lease.clone(), cluster.states(), socketless(), journal.clone()));
 
         for (link, vlan) in config.links.iter().map(|link| link.vlan).enumerate() {
             let (host, state, journal) = (host.clone(), cluster.states(), journal.clone());
@@ -215,7 +215,7 @@ impl Member {
         self.tasks.spawn_urgent(campaign_on_leader_loss(h.cluster.clone(), self.raft.clone()));
     }
 
-    fn start_prober(&self, results: Arc<Sight>) {
+    fn start_prober(&self, results: Arc<ProbeResults>) {
         let h = &self.handles;
         let prober = ProberContext {
             cluster: h.cluster.clone(),
@@ -272,8 +272,8 @@ impl Member {
     fn start_operations(&self, setup: &Setup, calls: mpsc::Receiver<drill::Call>) {
         let h = &self.handles;
         let drills =
-            Conductor { cluster: h.cluster.clone(), peers: h.peers.clone(), health: h.health.clone(), calls };
-        let backups = Copies::of(&setup.config);
+            Drills { cluster: h.cluster.clone(), peers: h.peers.clone(), health: h.health.clone(), calls };
+        let backups = DailyBackups::of(&setup.config);
         self.tasks.spawn(drills.run());
         self.tasks.spawn(backups.run(h.cluster.clone(), setup.store.gauge(), h.journal.clone()));
         self.tasks.spawn(h.notifier.clone().run());
@@ -334,7 +334,13 @@ impl Member {
 }
 
 /// Builds the handles from the bottom up. It starts no task.
-fn handles(setup: &Setup, raft: &Handle, fencing: &Fencing, host: Arc<HostView>, heard: HeardBy) -> Handles {
+fn handles(
+    setup: &Setup,
+    raft: &Handle,
+    fencing: &Fencing,
+    host: Arc<HostView>,
+    heard: LastRenewals,
+) -> Handles {
     let (name, journal, lease) = (setup.config.name.clone(), setup.journal.clone(), fencing.lease.clone());
     let heard = move |id| heard.lock().unwrap_or_else(PoisonError::into_inner).get(&id).map(|o| o.heard);
     let cluster = Cluster::new(raft, Arc::new(heard), farm_lease::now);
@@ -351,7 +357,7 @@ fn handles(setup: &Setup, raft: &Handle, fencing: &Fencing, host: Arc<HostView>,
         status: TieBreakStatus::default(),
         routers: Routers::default(),
     });
-    let told = Arc::<Told>::default();
+    let told = Arc::<Notified>::default();
     let health = Arc::new(Health {
         name: name.clone(),
         cluster: cluster.clone(),
@@ -360,7 +366,7 @@ fn handles(setup: &Setup, raft: &Handle, fencing: &Fencing, host: Arc<HostView>,
         host: host.clone(),
         tie_break: tie_break.clone(),
         sources: condition_sources(setup, told.clone()),
-        dated: Dated::default(),
+        history: ConditionHistory::default(),
     });
     let notifier = Arc::new(Notifier {
         name: name.clone(),
@@ -388,14 +394,14 @@ fn handles(setup: &Setup, raft: &Handle, fencing: &Fencing, host: Arc<HostView>,
     }
 }
 
-fn condition_sources(setup: &Setup, told: Arc<Told>) -> Vec<ConditionSource> {
+fn condition_sources(setup: &Setup, told: Arc<Notified>) -> Vec<ConditionSource> {
     let (name, http) = (setup.config.name.clone(), setup.http.clone());
     vec![Box::new(move || told.conditions(&name)), Box::new(move || metrics::conditions(&http))]
 }
 
-fn collector(setup: &Setup, h: &Handles, heard: HeardBy) -> Collector {
+fn collector(setup: &Setup, h: &Handles, heard: LastRenewals) -> Collector {
     let (me, config) = (h.cluster.me(), setup.config.clone());
-    let sealer = Sealer::new(setup.belonging.cluster, setup.secret.lease_key());
+    let sealer = Sealer::new(setup.member_id.cluster, setup.secret.lease_key());
     let doctor = Doctor::new(me, config.clone(), sealer, h.cluster.states(), h.host.clone(), heard);
     Collector {
         config,

@@ -15,7 +15,7 @@ use farm_core::lease::Timing;
 use farm_core::model::Profile;
 use farm_core::state::Snapshot;
 use farm_core::time::{BootTime, Span};
-use farm_lease::{HeardBy, Observation, now};
+use farm_lease::{LastRenewals, Observation, now};
 use tokio::sync::mpsc;
 
 use crate::failover::effects::{Effects, Feedback};
@@ -31,7 +31,7 @@ pub struct Driver {
     observed: Observed,
     controller: Option<Controller>,
     /// Shared with the API.
-    heard: HeardBy,
+    heard: LastRenewals,
     /// Since when no observation can have been missed, and when the last one was taken in.
     listening: (BootTime, BootTime),
     /// A node heard again after this much silence is news: more than two renewals.
@@ -41,7 +41,7 @@ pub struct Driver {
 impl Driver {
     /// Observes and acts for `me`.
     #[must_use]
-    pub fn new(me: NodeId, raft: Handle, effects: Effects, heard: HeardBy) -> Self {
+    pub fn new(me: NodeId, raft: Handle, effects: Effects, heard: LastRenewals) -> Self {
         let listening = (now(), now());
         Self {
             raft,

@@ -21,7 +21,7 @@ pub async fn campaign_on_leader_loss(cluster: Cluster, raft: Handle) {
         let wait = match silence {
             Some(silence) if silence < timing.election_max => timing.election_max - silence,
             Some(silence) if silence < last_try && is_heir(&cluster) => {
-                if raft.stand(cluster.role().term).await.is_err() {
+                if raft.campaign(cluster.role().term).await.is_err() {
                     return;
                 }
                 timing.heartbeat / 2

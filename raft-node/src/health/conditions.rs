@@ -16,7 +16,7 @@ use super::{Health, foresight};
 
 /// When each condition was first seen. The state has no clock, so the reader keeps the time.
 #[derive(Default)]
-pub struct Dated {
+pub struct ConditionHistory {
     first: Mutex<BTreeMap<Key, BootTime>>,
     past: Mutex<foresight::Past>,
 }
@@ -24,22 +24,22 @@ pub struct Dated {
 /// Code and resource.
 type Key = (String, String);
 
-impl Dated {
+impl ConditionHistory {
     /// Sets `since_ms` where it is not known otherwise; forgets what is green again.
     fn date(&self, mut found: Vec<v1::Condition>, now: BootTime) -> Vec<v1::Condition> {
         // A panic elsewhere leaves the map whole: it is replaced in one step.
         let mut first = self.first.lock().unwrap_or_else(PoisonError::into_inner);
         let key = |c: &v1::Condition| (c.code.clone(), c.resource.clone());
         let seen = |c: &v1::Condition| first.get(&key(c)).copied().unwrap_or(now);
-        let dated: BTreeMap<Key, BootTime> = found.iter().map(|c| (key(c), seen(c))).collect();
+        let history: BTreeMap<Key, BootTime> = found.iter().map(|c| (key(c), seen(c))).collect();
         for condition in found.iter_mut().filter(|c| c.since_ms == 0) {
-            condition.since_ms = now.since(dated[&key(condition)]).as_millis();
+            condition.since_ms = now.since(history[&key(condition)]).as_millis();
         }
         let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_over = |key: &&Key| !dated.contains_key(*key) && !condition::is_passing(&key.0);
+        let is_over = |key: &&Key| !history.contains_key(*key) && !condition::is_passing(&key.0);
         first.keys().filter(is_over).for_each(|(code, resource)| past.over(code, resource, now));
         found.extend(past.unsteady(now));
-        *first = dated;
+        *first = history;
         found
     }
 }
@@ -52,7 +52,7 @@ pub fn conditions(health: &Health) -> Vec<v1::Condition> {
     let others = state.nodes.keys().filter(|id| **id != health.cluster.me());
     let absent = others.filter_map(|id| Some((*id, health.cluster.absence(*id)?))).collect();
     let shared = condition::conditions(state, &absent).into_iter().map(|c| shown(c, now));
-    health.dated.date(own(health, now).into_iter().chain(shared).collect(), now)
+    health.history.date(own(health, now).into_iter().chain(shared).collect(), now)
 }
 
 fn shown(c: Condition, now: BootTime) -> v1::Condition {
@@ -88,7 +88,7 @@ fn own(health: &Health, now: BootTime) -> Vec<v1::Condition> {
         let cause = format!("nft did not report whether the guard is in place on this node: {trouble}");
         found.push(condition("guard_unknown", "filter", cause, "nft list ruleset"));
     }
-    if let Some(trouble) = health.host.elsewhere.trouble() {
+    if let Some(trouble) = health.host.socketless.trouble() {
         let cause = format!(
             "connections to containers and virtual machines on this node are cut when their clients are moved: {trouble}"
         );
@@ -101,7 +101,7 @@ fn own(health: &Health, now: BootTime) -> Vec<v1::Condition> {
     if role.leader.is_some() {
         found.extend(foresight::not_voting(&snapshot.state, &role.voters, is_silent));
     }
-    if health.host.attached() && !health.lease.lasts() {
+    if health.host.attached() && !health.lease.is_valid() {
         let cause = format!("{} has no lease and accepts no clients: {}", health.name, ungranted(health));
         found.push(condition("no_lease", &health.name, cause, "farmctl node list"));
     }
@@ -112,7 +112,7 @@ fn own(health: &Health, now: BootTime) -> Vec<v1::Condition> {
 fn leaderless(health: &Health) -> Option<v1::Condition> {
     let (role, missing) = (health.cluster.role(), missing_voters(health));
     // Raft remembers the last leader while no other one can be elected.
-    let lost = role.voters.contains(&health.cluster.me()) && !missing.is_empty() && !health.lease.lasts();
+    let lost = role.voters.contains(&health.cluster.me()) && !missing.is_empty() && !health.lease.is_valid();
     if role.leader.is_some() && !lost {
         return None;
     }
@@ -221,11 +221,11 @@ mod tests {
 
     #[test]
     fn a_condition_is_as_old_as_its_first_sight() {
-        let dated = Dated::default();
+        let history = ConditionHistory::default();
         let at = |ms: u64| BootTime(ms * 1_000_000);
-        assert_eq!(ages(&dated.date(vec![found("a", 0)], at(1_000))), [0]);
-        assert_eq!(ages(&dated.date(vec![found("a", 0), found("b", 70)], at(1_500))), [500, 70]);
-        assert_eq!(ages(&dated.date(vec![found("b", 0)], at(1_600))), [100], "known better before");
-        assert_eq!(ages(&dated.date(vec![found("a", 0)], at(2_000))), [0], "it was green in between");
+        assert_eq!(ages(&history.date(vec![found("a", 0)], at(1_000))), [0]);
+        assert_eq!(ages(&history.date(vec![found("a", 0), found("b", 70)], at(1_500))), [500, 70]);
+        assert_eq!(ages(&history.date(vec![found("b", 0)], at(1_600))), [100], "known better before");
+        assert_eq!(ages(&history.date(vec![found("a", 0)], at(2_000))), [0], "it was green in between");
     }
 }

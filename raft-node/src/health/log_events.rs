@@ -15,7 +15,7 @@ pub fn record_log_events(raft: &Handle, journal: Journal) -> impl Future<Output 
 
 async fn follow(
     me: NodeId,
-    mut events: tokio::sync::broadcast::Receiver<farm_consensus::Happened>,
+    mut events: tokio::sync::broadcast::Receiver<farm_consensus::LogEvent>,
     state: watch::Receiver<Arc<Snapshot>>,
     journal: Journal,
 ) {
@@ -34,8 +34,8 @@ async fn follow(
     }
 }
 
-fn record(me: NodeId, happened: &farm_consensus::Happened, epoch: u64) -> Record {
-    let farm_consensus::Happened { entry, event, at_ms, late, .. } = happened;
+fn record(me: NodeId, happened: &farm_consensus::LogEvent, epoch: u64) -> Record {
+    let farm_consensus::LogEvent { entry, event, at_ms, late, .. } = happened;
     Record {
         id: format!("log-{}.{}", entry.index, happened.position),
         time_unix_ms: *at_ms,

@@ -12,7 +12,7 @@ pub mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use conditions::Dated;
+pub use conditions::ConditionHistory;
 use farm_consensus::{Cluster, Peers};
 use farm_lease::LeaseHandle;
 use farm_proto::v1;
@@ -45,7 +45,7 @@ pub struct Health {
     /// Further conditions, in the order of the output.
     pub sources: Vec<ConditionSource>,
     /// When each condition began.
-    pub dated: Dated,
+    pub history: ConditionHistory,
 }
 
 impl Health {

@@ -105,7 +105,7 @@ impl Outages {
     /// Whether a node may accept clients, as far as this one knows.
     fn may_accept(&self, state: &ClusterState, node: NodeId) -> bool {
         if node == self.cluster.me() {
-            return self.lease.lasts() && self.host.attached() && self.host.sound();
+            return self.lease.is_valid() && self.host.attached() && self.host.sound();
         }
         self.cluster.absence_in(state, node).is_none()
     }

@@ -72,7 +72,7 @@ impl Generations {
         if led && self.catch_up().await {
             self.call_overruled().await;
             self.tie_break.resume_licence();
-            self.lease.give(Order::Led);
+            self.lease.give(Order::LeaderKnown);
         }
     }
 
@@ -94,22 +94,22 @@ impl Generations {
             () = self.believed_by_leader() => {}
             () = self.believed_by_electors() => {}
         }
-        self.lease.give(Order::Believed);
+        self.lease.give(Order::StoreVerified);
     }
 
     /// Returns when the leader, which knows most, accepts this run.
     async fn believed_by_leader(&self) {
-        let (mut role, mut believers) = (self.cluster.roles(), self.raft.gate().believers());
+        let (mut role, mut verified_by) = (self.cluster.roles(), self.raft.gate().verified_by());
         loop {
             let leader = role.borrow_and_update().leader;
             let believed =
-                |by: NodeId| by == self.cluster.me() || believers.borrow_and_update().contains(&by);
+                |by: NodeId| by == self.cluster.me() || verified_by.borrow_and_update().contains(&by);
             if leader.is_some_and(believed) {
                 return;
             }
             let changed = tokio::select! {
                 changed = role.changed() => changed,
-                changed = believers.changed() => changed,
+                changed = verified_by.changed() => changed,
             };
             if changed.is_err() {
                 // Raft has ended.
@@ -124,7 +124,7 @@ impl Generations {
             let mut others = self.cluster.snapshot().state.electors.all();
             others.remove(&self.cluster.me());
             join_all(others.iter().map(|id| self.peers.look(*id))).await;
-            let believed = !others.is_disjoint(&self.raft.gate().believers().borrow());
+            let believed = !others.is_disjoint(&self.raft.gate().verified_by().borrow());
             if believed && self.cluster.trouble().is_none() && self.cluster.role().leader.is_none() {
                 return;
             }
@@ -141,7 +141,7 @@ impl Generations {
             state.mark_unchanged();
             decided.mark_unchanged();
             let leads = role.borrow().leader == Some(self.cluster.me());
-            if let Some(command) = self.raft.unsaid().filter(|_| leads)
+            if let Some(command) = self.raft.pending_takeover().filter(|_| leads)
                 && let Err(error) = self.raft.propose(command).await
             {
                 // A leader that has just had no majority takes nothing until it knows that it has one again.

@@ -167,7 +167,7 @@ impl Presence {
                 && state.takes_part(n)
                 && !matches!(self.cluster.absence_in(state, n.id), Some(Absence::Silent(_)))
         };
-        (own.role == Role::Witness || self.lease.lasts()) && state.nodes.values().any(heir)
+        (own.role == Role::Witness || self.lease.is_valid()) && state.nodes.values().any(heir)
     }
 
     /// Returns when no other server could take over for a while.
@@ -190,7 +190,7 @@ impl Presence {
             |s: &Snapshot| self.host.unattached().is_some() || !s.state.may_have_clients(self.cluster.me());
         // An error means Raft has ended: then there is nothing to wait for.
         let _ = state.wait_for(|s| free(s)).await;
-        self.let_another_lead().await;
+        self.wait_for_other_leader().await;
         if tokio::time::timeout(UNNEEDED_MAX, self.unneeded()).await.is_err() {
             tracing::warn!("the others may not have a quorum without the vote of this node");
         }
@@ -222,7 +222,7 @@ impl Presence {
     }
 
     /// Waits for another leader, but not for long, because there may be no other candidate.
-    pub async fn let_another_lead(&self) {
+    pub async fn wait_for_other_leader(&self) {
         let mut role = self.cluster.roles();
         let led = role.wait_for(|r| r.leader.is_some_and(|leader| leader != self.cluster.me()));
         if tokio::time::timeout(HEIR_MAX, led).await.is_err() {

@@ -75,7 +75,7 @@ impl Restarts {
         if restart.everybody && timeout(LEASE_WAIT, self.all_have(restart.lease)).await.is_err() {
             self.presence.journal.note("restart_hasty", "not every node has a longer lease yet");
         }
-        self.presence.let_another_lead().await;
+        self.presence.wait_for_other_leader().await;
         self.presence.journal.note("restarting", format!("becomes {}", self.program.path().display()));
         let (failed, told) = oneshot::channel();
         self.main.send(failed).await.map_err(|_| "the daemon is stopping".to_owned())?;
@@ -107,7 +107,7 @@ impl Restarts {
         let serves = || {
             let presence = &self.presence;
             let current = presence.lease.applied() >= presence.cluster.snapshot().state.epoch;
-            current && presence.host.sound() && presence.lease.lasts()
+            current && presence.host.sound() && presence.lease.is_valid()
         };
         while !serves() && Instant::now() < end {
             sleep(LEASE_EVERY).await;

@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use farm_proto::v1;
-use farm_supervisor::Of;
+use farm_supervisor::RunLabels;
 use farm_telemetry::histogram::Histogram;
 use farm_traffic::Spread;
 use sample::{Lease, Part, Raft, Seen};
@@ -52,7 +52,7 @@ fn full() -> Sample {
         epochs: (12, 11),
         modules: vec![part],
         lives: vec![life],
-        runs: vec![(Of { module: "shop".into(), script: "start_both", ok: false }, histogram(&[200]))],
+        runs: vec![(RunLabels { module: "shop".into(), script: "start_both", ok: false }, histogram(&[200]))],
         flushes: histogram(&[900]),
         raft: Raft { term: 6, applied: 40, leader: 2, leads: false, votes: true },
         contests: BTreeMap::from([("lost", 1), ("won", 2)]),

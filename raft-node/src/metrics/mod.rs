@@ -10,7 +10,7 @@ mod table;
 use std::sync::Arc;
 use std::time::Duration;
 
-use farm_web::Recent;
+use farm_web::Cached;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 pub use routes::{conditions, routes};
@@ -25,11 +25,11 @@ const FRESH: Duration = Duration::from_secs(1);
 
 /// The last answer.
 #[derive(Debug)]
-struct Metrics(Recent<str>);
+struct Metrics(Cached<str>);
 
 impl Default for Metrics {
     fn default() -> Self {
-        Self(Recent::new(FRESH))
+        Self(Cached::new(FRESH))
     }
 }
 

@@ -55,7 +55,7 @@ pub fn serves(handles: &Handles, name: &ModuleName) -> Result<(), Idle> {
         open: handles.modules.readiness(name),
         refused: handles.host.unattached().is_some(),
         sound: handles.host.attached() && handles.host.sound(),
-        leased: handles.lease.lasts(),
+        leased: handles.lease.is_valid(),
     };
     judge(state.modules.get(name), handles.cluster.me(), host)
 }

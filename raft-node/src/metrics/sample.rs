@@ -7,7 +7,7 @@ use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Phase};
 use farm_core::time::BootTime;
 use farm_proto::v1;
-use farm_supervisor::Of;
+use farm_supervisor::RunLabels;
 use farm_telemetry::histogram::Histogram;
 use farm_traffic::Spread;
 
@@ -42,7 +42,7 @@ pub(super) struct Seen {
     /// Applications on this node.
     pub lives: Vec<v1::ModuleLife>,
     /// Runs of scripts on this node.
-    pub runs: Vec<(Of, Histogram)>,
+    pub runs: Vec<(RunLabels, Histogram)>,
     /// Time until an appended entry of the log was on the disk.
     pub flushes: Histogram,
     /// Raft.

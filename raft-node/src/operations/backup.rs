@@ -140,14 +140,14 @@ fn is_copy(path: &Path, cluster: &str) -> bool {
 
 /// Copies on this machine, once a day.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Copies {
+pub struct DailyBackups {
     /// Where they are.
     pub directory: PathBuf,
     /// How many are kept; 0: none is made.
     pub keep: usize,
 }
 
-impl Copies {
+impl DailyBackups {
     /// As `config` says.
     #[must_use]
     pub fn of(config: &Config) -> Self {
@@ -251,7 +251,7 @@ mod tests {
     #[test]
     fn a_copy_is_made_once_a_day_and_the_oldest_go() -> io::Result<()> {
         let directory = tempfile::tempdir()?;
-        let copies = Copies { directory: directory.path().join("backups"), keep: 2 };
+        let copies = DailyBackups { directory: directory.path().join("backups"), keep: 2 };
         let due_in = |now| copies.due_in("farm", now);
         assert_eq!(due_in(SystemTime::now())?, Duration::ZERO, "there is none");
         fs::create_dir(&copies.directory)?;

@@ -15,7 +15,7 @@ use farm_core::time::Span;
 use farm_dataplane::realtime;
 use farm_doctor::{Clients, Finding, Level, Pair, Peer, Plan, Ports};
 use farm_lease::datagram::Sealer;
-use farm_lease::{HeardBy, call};
+use farm_lease::{LastRenewals, call};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_traffic::HostView;
@@ -34,7 +34,7 @@ pub struct Doctor {
     sealer: Sealer,
     state: watch::Receiver<Arc<Snapshot>>,
     host: Arc<HostView>,
-    heard: HeardBy,
+    heard: LastRenewals,
     /// One at a time: they would measure each other.
     one: tokio::sync::Mutex<()>,
 }
@@ -48,7 +48,7 @@ impl Doctor {
         sealer: Sealer,
         state: watch::Receiver<Arc<Snapshot>>,
         host: Arc<HostView>,
-        heard: HeardBy,
+        heard: LastRenewals,
     ) -> Self {
         Self { me, config, sealer, state, host, heard, one: tokio::sync::Mutex::default() }
     }

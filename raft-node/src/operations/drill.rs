@@ -57,7 +57,7 @@ pub async fn ask(
 }
 
 /// Decides on drills where this node is the leader.
-pub struct Conductor {
+pub struct Drills {
     /// The agreed state, and the leader.
     pub cluster: Cluster,
     /// Calls nodes.
@@ -68,7 +68,7 @@ pub struct Conductor {
     pub calls: mpsc::Receiver<Call>,
 }
 
-impl Conductor {
+impl Drills {
     /// Runs until the last sender is gone.
     pub async fn run(mut self) {
         let mut busy = Instant::now();
@@ -188,7 +188,7 @@ fn target(
 ///
 /// # Errors
 /// `bad_request` for longer than a rehearsal may take.
-pub fn stand_still(journal: &Journal, name: &str, order: &v1::PauseRequest) -> Result<(), Problem> {
+pub fn freeze(journal: &Journal, name: &str, order: &v1::PauseRequest) -> Result<(), Problem> {
     let after = duration(Span::millis(order.after_ms.min(BEFORE.as_millis())));
     let length = duration(length(order.for_ms)?);
     let (journal, name) = (journal.clone(), name.to_owned());
@@ -197,7 +197,7 @@ pub fn stand_still(journal: &Journal, name: &str, order: &v1::PauseRequest) -> R
             std::thread::sleep(after);
             let seconds = length.as_secs_f32();
             journal.note("drill_began", format!("drill: the daemon of {name} is frozen for {seconds} s"));
-            match farm_host::pause::stand_still(length) {
+            match farm_host::pause::freeze(length) {
                 Ok(()) => journal
                     .note("drill_over", format!("the drill has ended: the daemon of {name} runs again")),
                 Err(error) => journal

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
 
-use farm_consensus::{Held, TakeOver};
+use farm_consensus::{StoredState, TakeOver};
 use farm_core::Problem;
 use farm_core::id::NodeId;
 use farm_telemetry::journal::Journal;
@@ -24,7 +24,7 @@ const YES: &str = "yes";
 pub fn recover(config: &Path, sure: bool) -> Result<(), Problem> {
     let config = &Config::load(config, None)?;
     let store = open(config)?;
-    let held = Held::read(&store).map_err(|e| unreadable(config, &e))?;
+    let held = StoredState::read(&store).map_err(|e| unreadable(config, &e))?;
     let held = held.ok_or_else(|| {
         let fact =
             format!("{} belongs to no cluster: there is nothing to recover", config.store_dir().display());
@@ -52,7 +52,7 @@ pub fn recover(config: &Path, sure: bool) -> Result<(), Problem> {
 
 /// A server that responds may be serving, and this node may be the one that is cut off: continuing without that server would
 /// split the cluster.
-fn refuse_beside_others(config: &Config, held: &Held, decision: &TakeOver) -> Result<(), Problem> {
+fn refuse_beside_others(config: &Config, held: &StoredState, decision: &TakeOver) -> Result<(), Problem> {
     let others = decision.overruled.iter().filter_map(|id| held.state.nodes.get(id));
     let doors = others.flat_map(|node| node.addresses.values().map(move |ip| (node, *ip)));
     let asked = doors.map(async |(node, ip)| {
@@ -75,7 +75,7 @@ fn unreadable(config: &Config, error: &std::io::Error) -> Problem {
 }
 
 /// Everything that the operator must know for this decision.
-fn shown(config: &Config, held: &Held, decision: &TakeOver) -> String {
+fn shown(config: &Config, held: &StoredState, decision: &TakeOver) -> String {
     let state = &held.state;
     let names = |ids: &BTreeSet<NodeId>| state.names(ids).join(", ");
     let others = names(&decision.overruled);
@@ -136,7 +136,7 @@ fn confirmed() -> bool {
 }
 
 /// For who asks later what happened.
-fn note(config: &Config, held: &Held, decision: &TakeOver) {
+fn note(config: &Config, held: &StoredState, decision: &TakeOver) {
     let others = held.state.names(&decision.overruled);
     let text = format!(
         "an operator let {} continue without {} (farmctl recover): generation {} begins at entry {}",

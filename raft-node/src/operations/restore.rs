@@ -5,7 +5,7 @@ use std::path::Path;
 
 use farm_consensus::Endpoint;
 use farm_core::Problem;
-use farm_core::apply::Anew;
+use farm_core::apply::NewCluster;
 use farm_core::id::{ClusterId, NodeId};
 use farm_core::state::ClusterState;
 use farm_store::Store;
@@ -29,7 +29,7 @@ pub fn restore(config: &Path, file: &Path, sure: bool) -> Result<(), Problem> {
     let me = NodeId(backup.last.index + 1);
     let founder = farm_core::model::Node { id: me, ..config.described(Vec::new()) };
     let (cluster, nonce) = (ClusterId(random()?), u64::from_le_bytes(random()?));
-    let state = backup.state.founded_anew(Anew { cluster, nonce, founder })?;
+    let state = backup.state.restored_as(NewCluster { cluster, nonce, founder })?;
     println!("{}", shown(config, &backup, &state));
     confirm(sure, "farmctl restore FILE --yes")?;
     Secret::load_or_create(&config.secret_file)?;

@@ -11,7 +11,7 @@ use farm_core::condition::Absence;
 use farm_core::id::{Decided, NodeId};
 use farm_core::lease::Timing;
 use farm_core::model::Role;
-use farm_core::tiebreak::decide::{Arbiter, Kind, Loss, Phase, Rules};
+use farm_core::tiebreak::decide::{Decider, Kind, Loss, Phase, Rules};
 use farm_core::tiebreak::{Mac, TieBreak};
 use farm_core::time::Span;
 use farm_host::router::{Place, Plain, Port};
@@ -23,7 +23,7 @@ use tokio::time::MissedTickBehavior;
 use super::TieBreaker;
 use super::status::{LOST, OVER, WON};
 use crate::secret::random;
-use crate::tiebreak::watch::{Contest, Decision, Router};
+use crate::tiebreak::watch::{Decision, Router, TieBreakWatch};
 
 /// Interval between two checks of the links to the routers: an interface may come up late, be created again, or get another
 /// MAC address.
@@ -177,7 +177,7 @@ impl TieBreaker {
         let silent =
             |id: &NodeId| matches!(self.cluster.absence_in(&snapshot.state, *id), Some(Absence::Silent(_)));
         let together = *self.status.phase.borrow() == Phase::Together;
-        let waits = together && !self.lease.lasts();
+        let waits = together && !self.lease.is_valid();
         let Some(peer) = peer.filter(silent).filter(|_| waits) else { return Missed::default() };
         let looks = if before.peer == Some(peer) { before.looks.saturating_add(1) } else { 1 };
         if looks == 2 {
@@ -238,12 +238,12 @@ impl TieBreaker {
             self.status.say(Some(error.to_string()));
         }
         let routers = routers.ok()?;
-        let arbiter = Arbiter::new(plan.rules, plan.kind, routers.len(), plan.later).of(plan.all);
+        let decider = Decider::new(plan.rules, plan.kind, routers.len(), plan.later).of(plan.all);
         let gate = self.raft.gate().clone();
-        let hush = Arc::new(move |hushed| gate.hush(hushed));
+        let mute = Arc::new(move |muted| gate.mute(muted));
         let (decide, decided) = mpsc::unbounded_channel();
         let phase = self.status.phase.clone();
-        let contest = Contest::new(plan.peer, arbiter, routers, hush, decide, phase);
+        let contest = TieBreakWatch::new(plan.peer, decider, routers, mute, decide, phase);
         tracing::info!(peer = %plan.peer, "if the peer is lost, the routers decide");
         self.replace(Some(Box::new(contest)));
         Some(Open { plan, ways, decided, written: None })
@@ -343,9 +343,9 @@ impl TieBreaker {
                     format!("{other} does not respond: asking the routers of the tie-break"),
                 );
             }
-            begun = matches!(phase, Phase::Contest { .. } | Phase::Recording { .. });
+            begun = matches!(phase, Phase::Claiming { .. } | Phase::Recording { .. });
             match phase {
-                Phase::Together | Phase::Contest { .. } | Phase::Recording { .. } => {}
+                Phase::Together | Phase::Claiming { .. } | Phase::Recording { .. } => {}
                 Phase::Alone => {
                     self.status.count(WON);
                     self.journal.note("contest_won", format!("this node continues without {other}"));

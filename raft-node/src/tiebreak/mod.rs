@@ -15,7 +15,7 @@ use farm_consensus::{Cluster, Handle, Peers, Proposer};
 use farm_lease::LeaseHandle;
 use farm_telemetry::journal::Journal;
 pub use routers::Routers;
-pub use self_test::{Trial, prepare};
+pub use self_test::{RouterTest, prepare};
 pub use status::TieBreakStatus;
 
 /// The tie-break on this node.

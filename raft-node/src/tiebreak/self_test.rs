@@ -13,8 +13,8 @@ use farm_core::id::{Leadership, NodeId};
 use farm_core::lease::Timing;
 use farm_core::model::{Profile, Role};
 use farm_core::state::ClusterState;
-use farm_core::tiebreak::decide::{Arbiter, Kind, Phase, Rules};
-use farm_core::tiebreak::{Mac, Rehearsal, TieBreak};
+use farm_core::tiebreak::decide::{Decider, Kind, Phase, Rules};
+use farm_core::tiebreak::{Mac, SelfTest, TieBreak};
 use farm_core::time::{Span, UnixTime};
 use farm_dataplane::guard::format_mac;
 use farm_dataplane::realtime;
@@ -28,7 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::TieBreaker;
 use super::decide::{link_to, place};
-use super::watch::{Contest, Router};
+use super::watch::{Router, TieBreakWatch};
 
 /// A router on the link answers at once, or is not there.
 const RESOLVE_WITHIN: Duration = Duration::from_secs(1);
@@ -135,7 +135,7 @@ async fn refuse_used(address: IpAddr) -> Result<(), Problem> {
 
 /// One turn of a trial: a node sends echoes to a router as the address, having claimed it or not.
 #[derive(Clone, Debug)]
-pub struct Trial {
+pub struct RouterTest {
     /// What is tried, without an earlier trial.
     pub tie_break: TieBreak,
     /// The timing that goes with it.
@@ -146,7 +146,7 @@ pub struct Trial {
     pub claim: bool,
 }
 
-impl Trial {
+impl RouterTest {
     /// Parses what was sent.
     ///
     /// # Errors
@@ -175,13 +175,13 @@ impl Trial {
     /// # Errors
     /// It knows something else, it may have to go on alone, or nothing can be sent.
     pub async fn run(&self, raft: &Handle) -> io::Result<bool> {
-        if raft.gate().is_hushed() {
+        if raft.gate().is_muted() {
             // A trial must not take the lock from a contest.
             return Err(io::Error::other("it is deciding whether to continue alone"));
         }
         let mut states = raft.state();
         let known = states.wait_for(|s| {
-            let tie_break = s.state.tie_break.as_ref().map(TieBreak::untried);
+            let tie_break = s.state.tie_break.as_ref().map(TieBreak::untested);
             tie_break.as_ref() == Some(&self.tie_break) && s.state.profile == self.profile
         });
         if !tokio::time::timeout(LEARNT_WITHIN, known).await.is_ok_and(|known| known.is_ok()) {
@@ -223,24 +223,25 @@ async fn is_answered(port: &Port) -> io::Result<bool> {
 
 /// A contest that begins now, and without consequences.
 fn would_win(port: Port, rules: Rules) -> bool {
-    let mut arbiter = Arbiter::new(rules, Kind::Exclusive, 1, false);
-    arbiter.answered(now());
+    let mut decider = Decider::new(rules, Kind::Exclusive, 1, false);
+    decider.answered(now());
     let (decide, _decided) = mpsc::unbounded_channel();
-    let phase = tokio::sync::watch::Sender::new(arbiter.phase());
+    let phase = tokio::sync::watch::Sender::new(decider.phase());
     let routers = vec![Router::Lock(port)];
-    let mut contest = Contest::new(NodeId::default(), arbiter, routers, Arc::new(|_| {}), decide, phase);
+    let mut contest =
+        TieBreakWatch::new(NodeId::default(), decider, routers, Arc::new(|_| {}), decide, phase);
     loop {
         contest.step(now());
-        match contest.arbiter.phase() {
-            Phase::Contest { .. } => std::thread::sleep(TURN),
+        match contest.decider.phase() {
+            Phase::Claiming { .. } => std::thread::sleep(TURN),
             phase => return matches!(phase, Phase::Recording { .. }),
         }
     }
 }
 
 /// Tries what is set with every server in turn. Routers that are no locks are left out, where the others decide.
-async fn rehearse(breaker: &TieBreaker, tried: &TieBreak, profile: Profile, servers: &[NodeId]) -> Rehearsal {
-    let mut found = Rehearsal {
+async fn rehearse(breaker: &TieBreaker, tried: &TieBreak, profile: Profile, servers: &[NodeId]) -> SelfTest {
+    let mut found = SelfTest {
         at: UnixTime(now_ms()),
         nodes: servers.iter().copied().collect(),
         profile,
@@ -250,10 +251,10 @@ async fn rehearse(breaker: &TieBreaker, tried: &TieBreak, profile: Profile, serv
     };
     let Some(address) = tried.address else { return found };
     for (router, mac) in &tried.routers {
-        *breaker.status.trial.lock().await = Some(*router);
-        let trial = Trial { tie_break: tried.clone(), profile, router: *router, claim: true };
+        *breaker.status.test.lock().await = Some(*router);
+        let test = RouterTest { tie_break: tried.clone(), profile, router: *router, claim: true };
         let examined = match displaced(*router, *mac).await {
-            None => examine(breaker, address, &trial, servers).await,
+            None => examine(breaker, address, &test, servers).await,
             Some(why) => Err(why),
         };
         if let Err(why) = examined {
@@ -276,15 +277,15 @@ async fn rehearse(breaker: &TieBreaker, tried: &TieBreak, profile: Profile, serv
 async fn examine(
     breaker: &TieBreaker,
     address: IpAddr,
-    trial: &Trial,
+    test: &RouterTest,
     servers: &[NodeId],
 ) -> Result<(), String> {
     let snapshot = breaker.cluster.snapshot();
     let name = |id: NodeId| snapshot.state.name_of(id);
-    let router = trial.router;
+    let router = test.router;
     let asked = async |id: NodeId, claim: bool| {
-        let trial = Trial { claim, ..trial.clone() };
-        let answered = breaker.peers.echoes(id, trial.to_wire()).await;
+        let test = RouterTest { claim, ..test.clone() };
+        let answered = breaker.peers.echoes(id, test.to_wire()).await;
         answered.map_err(|problem| format!("{}: {}", name(id), problem.fact))
     };
     let mut before: Option<NodeId> = None;
@@ -327,9 +328,9 @@ impl TieBreaker {
             _ = roles.wait_for(|role| role.leadership != Some(led)) => None,
             rehearsal = rehearse(self, &tried, profile, servers) => Some(Box::new(rehearsal)),
         };
-        *self.status.trial.lock().await = None;
+        *self.status.test.lock().await = None;
         if let Some(rehearsal) = rehearsal {
-            self.proposer.insist(Body::TieBreakRehearsed { tried, rehearsal }).await;
+            self.proposer.insist(Body::TieBreakTested { tried, rehearsal }).await;
         }
     }
 
@@ -362,7 +363,7 @@ impl TieBreaker {
                 && let Some(servers) = self.present_servers(state)
                 && let Some(due) = due(state, &servers, self.routers.last_back())
             {
-                self.rehearse_tie_break(due.untried(), state.profile, &servers, leadership).await;
+                self.rehearse_tie_break(due.untested(), state.profile, &servers, leadership).await;
             }
         }
     }

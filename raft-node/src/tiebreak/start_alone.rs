@@ -10,7 +10,7 @@ use std::time::Duration;
 use farm_core::condition::Absence;
 use farm_core::id::{Decided, NodeId};
 use farm_core::tiebreak::decide::{Kind, Loss};
-use farm_core::tiebreak::start_alone::{Turn, Vigil};
+use farm_core::tiebreak::start_alone::{StartAlone, Turn};
 use farm_core::tiebreak::{Mac, START_ALONE_MIN, TieBreak};
 use farm_core::time::{BootTime, Span};
 use farm_host::router::{Heard, Port};
@@ -154,7 +154,7 @@ impl TieBreaker {
         let other = *decided.overruled.first()?;
         let is_out = state.awaited().any(|n| n.id == other);
         let alone = is_out && state.electors.all() == BTreeSet::from([self.cluster.me()]);
-        (alone || self.raft.unsaid().is_some()).then_some((other, hold))
+        (alone || self.raft.pending_takeover().is_some()).then_some((other, hold))
     }
 
     /// This node continues alone, and has just held the lock.
@@ -166,7 +166,7 @@ impl TieBreaker {
 
     /// This node has the lock `at` that time.
     fn extend_licence(&self, at: BootTime, hold: Span) {
-        self.lease.licence.set(Some(at + Vigil::licence(hold)));
+        self.lease.licence.set(Some(at + StartAlone::licence(hold)));
         // For the next run. Without it that waits for as long as after a start of the machine.
         if let Err(error) = std::fs::write(&self.last_held, at.0.to_string()) {
             tracing::debug!(%error, "the time of the last claim was not saved");
@@ -177,8 +177,9 @@ impl TieBreaker {
     pub fn resume_licence(&self) {
         let Some((_, hold)) = self.survives().filter(|_| self.lease.licence.end().is_none()) else { return };
         let held = std::fs::read_to_string(&self.last_held).ok().and_then(|text| text.parse().ok());
-        let held = if self.lease.lasts() { Some(now()) } else { held.map(BootTime) };
-        let end = held.filter(|held| *held <= now()).map_or(BootTime(0), |held| held + Vigil::licence(hold));
+        let held = if self.lease.is_valid() { Some(now()) } else { held.map(BootTime) };
+        let end =
+            held.filter(|held| *held <= now()).map_or(BootTime(0), |held| held + StartAlone::licence(hold));
         self.lease.licence.set(Some(end));
     }
 
@@ -210,7 +211,7 @@ impl TieBreaker {
             if let Some((peer, hold)) = self.returns_after() {
                 return Some(Part::Returns { peer, hold });
             }
-            if self.lease.licence.end().is_some() || self.lease.lasts() {
+            if self.lease.licence.end().is_some() || self.lease.is_valid() {
                 return Some(Part::Leads);
             }
             if self.survives().is_some() {
@@ -223,7 +224,7 @@ impl TieBreaker {
             return (self.cluster.leads()).then_some(Part::Leads);
         };
         // Raft remembers the last leader, also this node, while no other one can be elected.
-        (self.is_lost(peer) && !self.lease.lasts()).then_some(Part::Waits { peer, hold })
+        (self.is_lost(peer) && !self.lease.is_valid()).then_some(Part::Waits { peer, hold })
     }
 
     /// Whether `peer` is silent for longer than it could contest the lock, and did not take it from this node's own contest.
@@ -252,7 +253,7 @@ impl TieBreaker {
         let Some(address) = tie_break.address else { return };
         // A self-test must not be disturbed at the router that it is testing: it may last longer than a server that starts
         // alone must hold the others.
-        let tried = self.status.trial.lock().await;
+        let tried = self.status.test.lock().await;
         for (router, mac) in tie_break.routers.into_iter().filter(|(router, _)| *tried != Some(*router)) {
             if let Err(error) = claim(address, router, mac).await {
                 tracing::debug!(%error, %router, "the address was not claimed");
@@ -269,13 +270,13 @@ impl TieBreaker {
                 return false;
             }
         };
-        let mut vigil = Vigil::new(hold, self.cluster.me() < peer);
+        let mut start_alone = StartAlone::new(hold, self.cluster.me() < peer);
         let mut answered = false;
         let held = loop {
             if self.part() != Some(part) {
                 break false;
             }
-            let turn = vigil.turn(now(), answered);
+            let turn = start_alone.turn(now(), answered);
             match turn {
                 Turn::Claim => {
                     locks.claim();
@@ -293,9 +294,9 @@ impl TieBreaker {
 
     async fn serve_alone(&self, peer: NodeId, hold: Span) {
         let gate = self.raft.gate();
-        gate.keep_vigil(true);
+        gate.mute_for_start_alone(true);
         let held = now();
-        match self.write_down(peer, Decided::Vigil).await {
+        match self.write_down(peer, Decided::StartAlone).await {
             Ok(_) if now().since(held) > WRITTEN_WITHIN => {
                 self.take_back().await;
                 let text = "writing the decision to disk took too long: another server may have claimed the address by now";
@@ -311,7 +312,7 @@ impl TieBreaker {
             }
             Err(why) => self.journal.note("take_over_refused", why),
         }
-        gate.keep_vigil(false);
+        gate.mute_for_start_alone(false);
     }
 }
 

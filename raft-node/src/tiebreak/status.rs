@@ -20,7 +20,7 @@ pub struct TieBreakStatus {
     trouble: Mutex<Option<String>>,
     counts: Mutex<BTreeMap<&'static str, u64>>,
     /// The router that a trial is at. Held while the others are claimed.
-    pub(crate) trial: tokio::sync::Mutex<Option<IpAddr>>,
+    pub(crate) test: tokio::sync::Mutex<Option<IpAddr>>,
 }
 
 impl Default for TieBreakStatus {
@@ -28,7 +28,7 @@ impl Default for TieBreakStatus {
         Self {
             phase: tokio::sync::watch::Sender::new(Phase::Together),
             trouble: Mutex::default(),
-            trial: tokio::sync::Mutex::default(),
+            test: tokio::sync::Mutex::default(),
             counts: RESULTS.map(|result| (result, 0)).into_iter().collect::<BTreeMap<_, _>>().into(),
         }
     }
@@ -40,7 +40,7 @@ impl TieBreakStatus {
     pub fn summary(&self) -> String {
         match *self.phase.borrow() {
             Phase::Together => "together".into(),
-            Phase::Contest { .. } | Phase::Recording { .. } => "contest".into(),
+            Phase::Claiming { .. } | Phase::Recording { .. } => "contest".into(),
             Phase::Alone => "alone".into(),
             Phase::Spent { loss, .. } => format!("lost: {}", loss.text()),
         }
@@ -48,7 +48,7 @@ impl TieBreakStatus {
 
     /// Whether it is being decided.
     pub(super) fn is_open(&self) -> bool {
-        matches!(*self.phase.borrow(), Phase::Contest { .. } | Phase::Recording { .. })
+        matches!(*self.phase.borrow(), Phase::Claiming { .. } | Phase::Recording { .. })
     }
 
     pub(super) fn say(&self, trouble: Option<String>) {

@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
 use farm_core::id::NodeId;
-use farm_core::tiebreak::decide::{Act, Arbiter, Phase};
+use farm_core::tiebreak::decide::{Act, Decider, Phase};
 use farm_core::time::BootTime;
 use farm_host::router::{Heard, Plain, Port};
 use farm_lease::PeerWatch;
@@ -39,15 +39,15 @@ pub enum Decision {
 }
 
 /// See the module.
-pub struct Contest {
+pub struct TieBreakWatch {
     /// The one other voter.
     peer: NodeId,
     /// Who decides.
-    pub arbiter: Arbiter,
+    pub decider: Decider,
     /// Whom it asks, in the order of its numbers.
     routers: Vec<Router>,
     /// Told when answers of Raft's may leave and when not.
-    hush: Arc<dyn Fn(bool) + Send + Sync>,
+    mute: Arc<dyn Fn(bool) + Send + Sync>,
     /// Who carries out what is decided.
     decided: mpsc::UnboundedSender<Decision>,
     /// Where it stands, for people.
@@ -57,22 +57,22 @@ pub struct Contest {
     listening: bool,
 }
 
-impl Contest {
+impl TieBreakWatch {
     /// Nothing is asked before the peer falls silent.
     #[must_use]
     pub fn new(
         peer: NodeId,
-        arbiter: Arbiter,
+        decider: Decider,
         routers: Vec<Router>,
-        hush: Arc<dyn Fn(bool) + Send + Sync>,
+        mute: Arc<dyn Fn(bool) + Send + Sync>,
         decided: mpsc::UnboundedSender<Decision>,
         phase: watch::Sender<Phase>,
     ) -> Self {
         Self {
             peer,
-            arbiter,
+            decider,
             routers,
-            hush,
+            mute,
             decided,
             phase,
             pings: VecDeque::new(),
@@ -100,13 +100,13 @@ impl Contest {
         match heard {
             Heard::Pong(ping) => {
                 if let Some((_, sent)) = self.pings.iter().find(|(number, _)| *number == ping) {
-                    self.arbiter.pong(router, *sent, now);
+                    self.decider.pong(router, *sent, now);
                 }
             }
-            Heard::Foreign(_) => self.arbiter.foreign(router),
+            Heard::Foreign(_) => self.decider.foreign(router),
             Heard::Asked(question) => {
                 if let Router::Lock(port) = &self.routers[router]
-                    && self.arbiter.holds(router, now)
+                    && self.decider.holds(router, now)
                 {
                     // It asks again.
                     let _ = port.answer(&question);
@@ -168,19 +168,19 @@ impl Contest {
     }
 
     fn settle(&self) {
-        (self.hush)(self.arbiter.hushed());
-        let phase = self.arbiter.phase();
+        (self.mute)(self.decider.muted());
+        let phase = self.decider.phase();
         self.phase.send_if_modified(|shown| std::mem::replace(shown, phase) != phase);
     }
 }
 
-impl PeerWatch for Contest {
+impl PeerWatch for TieBreakWatch {
     fn peer(&self) -> NodeId {
         self.peer
     }
 
     fn due(&self, now: BootTime) -> Option<BootTime> {
-        self.arbiter.due(now)
+        self.decider.due(now)
     }
 
     fn fds(&self) -> Vec<BorrowedFd<'_>> {
@@ -193,39 +193,39 @@ impl PeerWatch for Contest {
 
     fn step(&mut self, now: BootTime) {
         self.listen(now);
-        let acts = self.arbiter.tick(now, true);
+        let acts = self.decider.tick(now, true);
         self.carry_out(&acts, now);
     }
 
     fn heard(&mut self, now: BootTime) {
-        self.arbiter.heard(now);
+        self.decider.heard(now);
         self.settle();
     }
 
     fn answered(&mut self, sent: BootTime, now: BootTime) {
-        self.arbiter.heard(now);
-        self.arbiter.answered(sent);
+        self.decider.heard(now);
+        self.decider.answered(sent);
         self.settle();
     }
 
     fn mutes_peer(&self) -> bool {
-        self.arbiter.hushed()
+        self.decider.muted()
     }
 
     fn recorded(&mut self, now: BootTime) {
         // What routers have answered meanwhile comes first.
         self.listen(now);
-        let acts = self.arbiter.recorded(now);
+        let acts = self.decider.recorded(now);
         self.carry_out(&acts, now);
     }
 
     fn refused(&mut self) {
-        self.arbiter.refused();
+        self.decider.refused();
         self.settle();
     }
 
     fn end(&self) {
-        (self.hush)(false);
+        (self.mute)(false);
     }
 }
 

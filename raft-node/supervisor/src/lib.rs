@@ -32,7 +32,7 @@ use farm_proto::v1;
 pub use home::Home;
 use keeper::Keeper;
 use readiness::Wanted;
-pub use runs::{Of, Runs};
+pub use runs::{RunLabels, Runs};
 pub use scripts::{LOG_LIMITS, Verb};
 pub use supervision::verdict;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -196,13 +196,13 @@ impl Modules {
     }
 
     /// Returns when nothing of any module is kept any more: this node has left, and all its applications are stopped.
-    pub async fn rested(&self) {
+    pub async fn wait_stopped(&self) {
         self.until(BTreeMap::is_empty).await;
     }
 
     /// Returns when nothing runs on this node that must not run without a lease. There is none any more: their checks see to
     /// it.
-    pub async fn secluded(&self, cluster: &Cluster) {
+    pub async fn wait_stopped_without_lease(&self, cluster: &Cluster) {
         let rests = |kept: Option<&Kept>| kept.is_some_and(|kept| !runs_by_lease(&kept.life));
         self.until(|keepers| kept(cluster).iter().all(|name| rests(keepers.get(name)))).await;
     }

@@ -13,7 +13,7 @@ const BOUNDS: [f64; 8] = [0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 100.0, 300.0];
 
 /// Which runs are counted together.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Of {
+pub struct RunLabels {
     /// The module.
     pub module: String,
     /// The script: one of a handful.
@@ -24,20 +24,20 @@ pub struct Of {
 
 /// All runs of this node.
 #[derive(Debug, Default)]
-pub struct Runs(Mutex<BTreeMap<Of, Histogram>>);
+pub struct Runs(Mutex<BTreeMap<RunLabels, Histogram>>);
 
 impl Runs {
     /// There is such a module. Its counts begin at 0, because an alert on their increase sees no first failure otherwise.
     pub fn begin(&self, module: &ModuleName) {
         let mut runs = self.lock();
         for (script, ok) in Script::ALL.into_iter().flat_map(|script| [(script, false), (script, true)]) {
-            let of = Of { module: module.0.clone(), script: script.name(), ok };
+            let of = RunLabels { module: module.0.clone(), script: script.name(), ok };
             runs.entry(of).or_insert_with(|| Histogram::new(&BOUNDS));
         }
     }
 
     /// One more.
-    pub fn add(&self, of: Of, took: Duration) {
+    pub fn add(&self, of: RunLabels, took: Duration) {
         self.lock().entry(of).or_insert_with(|| Histogram::new(&BOUNDS)).add(took);
     }
 
@@ -48,11 +48,11 @@ impl Runs {
 
     /// All there were.
     #[must_use]
-    pub fn read(&self) -> Vec<(Of, Histogram)> {
+    pub fn read(&self) -> Vec<(RunLabels, Histogram)> {
         self.lock().iter().map(|(of, histogram)| (of.clone(), histogram.clone())).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Of, Histogram>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<RunLabels, Histogram>> {
         // A panic elsewhere costs one count at most.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -69,7 +69,7 @@ mod tests {
         runs.begin(&shop);
         assert_eq!(runs.read().len(), 2 * Script::ALL.len());
         assert!(runs.read().iter().all(|(_, histogram)| histogram.count() == 0));
-        let of = |module: &str, ok| Of { module: module.into(), script: "start_both", ok };
+        let of = |module: &str, ok| RunLabels { module: module.into(), script: "start_both", ok };
         runs.add(of("shop", true), Duration::from_secs(2));
         runs.add(of("shop", true), Duration::from_secs(2));
         runs.add(of("shop", false), Duration::from_secs(2));

@@ -16,7 +16,7 @@ use farm_host::systemd::full_name;
 use farm_module::{Definition, Scope, What};
 use farm_proto::v1;
 
-use crate::runs::{Of, Runs};
+use crate::runs::{RunLabels, Runs};
 
 /// A log line is cut, and a flood thinned, so that a script that goes wild costs neither disk nor processor.
 pub const LOG_LIMITS: applog::Limits =
@@ -114,7 +114,7 @@ impl Stage {
         };
         let begun = Instant::now();
         let outcome = script.run().await;
-        let of = Of { module: self.module.clone(), script: name, ok: outcome == Outcome::Exited(0) };
+        let of = RunLabels { module: self.module.clone(), script: name, ok: outcome == Outcome::Exited(0) };
         self.runs.add(of, begun.elapsed());
         let why = match outcome {
             Outcome::Exited(0) => return Ok(()),

@@ -156,7 +156,7 @@ impl Journal {
     }
 
     /// Writes the file only while `has_room`: otherwise the disk is needed for the log.
-    pub fn heed(&self, has_room: impl Fn() -> bool + Send + 'static) {
+    pub fn write_only_while(&self, has_room: impl Fn() -> bool + Send + 'static) {
         self.tell(ToDisk::Heed(Box::new(has_room)));
     }
 

@@ -17,10 +17,10 @@ use farm_lease::{LeaseHandle, Order};
 use tokio::time::Instant;
 
 use crate::Settings;
+use crate::announcements::Means;
 use crate::desired::Carried;
 use crate::discovery::{Announcement, Discovery};
 use crate::error::HostError;
-use crate::news::Means;
 use crate::sysctls::Sysctls;
 use crate::unattached::Unattached;
 use crate::view::HostView;
@@ -88,7 +88,7 @@ impl FilterHost {
     }
 
     /// Finds out whether the filter could be attached, unless one is in force here that waits to be taken up.
-    pub async fn look_ahead(&mut self) {
+    pub async fn trial_load(&mut self) {
         if self.role == Role::Server && bpffs::left_behind(&self.options.pin_dir).is_ok_and(|found| !found) {
             let tried = self.try_out().await;
             self.remember(tried.as_ref().err());

@@ -4,6 +4,7 @@
 //! level-triggered and cancel-safe: what is lost with a cancelled await is done again from the next state.
 #![forbid(unsafe_code)]
 
+mod announcements;
 mod census;
 mod cleanup;
 mod counters;
@@ -11,15 +12,14 @@ mod desired;
 mod discovery;
 mod drains;
 mod duplicates;
-mod elsewhere;
 mod error;
 mod filter;
 mod guarding;
 mod hosted;
 mod link_changes;
 mod network;
-mod news;
 mod settings;
+mod socketless;
 mod spread;
 mod sysctls;
 mod unattached;
@@ -30,12 +30,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use announcements::Announcements;
 pub use cleanup::cleanup;
 pub use counters::counters;
 pub use desired::{Carried, carried, handed_over, is_local, lease_state, routes, stand_in};
 pub use drains::{Drains, Here, draining, leaves, survey};
 pub use duplicates::{Duplicates, Watcher as DuplicatesWatcher};
-pub use elsewhere::{Elsewhere, service, watch_sockets};
 pub use error::HostError;
 use farm_core::id::{ClusterId, Epoch, NodeId};
 use farm_core::model::{ModuleName, VirtualIp};
@@ -47,8 +47,8 @@ pub use filter::FilterHost;
 use guarding::{Done, Guarding};
 pub use link_changes::LinkChanges;
 pub use network::{LinkMismatch, check_links};
-use news::News;
 pub use settings::{LinkConfig, Settings};
+pub use socketless::{SocketlessServices, service, watch_sockets};
 pub use spread::{Spread, Spreads};
 use tokio::sync::{mpsc, watch as tokio_watch};
 pub use unattached::{Unattached, no_filter};
@@ -92,7 +92,7 @@ pub struct Follower {
     /// Asks about the guard, and puts it back.
     guarding: Guarding,
     /// Who is to be told that this node answers them.
-    news: News,
+    news: Announcements,
 }
 
 impl Follower {
@@ -114,7 +114,7 @@ impl Follower {
             published: Epoch(0),
             carried: BTreeMap::new(),
             guarding: Guarding::default(),
-            news: News::default(),
+            news: Announcements::default(),
         }
     }
 
@@ -412,7 +412,7 @@ pub async fn report_drains<F, R>(
     lease: LeaseHandle,
     mut state: tokio_watch::Receiver<Arc<Snapshot>>,
     drains: Arc<Drains>,
-    elsewhere: Arc<Elsewhere>,
+    socketless: Arc<SocketlessServices>,
     mut tell: F,
 ) where
     F: FnMut(farm_core::model::ModuleName, farm_core::controller::DrainState) -> R,
@@ -436,7 +436,7 @@ pub async fn report_drains<F, R>(
         }
         let start = tokio::time::Instant::now();
         let age = start - *begun.get_or_insert(start);
-        let flows = elsewhere.flows().unwrap_or_else(|error| {
+        let flows = socketless.flows().unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot list the connections that the filter remembers");
             BTreeSet::new()
         });

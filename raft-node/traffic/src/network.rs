@@ -123,8 +123,8 @@ fn misplaced(link: &LinkConfig, all: &[LinkInfo]) -> Option<LinkMismatch> {
     if is != link.vlan && !link.vlan.is_none() {
         return Some(LinkMismatch::OtherVlan { device, is, said: link.vlan });
     }
-    let elsewhere = link.filter != link.device && link.filter != below;
-    elsewhere.then(|| LinkMismatch::OtherFilter { device, below: below.into(), filter: link.filter.clone() })
+    let socketless = link.filter != link.device && link.filter != below;
+    socketless.then(|| LinkMismatch::OtherFilter { device, below: below.into(), filter: link.filter.clone() })
 }
 
 fn never_tagged(link: &LinkConfig, all: &[LinkInfo]) -> Option<LinkMismatch> {

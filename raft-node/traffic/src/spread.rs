@@ -11,7 +11,7 @@ use farm_core::state::{ClusterState, Snapshot};
 use farm_host::sockets::SockDiag;
 use tokio::sync::watch;
 
-use crate::{Elsewhere, census};
+use crate::{SocketlessServices, census};
 
 /// Shortest pause between two counts: monitoring asks no more often.
 const COUNT_EVERY: Duration = Duration::from_secs(15);
@@ -48,7 +48,7 @@ impl Spreads {
         self: Arc<Self>,
         me: NodeId,
         state: watch::Receiver<Arc<Snapshot>>,
-        elsewhere: Arc<Elsewhere>,
+        socketless: Arc<SocketlessServices>,
     ) {
         let mut diag = match SockDiag::open() {
             Ok(diag) => diag,
@@ -57,7 +57,7 @@ impl Spreads {
         while state.has_changed().is_ok() {
             let start = tokio::time::Instant::now();
             let snapshot = state.borrow().clone();
-            match count(&mut diag, me, &snapshot.state, &elsewhere).await {
+            match count(&mut diag, me, &snapshot.state, &socketless).await {
                 Ok(counted) => *self.lock() = counted,
                 Err(error) => tracing::warn!(%error, "cannot count connections"),
             }
@@ -70,9 +70,9 @@ async fn count(
     diag: &mut SockDiag,
     me: NodeId,
     state: &ClusterState,
-    elsewhere: &Elsewhere,
+    socketless: &SocketlessServices,
 ) -> Result<BTreeMap<ModuleName, Spread>, farm_host::Error> {
-    let flows = elsewhere.flows().unwrap_or_else(|error| {
+    let flows = socketless.flows().unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot list the connections that the filter remembers");
         Default::default()
     });

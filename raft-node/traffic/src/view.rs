@@ -15,7 +15,7 @@ use farm_host::{Netlink, address, links, probe};
 use crate::hosted::Hosted;
 use crate::network::{LinkMismatch, mismatch};
 use crate::unattached::Unattached;
-use crate::{Drains, Duplicates, Elsewhere, LinkConfig, Settings, Spreads};
+use crate::{Drains, Duplicates, LinkConfig, Settings, SocketlessServices, Spreads};
 
 /// Shared with everybody who asks; [`super::FilterHost`] writes it.
 pub struct HostView {
@@ -25,7 +25,7 @@ pub struct HostView {
     /// Who only looks shares it: loading the probe of `explain` takes long.
     filter: RwLock<Option<Filter>>,
     /// Services without a socket on this node.
-    pub elsewhere: Arc<Elsewhere>,
+    pub socketless: Arc<SocketlessServices>,
     /// Applications that need their addresses.
     pub hosted: Hosted,
     /// Connections that are draining from this node.
@@ -50,7 +50,7 @@ impl HostView {
             config: settings.links.clone(),
             sound: AtomicBool::new(true),
             filter: RwLock::new(None),
-            elsewhere: Arc::new(Elsewhere::new(settings.pin_dir.clone())),
+            socketless: Arc::new(SocketlessServices::new(settings.pin_dir.clone())),
             hosted: Hosted::default(),
             drains: Arc::default(),
             spreads: Arc::default(),

@@ -5,10 +5,10 @@
 //! Tasks owned: one per address, given to the caller by [`serve`]; connections end with it.
 #![forbid(unsafe_code)]
 
+mod cached;
 mod live;
 mod opening;
 mod page;
-mod recent;
 mod routes;
 mod server;
 
@@ -18,8 +18,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+pub use cached::Cached;
 use nix::errno::Errno;
-pub use recent::Recent;
 pub use routes::{CHECK, router};
 use server::Server;
 use socket2::{Domain, Protocol, Socket, Type};

@@ -14,7 +14,7 @@ use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_stream::wrappers::{BroadcastStream, IntervalStream};
 
-use crate::recent::Recent;
+use crate::cached::Cached;
 
 /// Limit on pages that are open at the same time on one node: enough for a team and its screens.
 pub(crate) const WATCHERS_MAX: usize = 64;
@@ -26,16 +26,16 @@ const FRESH: Duration = Duration::from_millis(400);
 const BEGIN_WITH: usize = 50;
 
 /// The last status, shared by all requests.
-pub(crate) struct Lately<F> {
+pub(crate) struct LiveStatus<F> {
     api: F,
     pub(crate) journal: Journal,
-    status: Recent<tonic::Result<v1::StatusResponse>>,
+    status: Cached<tonic::Result<v1::StatusResponse>>,
     watchers: Arc<Semaphore>,
 }
 
-impl<F: Farm> Lately<F> {
+impl<F: Farm> LiveStatus<F> {
     pub(crate) fn new(api: F, journal: Journal) -> Self {
-        Self { api, journal, status: Recent::new(FRESH), watchers: Arc::new(Semaphore::new(WATCHERS_MAX)) }
+        Self { api, journal, status: Cached::new(FRESH), watchers: Arc::new(Semaphore::new(WATCHERS_MAX)) }
     }
 
     /// At most [`FRESH`] old.
@@ -68,7 +68,7 @@ pub(crate) fn past(journal: &Journal, last: usize) -> String {
 /// The status twice a second, and events as they happen, until the browser closes the connection. In the meantime the
 /// node may create, join or leave a cluster.
 pub(crate) fn stream<F: Farm>(
-    lately: Arc<Lately<F>>,
+    lately: Arc<LiveStatus<F>>,
     place: OwnedSemaphorePermit,
 ) -> Sse<impl Stream<Item = Result<Event, Infallible>> + use<F>> {
     let journal = lately.journal.clone();

@@ -32,8 +32,8 @@ mod tests {
 
     #[test]
     fn the_page_brings_all_it_needs_and_writes_no_markup() {
-        for elsewhere in ["http://", "https://", "src=", "href=", "@import", "url("] {
-            assert!(!PAGE.contains(elsewhere), "{elsewhere}");
+        for socketless in ["http://", "https://", "src=", "href=", "@import", "url("] {
+            assert!(!PAGE.contains(socketless), "{socketless}");
         }
         for markup in ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", " style=\""]
         {

@@ -14,7 +14,7 @@ use farm_proto::v1::farm_server::Farm;
 use farm_telemetry::journal::Journal;
 use serde::Deserialize;
 
-use crate::live::{self, Lately};
+use crate::live::{self, LiveStatus};
 use crate::page;
 
 /// JSON, and JSON lines for events.
@@ -35,7 +35,7 @@ pub fn router(api: impl Farm, journal: Journal, more: Router) -> Router {
         .route("/api/status", get(status))
         .route("/api/events", get(events))
         .route("/api/live", get(follow))
-        .with_state(Arc::new(Lately::new(api, journal)))
+        .with_state(Arc::new(LiveStatus::new(api, journal)))
         .merge(more)
         .layer(middleware::from_fn(bounded))
 }
@@ -51,7 +51,7 @@ async fn bounded(request: Request, next: Next) -> Response {
 }
 
 /// The cluster, as this node knows it.
-async fn status<F: Farm>(State(lately): State<Arc<Lately<F>>>) -> Response {
+async fn status<F: Farm>(State(lately): State<Arc<LiveStatus<F>>>) -> Response {
     match lately.json().await {
         Ok(text) => ([(CONTENT_TYPE, JSON)], text).into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why).into_response(),
@@ -64,14 +64,14 @@ struct Last {
     last: Option<usize>,
 }
 
-async fn events<F: Farm>(State(lately): State<Arc<Lately<F>>>, Query(asked): Query<Last>) -> Response {
+async fn events<F: Farm>(State(lately): State<Arc<LiveStatus<F>>>, Query(asked): Query<Last>) -> Response {
     let last = asked.last.unwrap_or(EVENTS);
     let text = live::past(&lately.journal, last);
     ([(CONTENT_TYPE, LINES)], text).into_response()
 }
 
 /// The live data, until the browser closes the connection.
-async fn follow<F: Farm>(State(lately): State<Arc<Lately<F>>>) -> Response {
+async fn follow<F: Farm>(State(lately): State<Arc<LiveStatus<F>>>) -> Response {
     match lately.place() {
         Some(place) => live::stream(lately, place).into_response(),
         None => (StatusCode::SERVICE_UNAVAILABLE, "too many open connections to /api/live\n").into_response(),

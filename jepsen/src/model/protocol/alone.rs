@@ -47,7 +47,7 @@ impl Protocol {
     pub(super) fn alone(&mut self, state: &mut State, node: u8, part: Part) -> bool {
         let (len, stage) = (state.nodes[usize::from(node)].len, state.pair.stage(node));
         let next = match part {
-            Part::Claim => Stage::Contest,
+            Part::Claim => Stage::Claiming,
             Part::Win => {
                 let eligible = self.is_eligible(&state.nodes[usize::from(node)]);
                 self.tally.count(Reached::Ineligible, !eligible);
@@ -66,7 +66,7 @@ impl Protocol {
             Part::Hear => Stage::Overruled,
         };
         state.pair.go(node, next, len);
-        let both = state.pair.stages == [Stage::Contest; 2];
+        let both = state.pair.stages == [Stage::Claiming; 2];
         self.tally.count(Reached::BothClaim, both);
         self.tally.count(Reached::LockLost, next == Stage::Undoing);
         match part {
@@ -107,7 +107,7 @@ impl Protocol {
         let said = self.book.state(machine.state).generation.number > generation().number;
         let stage = state.pair.stage(node);
         let next = match stage {
-            Stage::Together | Stage::Contest => Stage::Together,
+            Stage::Together | Stage::Claiming => Stage::Together,
             // It was not written yet. Only the state may say it.
             Stage::Hasty if !said => Stage::Together,
             Stage::Writing | Stage::Written | Stage::Undoing | Stage::Alone | Stage::Hasty => Stage::Alone,

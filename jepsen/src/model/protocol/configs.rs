@@ -321,8 +321,8 @@ pub fn planted(bug: Bug) -> Option<Config> {
         Bug::ReportBeforeFlip => Config { grace: true, ..ONE },
         Bug::LowerEpochAfterRestart => Config { restarts: 1, fragile: 0b001, ..ONE },
         Bug::JointWithoutSeal => Config { log: 7, ..MOVING_ELECTORS },
-        Bug::NoHush | Bug::EligibleByCommitted | Bug::OldGeneration => THIRD_VOTES,
-        Bug::CountInContest => Config { leaders: 0b01, fragile: 0b01, survivors: 0b01, ..THIRD_GRANTS },
+        Bug::NoMute | Bug::EligibleByCommitted | Bug::OldGeneration => THIRD_VOTES,
+        Bug::CountInTieBreak => Config { leaders: 0b01, fragile: 0b01, survivors: 0b01, ..THIRD_GRANTS },
         Bug::ActBeforeRecord | Bug::AnswerBeforeWithdrawn => PAIR,
         Bug::OpenAtOnce => OPENS,
         Bug::RestartForgotten

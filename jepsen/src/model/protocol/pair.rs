@@ -27,7 +27,7 @@ pub enum Stage {
     /// It works with its peer, or waits for it.
     Together,
     /// It has claimed the lock.
-    Contest,
+    Claiming,
     /// It holds the lock, and is writing its decision to disk.
     Writing,
     /// It is written down.
@@ -82,15 +82,15 @@ impl Pair {
     /// Whether `node` has claimed the lock and not yet given up.
     fn contests(&self, node: u8) -> bool {
         match self.stage(node) {
-            Stage::Contest | Stage::Writing | Stage::Written => true,
+            Stage::Claiming | Stage::Writing | Stage::Written => true,
             Stage::Undoing => !is_planted(Bug::AnswerBeforeWithdrawn),
             Stage::Together | Stage::Alone | Stage::Hasty | Stage::Overruled => false,
         }
     }
 
     /// Whether no answer of Raft's may leave `node`.
-    fn is_hushed(&self, node: u8) -> bool {
-        self.contests(node) && !is_planted(Bug::NoHush)
+    fn is_muted(&self, node: u8) -> bool {
+        self.contests(node) && !is_planted(Bug::NoMute)
     }
 
     /// The generation that `node` speaks for.
@@ -109,13 +109,13 @@ impl Pair {
     /// Whether `to` answers `from`.
     #[must_use]
     pub fn answers(&self, from: u8, to: u8) -> bool {
-        self.admits(from, to) && !self.is_hushed(to)
+        self.admits(from, to) && !self.is_muted(to)
     }
 
     /// Whether `node` counts what others answer.
     #[must_use]
     pub fn counts(&self, node: u8) -> bool {
-        !self.is_hushed(node) || is_planted(Bug::CountInContest)
+        !self.is_muted(node) || is_planted(Bug::CountInTieBreak)
     }
 
     /// Whether `node` answers itself in the place of `other`.
@@ -141,7 +141,7 @@ impl Pair {
     pub fn go(&mut self, node: u8, stage: Stage, len: u8) {
         let place = usize::from(node);
         self.stages[place] = stage;
-        let silent = self.is_hushed(node) || (self.is_alone(node) && !is_planted(Bug::OldGeneration));
+        let silent = self.is_muted(node) || (self.is_alone(node) && !is_planted(Bug::OldGeneration));
         self.told[place] = if silent { self.told[place].min(len) } else { u8::MAX };
         let free = !self.contests(node) && !self.is_alone(node);
         self.lock = self.lock.filter(|holder| *holder != node || !free);
@@ -191,7 +191,7 @@ pub fn parts(state: &State, config: &Config, node: u8) -> Vec<Part> {
     let overruled = pair.is_alone(1 - node) && !pair.is_alone(node) && pair.stage(node) != Stage::Overruled;
     let mut parts = match pair.stage(node) {
         Stage::Together if may && pair.lock.is_none() => vec![Part::Claim],
-        Stage::Contest => vec![Part::Win, Part::Lose],
+        Stage::Claiming => vec![Part::Win, Part::Lose],
         Stage::Writing if is_planted(Bug::ActBeforeRecord) => vec![Part::Written, Part::Act],
         Stage::Writing | Stage::Hasty => vec![Part::Written],
         Stage::Written => vec![Part::Act, Part::Lose],

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use farm_consensus::{Denied, Held, Ineligible, Role, TakeOver};
+use farm_consensus::{Denied, Ineligible, Role, StoredState, TakeOver};
 use farm_core::command::Body;
 use farm_core::id::{Epoch, Generation, NodeId};
 use farm_core::model::Membership;
@@ -60,9 +60,12 @@ async fn takes_over(group: &Group, survivor: NodeId, gone: NodeId) {
 async fn leads_alone(group: &Group, survivor: NodeId, gone: NodeId) {
     let (handle, member) = (group.at(survivor).handle(), group.at(survivor));
     member.sees("itself leading", |r| r.leader == Some(survivor)).await;
-    let said = handle.propose(handle.unsaid().expect("the log does not know it")).await.expect("in the log");
+    let said = handle
+        .propose(handle.pending_takeover().expect("the log does not know it"))
+        .await
+        .expect("in the log");
     assert!(said.outcome.is_applied(), "{:?}", said.outcome.refusal());
-    assert_eq!(handle.unsaid(), None);
+    assert_eq!(handle.pending_takeover(), None);
     let state = member.applied(said.entry).await;
     assert_eq!(state.state.generation, without(survivor, gone, 2).generation);
     assert_eq!(state.state.electors.current, BTreeSet::from([survivor]));
@@ -115,11 +118,11 @@ async fn who_only_followed_goes_on_alone_when_people_say_so() {
         group.at_mut(member).stop().await;
     }
     let store = group.at(follower).open();
-    let held = Held::read(&store).expect("readable").expect("a member's");
+    let held = StoredState::read(&store).expect("readable").expect("a member's");
     let decision = held.alone(7);
     assert!(!held.votes() && decision.overruled == BTreeSet::from([leader, other]), "{held:?}");
     held.decide(&store, &decision).expect("durable");
-    let after = Held::read(&store).expect("readable").expect("a member's");
+    let after = StoredState::read(&store).expect("readable").expect("a member's");
     assert!(after.votes() && after.voters.len() == 1, "{after:?}");
     drop(store);
     group.at_mut(follower).start().await;
@@ -166,11 +169,11 @@ async fn a_follower_that_is_hushed_confirms_nothing() {
     let (group, leader, other) = pair().await;
     let before = group.do_at(leader, weight(7)).await;
     group.agree(before.entry).await;
-    group.at(other).handle().gate().hush(true);
+    group.at(other).handle().gate().mute(true);
     let proposed = group.at(leader).handle().propose(command(weight(8)));
     let unconfirmed = tokio::time::timeout(std::time::Duration::from_secs(1), proposed).await;
     assert!(!matches!(unconfirmed, Ok(Ok(_))), "nobody else keeps it: {unconfirmed:?}");
-    group.at(other).handle().gate().hush(false);
+    group.at(other).handle().gate().mute(false);
     group.decide(weight(9)).await;
 }
 

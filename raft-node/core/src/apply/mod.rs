@@ -12,7 +12,7 @@ mod restore;
 mod survivor;
 mod tiebreak;
 
-pub use restore::Anew;
+pub use restore::NewCluster;
 
 use crate::Problem;
 use crate::command::{Body, Command, Trait};
@@ -191,7 +191,7 @@ impl ClusterState {
             Body::RestartForget { node, begun } => self.restart_forget(*node, *begun),
             Body::ClusterRename(name) => self.cluster_rename(name),
             Body::TieBreakSet(tie_break) => self.tie_break_set(tie_break.as_ref()),
-            Body::TieBreakRehearsed { tried, rehearsal } => self.tie_break_rehearsed(tried, rehearsal),
+            Body::TieBreakTested { tried, rehearsal } => self.tie_break_rehearsed(tried, rehearsal),
             Body::ProfileSet(profile) => self.profile_set(*profile),
             Body::FinalizeLevel(level) => self.finalize_level(*level),
             Body::Prepare(transfers) => self.prepare(transfers, entry),

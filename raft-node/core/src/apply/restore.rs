@@ -12,7 +12,7 @@ use crate::state::ClusterState;
 
 /// The values that do not come from the backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Anew {
+pub struct NewCluster {
     /// A new identity, so that surviving members of the old cluster are rejected.
     pub cluster: ClusterId,
     /// Tells its first generation from others.
@@ -30,8 +30,8 @@ impl ClusterState {
     ///
     /// # Errors
     /// The founder is invalid, or this version does not support the whole state (`old_version`).
-    pub fn founded_anew(&self, anew: Anew) -> Result<Self, Problem> {
-        let Anew { cluster, nonce, founder } = anew;
+    pub fn restored_as(&self, anew: NewCluster) -> Result<Self, Problem> {
+        let NewCluster { cluster, nonce, founder } = anew;
         let mut state = Self { cluster, ..self.clone() };
         if state.level > LEVEL {
             let fact = format!("it uses feature level {}, but this version supports {LEVEL}", state.level);
@@ -47,7 +47,7 @@ impl ClusterState {
         state.restarts = Restarts::new();
         state.fences.clear();
         state.retired.clear();
-        state.tie_break = self.tie_break.as_ref().map(|tie_break| tie_break.untried());
+        state.tie_break = self.tie_break.as_ref().map(|tie_break| tie_break.untested());
         for node in state.nodes.values_mut() {
             node.membership = Membership::Overruled;
             node.addresses.clear();

@@ -9,7 +9,7 @@ use crate::event;
 use crate::model::is_unicast;
 use crate::state::ClusterState;
 use crate::tiebreak::decide::Kind;
-use crate::tiebreak::{ROUTERS_MAX, Rehearsal, START_ALONE_MIN, TieBreak};
+use crate::tiebreak::{ROUTERS_MAX, START_ALONE_MIN, SelfTest, TieBreak};
 
 const CURE: &str = "farmctl cluster tie-break --help";
 
@@ -48,8 +48,8 @@ impl ClusterState {
         })
     }
 
-    pub(super) fn tie_break_rehearsed(&mut self, tried: &TieBreak, rehearsal: &Rehearsal) -> Done {
-        let same = |now: &&mut TieBreak| now.untried() == *tried;
+    pub(super) fn tie_break_rehearsed(&mut self, tried: &TieBreak, rehearsal: &SelfTest) -> Done {
+        let same = |now: &&mut TieBreak| now.untested() == *tried;
         let now = self.tie_break.as_mut().filter(same).ok_or_else(|| {
             Problem::new(
                 "tie_break",
@@ -59,11 +59,11 @@ impl ClusterState {
         })?;
         let before = now.rehearsed.replace(rehearsal.clone());
         // The self-test is repeated: only a new result is an event.
-        if before.is_some_and(|before| Rehearsal { at: rehearsal.at, ..before } == *rehearsal) {
+        if before.is_some_and(|before| SelfTest { at: rehearsal.at, ..before } == *rehearsal) {
             return Ok((Vec::new(), None));
         }
-        let Rehearsal { failure, unfit, .. } = rehearsal.clone();
-        happened(event::Kind::TieBreakRehearsed { failure, unfit: unfit.into_values().collect() })
+        let SelfTest { failure, unfit, .. } = rehearsal.clone();
+        happened(event::Kind::TieBreakTested { failure, unfit: unfit.into_values().collect() })
     }
 
     fn check_tie_break(&self, to: &TieBreak) -> Result<(), Problem> {

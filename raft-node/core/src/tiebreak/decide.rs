@@ -82,7 +82,7 @@ pub enum Act {
     Record,
     /// Go on alone: it is written down, and still holds.
     TakeOver,
-    /// Take back what was written down: nothing was done by it. Then [`Arbiter::refused`].
+    /// Take back what was written down: nothing was done by it. Then [`Decider::refused`].
     Withdraw,
 }
 
@@ -113,7 +113,7 @@ pub enum Phase {
     /// There is nothing to decide, or it is too late to begin.
     Together,
     /// Since then nothing is answered to the peer, and the routers are asked.
-    Contest {
+    Claiming {
         /// When it began.
         since: BootTime,
     },
@@ -147,7 +147,7 @@ struct Possession {
 
 /// The contest of one node with one peer over one or more routers.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Arbiter {
+pub struct Decider {
     rules: Rules,
     kind: Kind,
     /// This node waits for a moment before it claims, so that two rarely claim at once.
@@ -162,7 +162,7 @@ pub struct Arbiter {
     next_ping: BootTime,
 }
 
-impl Arbiter {
+impl Decider {
     /// A node that has heard nothing yet: it has to, before it can claim anything. `routers`: how many are asked.
     #[must_use]
     pub fn new(rules: Rules, kind: Kind, routers: usize, later: bool) -> Self {
@@ -193,9 +193,9 @@ impl Arbiter {
 
     /// Whether no answer may leave for the peer.
     #[must_use]
-    pub fn hushed(&self) -> bool {
+    pub fn muted(&self) -> bool {
         match self.phase {
-            Phase::Contest { .. } | Phase::Recording { .. } | Phase::Alone => true,
+            Phase::Claiming { .. } | Phase::Recording { .. } | Phase::Alone => true,
             Phase::Together | Phase::Spent { .. } => false,
         }
     }
@@ -209,7 +209,7 @@ impl Arbiter {
         })
     }
 
-    /// When [`Arbiter::tick`] is due; `None`: not before something else happens.
+    /// When [`Decider::tick`] is due; `None`: not before something else happens.
     #[must_use]
     pub fn due(&self, now: BootTime) -> Option<BootTime> {
         match self.phase {
@@ -217,7 +217,7 @@ impl Arbiter {
                 let (begin, latest) = (self.heard + self.patience(), self.contact? + self.rules.back);
                 (begin.max(now) <= latest).then_some(begin)
             }
-            Phase::Contest { .. } | Phase::Recording { .. } => Some(self.next_ping),
+            Phase::Claiming { .. } | Phase::Recording { .. } => Some(self.next_ping),
             Phase::Alone | Phase::Spent { .. } => None,
         }
     }
@@ -268,7 +268,7 @@ impl Arbiter {
     pub fn tick(&mut self, now: BootTime, eligible: bool) -> Vec<Act> {
         match self.phase {
             Phase::Together if eligible && self.may_begin(now) => self.begin(now),
-            Phase::Contest { since } => self.contest(now, since),
+            Phase::Claiming { since } => self.contest(now, since),
             Phase::Recording { .. } => {
                 self.forfeit(now);
                 self.ping(now)
@@ -277,7 +277,7 @@ impl Arbiter {
         }
     }
 
-    /// The decision is written down: it holds, or is taken back. Until that is durable ([`Arbiter::refused`]), the peer gets
+    /// The decision is written down: it holds, or is taken back. Until that is durable ([`Decider::refused`]), the peer gets
     /// no answer, because this node acts by the record after a restart, and the peer must not have won in the meantime.
     pub fn recorded(&mut self, now: BootTime) -> Vec<Act> {
         let Phase::Recording { since, lost } = self.phase else { return Vec::new() };
@@ -296,7 +296,7 @@ impl Arbiter {
     /// Nothing is written down: the decision must not be made, for others vote, too, or it is taken back.
     pub fn refused(&mut self) {
         self.phase = match self.phase {
-            Phase::Contest { since } | Phase::Recording { since, lost: None } => {
+            Phase::Claiming { since } | Phase::Recording { since, lost: None } => {
                 Phase::Spent { since, loss: Loss::Ineligible }
             }
             Phase::Recording { since, lost: Some(loss) } => Phase::Spent { since, loss },
@@ -314,7 +314,7 @@ impl Arbiter {
     }
 
     fn begin(&mut self, now: BootTime) -> Vec<Act> {
-        self.phase = Phase::Contest { since: now };
+        self.phase = Phase::Claiming { since: now };
         self.routers.fill(Possession::default());
         self.next_ping = now;
         self.ping(now)
@@ -382,14 +382,14 @@ impl Arbiter {
 
     fn since(&self) -> Option<BootTime> {
         match self.phase {
-            Phase::Contest { since } | Phase::Recording { since, .. } => Some(since),
+            Phase::Claiming { since } | Phase::Recording { since, .. } => Some(since),
             Phase::Together | Phase::Alone | Phase::Spent { .. } => None,
         }
     }
 
     fn lose(&mut self, loss: Loss) {
         self.phase = match self.phase {
-            Phase::Contest { since } => Phase::Spent { since, loss },
+            Phase::Claiming { since } => Phase::Spent { since, loss },
             Phase::Recording { since, lost } => Phase::Recording { since, lost: lost.or(Some(loss)) },
             phase @ (Phase::Together | Phase::Alone | Phase::Spent { .. }) => phase,
         };
@@ -402,7 +402,7 @@ impl Loss {
     pub const fn of(phase: Phase) -> Option<Self> {
         match phase {
             Phase::Spent { loss, .. } => Some(loss),
-            Phase::Together | Phase::Contest { .. } | Phase::Recording { .. } | Phase::Alone => None,
+            Phase::Together | Phase::Claiming { .. } | Phase::Recording { .. } | Phase::Alone => None,
         }
     }
 

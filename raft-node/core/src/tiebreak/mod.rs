@@ -35,12 +35,12 @@ pub struct TieBreak {
     /// the other one.
     pub start_alone: Option<Span>,
     /// Whether it was tried, with every node claiming in turn.
-    pub rehearsed: Option<Rehearsal>,
+    pub rehearsed: Option<SelfTest>,
 }
 
 /// What a trial came to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Rehearsal {
+pub struct SelfTest {
     /// When.
     pub at: UnixTime,
     /// The servers that took part, and knew what was tested.
@@ -58,15 +58,15 @@ pub struct Rehearsal {
 impl TieBreak {
     /// The same without an earlier trial.
     #[must_use]
-    pub fn untried(&self) -> Self {
+    pub fn untested(&self) -> Self {
         Self { rehearsed: None, ..self.clone() }
     }
 
     /// The same, to be tried once more. What an earlier trial of it showed holds until then.
     #[must_use]
     pub(crate) fn set_after(&self, before: Option<Self>) -> Self {
-        let same = before.filter(|before| before.untried() == self.untried());
-        let rehearsed = same.and_then(|before| before.rehearsed).map(|r| Rehearsal { again: true, ..r });
+        let same = before.filter(|before| before.untested() == self.untested());
+        let rehearsed = same.and_then(|before| before.rehearsed).map(|r| SelfTest { again: true, ..r });
         Self { rehearsed, ..self.clone() }
     }
 

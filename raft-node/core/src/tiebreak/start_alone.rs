@@ -35,7 +35,7 @@ pub enum Turn {
 
 /// The vigil of one server that waits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Vigil {
+pub struct StartAlone {
     hold: Span,
     /// After a miss.
     rest: Span,
@@ -48,7 +48,7 @@ enum Phase {
     Held { since: BootTime, asked: BootTime },
 }
 
-impl Vigil {
+impl StartAlone {
     /// It may serve when it has held the lock for `hold`. Of two that wait one is the `first`.
     #[must_use]
     pub fn new(hold: Span, first: bool) -> Self {
@@ -94,44 +94,46 @@ mod tests {
 
     #[test]
     fn who_is_answered_all_the_time_serves() {
-        let mut vigil = Vigil::new(Span::seconds(60), false);
-        assert_eq!(vigil.turn(at(100), false), Turn::Claim);
-        assert!((101..160).all(|second| vigil.turn(at(second), true) == Turn::Ask));
-        assert_eq!(vigil.turn(at(160), true), Turn::Serve);
+        let mut start_alone = StartAlone::new(Span::seconds(60), false);
+        assert_eq!(start_alone.turn(at(100), false), Turn::Claim);
+        assert!((101..160).all(|second| start_alone.turn(at(second), true) == Turn::Ask));
+        assert_eq!(start_alone.turn(at(160), true), Turn::Serve);
     }
 
     #[test]
     fn one_miss_begins_it_anew_and_claims_nothing_for_a_while() {
-        let mut vigil = Vigil::new(Span::seconds(60), true);
-        vigil.turn(at(100), false);
-        assert!((101..159).all(|second| vigil.turn(at(second), true) == Turn::Ask));
-        assert_eq!(vigil.turn(at(159), false), Turn::Rest);
-        assert!((160..169).all(|second| vigil.turn(at(second), true) == Turn::Rest));
-        assert_eq!(vigil.turn(at(169), true), Turn::Claim);
-        assert!((170..229).all(|second| vigil.turn(at(second), true) == Turn::Ask));
-        assert_eq!(vigil.turn(at(229), true), Turn::Serve);
+        let mut start_alone = StartAlone::new(Span::seconds(60), true);
+        start_alone.turn(at(100), false);
+        assert!((101..159).all(|second| start_alone.turn(at(second), true) == Turn::Ask));
+        assert_eq!(start_alone.turn(at(159), false), Turn::Rest);
+        assert!((160..169).all(|second| start_alone.turn(at(second), true) == Turn::Rest));
+        assert_eq!(start_alone.turn(at(169), true), Turn::Claim);
+        assert!((170..229).all(|second| start_alone.turn(at(second), true) == Turn::Ask));
+        assert_eq!(start_alone.turn(at(229), true), Turn::Serve);
     }
 
     #[test]
     fn what_was_answered_before_a_pause_does_not_count() {
-        let mut vigil = Vigil::new(Span::seconds(5), true);
-        vigil.turn(at(100), false);
-        assert_eq!(vigil.turn(at(101), true), Turn::Ask);
-        assert_eq!(vigil.turn(at(200), true), Turn::Rest);
+        let mut start_alone = StartAlone::new(Span::seconds(5), true);
+        start_alone.turn(at(100), false);
+        assert_eq!(start_alone.turn(at(101), true), Turn::Ask);
+        assert_eq!(start_alone.turn(at(200), true), Turn::Rest);
     }
 
     /// Who of two serves after `seconds`, the second in line started so much later. A router answers who has claimed last;
     /// who serves claims every second.
     fn serving(hold: u64, later: u64, seconds: u64) -> [bool; 2] {
-        let mut vigils = [true, false].map(|first| Vigil::new(Span::seconds(hold), first));
+        let mut start_alones = [true, false].map(|first| StartAlone::new(Span::seconds(hold), first));
         let (mut lock, mut serves) = (None, [false; 2]);
         for now in 0..seconds {
-            for (me, vigil) in vigils.iter_mut().enumerate().filter(|(me, _)| *me == 0 || now >= later) {
+            for (me, start_alone) in
+                start_alones.iter_mut().enumerate().filter(|(me, _)| *me == 0 || now >= later)
+            {
                 if serves[me] {
                     lock = Some(me);
                     continue;
                 }
-                match vigil.turn(at(1 + now), lock == Some(me)) {
+                match start_alone.turn(at(1 + now), lock == Some(me)) {
                     Turn::Claim => lock = Some(me),
                     Turn::Serve => serves[me] = true,
                     Turn::Ask | Turn::Rest => {}

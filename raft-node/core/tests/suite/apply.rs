@@ -14,7 +14,7 @@ use farm_core::model::{
 use farm_core::state::ClusterState;
 use farm_core::table;
 use farm_core::tiebreak::decide::Kind;
-use farm_core::tiebreak::{Rehearsal, TieBreak};
+use farm_core::tiebreak::{SelfTest, TieBreak};
 use farm_core::time::{Span, UnixTime};
 use proptest::prelude::*;
 
@@ -85,7 +85,7 @@ fn what_a_rehearsal_comes_to_is_told_once_and_its_routers_that_are_unfit_decide_
     let tried = TieBreak { routers: [1, 2, 3].map(router).into(), ..lock([0; 6]) };
     log.ok(&Command::any(Body::TieBreakSet(Some(tried.clone()))));
     let mut told = |at: u64, unfit: &[u8]| {
-        let rehearsal = Box::new(Rehearsal {
+        let rehearsal = Box::new(SelfTest {
             at: UnixTime(at),
             nodes: BTreeSet::new(),
             profile: Profile::Fast,
@@ -93,7 +93,7 @@ fn what_a_rehearsal_comes_to_is_told_once_and_its_routers_that_are_unfit_decide_
             again: false,
             unfit: unfit.iter().map(|n| (router(*n).0, "silent".to_owned())).collect(),
         });
-        let command = Command::any(Body::TieBreakRehearsed { tried: tried.clone(), rehearsal });
+        let command = Command::any(Body::TieBreakTested { tried: tried.clone(), rehearsal });
         let entry = log.entry();
         let events = log.state.apply(&command, entry).expect("a known level").events.len();
         (events, log.state.tie_break.clone().expect("it is set"))
@@ -613,7 +613,7 @@ fn who_started_alone_serves_and_changes_nothing_until_the_other_one_is_back_or_g
     log.any(add("web", service(80), Mode::Directed)).unwrap();
     let weight = || Body::WeightSet { module: name("web"), node: NodeId(1), weight: Weight(7) };
     let before = log.state.generation;
-    let generation = before.next(Decided::Vigil, NodeId(1), 7);
+    let generation = before.next(Decided::StartAlone, NodeId(1), 7);
     assert!(before < generation && generation < before.next(Decided::TieBreak, NodeId(2), 0));
     log.any(Body::TakeOver { generation, overruled: vec![NodeId(2)] }).unwrap();
     assert_eq!(log.any(weight()), Err("served_alone"));

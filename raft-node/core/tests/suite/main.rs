@@ -1,8 +1,8 @@
 //! Tests of the core from outside.
 
 mod apply;
-mod arbiter;
 mod assignment;
+mod decider;
 mod drill;
 mod elector;
 mod electors;

@@ -7,7 +7,7 @@ use farm_core::id::NodeId;
 use farm_core::lease::Timing;
 use farm_core::model::Profile;
 use farm_core::planted::{Bug, plant};
-use farm_core::tiebreak::decide::{Act, Arbiter, Kind, Phase, Rules};
+use farm_core::tiebreak::decide::{Act, Decider, Kind, Phase, Rules};
 use farm_core::time::{BootTime, Span};
 
 use crate::world::World;
@@ -116,21 +116,21 @@ fn wins_by_late_answers() -> bool {
     let ms = |ms: u64| BootTime(0) + Span::millis(ms);
     let rules = Rules::of(&Timing::of(Profile::Standard));
     let begin = rules.quiet.as_millis();
-    let mut arbiter = Arbiter::new(rules, Kind::Exclusive, 1, false);
-    arbiter.answered(ms(0));
+    let mut decider = Decider::new(rules, Kind::Exclusive, 1, false);
+    decider.answered(ms(0));
     let (mut under_way, mut due) = (VecDeque::new(), begin);
     for now in begin.. {
         if now >= due
             && let Some(sent) = under_way.pop_front()
         {
-            arbiter.pong(0, ms(sent), ms(now));
+            decider.pong(0, ms(sent), ms(now));
             due = now + rules.gap.as_millis() - 1;
         }
-        let acts = arbiter.tick(ms(now), true);
+        let acts = decider.tick(ms(now), true);
         if acts.contains(&Act::Record) {
             return true;
         }
-        if matches!(arbiter.phase(), Phase::Spent { .. }) {
+        if matches!(decider.phase(), Phase::Spent { .. }) {
             return false;
         }
         under_way.extend(Some(now).filter(|_| !acts.is_empty() && now < begin + 150));

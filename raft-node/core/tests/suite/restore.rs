@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use farm_core::apply::{Anew, LEVEL};
+use farm_core::apply::{LEVEL, NewCluster};
 use farm_core::command::{Body, Command};
 use farm_core::id::{ClusterId, EntryId, Epoch, FeatureLevel, Leadership, NodeId};
 use farm_core::model::{Definition, Maintenance, Membership, Node, Readiness, Revision, Role, Weight};
@@ -30,8 +30,8 @@ fn kept() -> ClusterState {
     state
 }
 
-fn anew(founder: Node) -> Anew {
-    Anew { cluster: ClusterId([8; 16]), nonce: 6, founder: Node { id: FOUNDER, ..founder } }
+fn anew(founder: Node) -> NewCluster {
+    NewCluster { cluster: ClusterId([8; 16]), nonce: 6, founder: Node { id: FOUNDER, ..founder } }
 }
 
 fn join(state: &mut ClusterState, node: Node, index: u64) -> Result<NodeId, &'static str> {
@@ -42,7 +42,7 @@ fn join(state: &mut ClusterState, node: Node, index: u64) -> Result<NodeId, &'st
 
 #[test]
 fn the_configuration_is_there_and_nobody_of_the_old_cluster_counts() {
-    let (old, new) = (kept(), kept().founded_anew(anew(node(2))).expect("it is founded"));
+    let (old, new) = (kept(), kept().restored_as(anew(node(2))).expect("it is founded"));
     assert_eq!((new.name.as_str(), new.profile, new.hash_key), ("c", old.profile, old.hash_key));
     assert_ne!(new.cluster, old.cluster);
     assert_eq!((new.generation.number, new.generation.survivor), (1, FOUNDER));
@@ -64,7 +64,7 @@ fn the_configuration_is_there_and_nobody_of_the_old_cluster_counts() {
 #[test]
 fn who_comes_under_a_name_has_what_that_name_had_wherever_it_is() {
     let elsewhere = Node { addresses: [("main".into(), [10, 9, 0, 2].into())].into(), ..node(2) };
-    let mut state = kept().founded_anew(anew(elsewhere)).expect("it is founded");
+    let mut state = kept().restored_as(anew(elsewhere)).expect("it is founded");
     let me = &state.nodes[&FOUNDER];
     assert_eq!((me.room.as_str(), me.membership), ("south", Membership::Member));
     assert_eq!(state.modules[&web()].weight(FOUNDER), Weight(50));
@@ -80,7 +80,7 @@ fn who_comes_under_a_name_has_what_that_name_had_wherever_it_is() {
 
 #[test]
 fn what_cannot_found_a_cluster_is_refused() {
-    let refused = |state: ClusterState, founder: Node| state.founded_anew(anew(founder)).map_err(code);
+    let refused = |state: ClusterState, founder: Node| state.restored_as(anew(founder)).map_err(code);
     assert_eq!(refused(kept(), Node { role: Role::Witness, ..node(1) }).err(), Some("witness"));
     assert_eq!(refused(kept(), Node { addresses: BTreeMap::new(), ..node(1) }).err(), Some("no_address"));
     let newer = ClusterState { level: FeatureLevel(LEVEL.0 + 1), ..kept() };

@@ -8,7 +8,7 @@ use farm_core::model::Profile;
 use farm_core::state::ClusterState;
 use farm_core::survival::{Loss, Lost, View, losses, notes};
 use farm_core::tiebreak::decide::Kind;
-use farm_core::tiebreak::{Rehearsal, TieBreak};
+use farm_core::tiebreak::{SelfTest, TieBreak};
 use farm_core::time::UnixTime;
 
 use crate::settled::settled;
@@ -61,7 +61,7 @@ fn a_router_lets_either_of_two_servers_go_on_and_no_witness_serve() {
         let mut case = Case::of(servers, witnesses, &[]);
         let nodes = case.state.nodes.keys().copied().collect();
         let (at, unfit) = (UnixTime(1), [].into());
-        let rehearsed = Rehearsal { at, nodes, profile, failure: failure.into(), again: false, unfit };
+        let rehearsed = SelfTest { at, nodes, profile, failure: failure.into(), again: false, unfit };
         case.state.tie_break = Some(TieBreak {
             kind: Kind::Exclusive,
             routers: [([192, 0, 2, 1].into(), [2, 0, 0, 0, 0, 9])].into(),

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use farm_host::pause::stand_still;
+use farm_host::pause::freeze;
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
@@ -15,7 +15,7 @@ const STANDS: &str = "FARM_TEST_STANDS_STILL";
 #[test]
 fn a_process_stands_still_and_goes_on_by_itself() {
     if std::env::var_os(STANDS).is_some() {
-        stand_still(Duration::from_millis(300)).unwrap();
+        freeze(Duration::from_millis(300)).unwrap();
         // Stay alive, because the parent is not told that a process resumed once it has exited.
         std::io::stdin().read_to_end(&mut Vec::new()).unwrap();
         return;

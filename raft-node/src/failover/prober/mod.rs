@@ -21,14 +21,14 @@ use farm_core::table::virtual_mac;
 use farm_host::links::LinkInfo;
 use farm_host::reach::{Answer, Echoes, Request};
 use farm_host::{Mac, random};
-use farm_lease::{HeardBy, LeaseHandle, Order};
+use farm_lease::{LastRenewals, LeaseHandle, Order};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_traffic::{HostView, LinkChanges};
 use farm_wire::Wire;
 use tokio::time::{Instant, sleep_until};
 
-pub use self::results::{Seen, Sight};
+pub use self::results::{ProbeResults, Seen};
 use self::targets::{Place, Targets, Way, targets, trouble};
 
 /// The links are looked at again after so many renewals, also when no event came.
@@ -65,9 +65,9 @@ pub struct ProberContext {
     /// The filter and the interfaces of this node.
     pub host: Arc<HostView>,
     /// The last renewal of each node.
-    pub heard: HeardBy,
+    pub heard: LastRenewals,
     /// Receives the results.
-    pub results: Arc<Sight>,
+    pub results: Arc<ProbeResults>,
 }
 
 impl ProberContext {

@@ -6,7 +6,7 @@ use farm_proto::v1;
 
 /// The last results of a server, for readers.
 #[derive(Debug, Default)]
-pub struct Sight(Mutex<Seen>);
+pub struct ProbeResults(Mutex<Seen>);
 
 /// The servers that it reaches.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -19,7 +19,7 @@ pub struct Seen {
     pub down: String,
 }
 
-impl Sight {
+impl ProbeResults {
     /// As of now.
     #[must_use]
     pub fn get(&self) -> Seen {

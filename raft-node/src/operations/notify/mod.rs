@@ -16,8 +16,8 @@ use futures::future::join_all;
 use tokio::sync::broadcast::error::TryRecvError;
 use tokio::time::{MissedTickBehavior, interval};
 
-pub use self::told::Told;
-use crate::channels::{Late, NotifyConfig, Said};
+pub use self::told::Notified;
+use crate::channels::{Delivery, MailRetry, NotifyConfig};
 use crate::health::Health;
 
 /// How often it is looked whether something is not green.
@@ -41,7 +41,7 @@ pub struct Notifier {
     /// The channels.
     pub config: NotifyConfig,
     /// What was sent, and what failed.
-    pub told: Arc<Told>,
+    pub told: Arc<Notified>,
 }
 
 impl Notifier {
@@ -52,7 +52,7 @@ impl Notifier {
         let body =
             format!("{node} sends a message like this when something is not green.\nNothing is wrong.\n");
         let said = self.config.deliver(&subject, &body).await;
-        let way = |(way, told): Said| v1::NotifyWay {
+        let way = |(way, told): Delivery| v1::NotifyWay {
             way: way.into(),
             failed: told.err().map(|missed| missed.why).unwrap_or_default(),
         };
@@ -70,7 +70,7 @@ impl Notifier {
         let mut ticks = interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut spoke = false;
-        let mut late: Option<Late> = None;
+        let mut late: Option<MailRetry> = None;
         loop {
             ticks.tick().await;
             if !self.cluster.snapshot().state.is_founded() {
@@ -149,7 +149,7 @@ impl Notifier {
         .collect()
     }
 
-    async fn tell(&self, notices: &mut Notices, message: &Message, late: &mut Option<Late>) {
+    async fn tell(&self, notices: &mut Notices, message: &Message, late: &mut Option<MailRetry>) {
         let cluster = self.cluster.snapshot().state.name.clone();
         let about = message.new.first().or(message.over.first()).or(message.passed.first());
         let about = about.map(|open| open.resource.clone()).unwrap_or_default();
@@ -163,7 +163,7 @@ impl Notifier {
             notices.delivered(now, message);
             self.journal.note("notify_sent", format!("sent: {subject}"));
             // It lists what is still open, so an older message is not needed any more.
-            *late = Late::of(&said, &subject, &body, now);
+            *late = MailRetry::of(&said, &subject, &body, now);
         } else {
             notices.failed(now);
         }
@@ -171,7 +171,7 @@ impl Notifier {
     }
 
     /// Records which recipients did not get a message, if that has changed.
-    fn report(&self, subject: &str, said: &[Said]) {
+    fn report(&self, subject: &str, said: &[Delivery]) {
         let news = self.told.keep(said);
         if !news.is_empty() {
             let fact = format!("\"{subject}\" did not reach all recipients: {}", news.join("; "));

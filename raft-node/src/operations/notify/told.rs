@@ -7,16 +7,16 @@ use farm_core::notice::Open;
 use farm_proto::v1;
 use farm_wire::condition;
 
-use crate::channels::Said;
+use crate::channels::Delivery;
 
 /// What this node has told people.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct Notified {
     open: Mutex<Vec<Open>>,
     trouble: Mutex<BTreeMap<&'static str, String>>,
 }
 
-impl Told {
+impl Notified {
     /// What this node has told as open.
     #[must_use]
     pub fn open(&self) -> Vec<Open> {
@@ -40,7 +40,7 @@ impl Told {
     }
 
     /// Keeps what came of a message; what is news of it.
-    pub fn keep(&self, said: &[Said]) -> Vec<String> {
+    pub fn keep(&self, said: &[Delivery]) -> Vec<String> {
         let mut trouble = lock(&self.trouble);
         let news = said.iter().filter_map(|(way, told)| match told {
             Ok(()) => trouble.remove(way).and(None),

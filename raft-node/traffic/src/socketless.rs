@@ -30,7 +30,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// Why nothing is known of such services.
 #[derive(Debug, thiserror::Error)]
-pub enum ElsewhereError {
+pub enum SocketlessError {
     /// The sockets cannot be listed.
     #[error(transparent)]
     Sockets(#[from] farm_host::Error),
@@ -41,7 +41,7 @@ pub enum ElsewhereError {
 
 /// What was seen last, for others.
 #[derive(Debug)]
-pub struct Elsewhere {
+pub struct SocketlessServices {
     pins: PathBuf,
     seen: Mutex<Seen>,
 }
@@ -52,7 +52,7 @@ struct Seen {
     trouble: Option<String>,
 }
 
-impl Elsewhere {
+impl SocketlessServices {
     /// Nothing was seen yet; the filter with these pins keeps what it remembers.
     #[must_use]
     pub fn new(pins: PathBuf) -> Self {
@@ -89,7 +89,7 @@ impl Elsewhere {
 
     /// Looks which of `served` have no socket here, and lets the filter remember the flows of those. What changed: those
     /// that have none any more, and those that have one again.
-    async fn look(&self, served: &BTreeSet<Service>) -> Result<[BTreeSet<Service>; 2], ElsewhereError> {
+    async fn look(&self, served: &BTreeSet<Service>) -> Result<[BTreeSet<Service>; 2], SocketlessError> {
         let now = without_socket(served).await?;
         Memory::open(&self.pins)?.remember(&now)?;
         let before = std::mem::replace(&mut self.seen().services, now.clone());
@@ -107,7 +107,7 @@ pub async fn watch_sockets(
     me: NodeId,
     lease: LeaseHandle,
     mut state: watch::Receiver<Arc<Snapshot>>,
-    elsewhere: Arc<Elsewhere>,
+    socketless: Arc<SocketlessServices>,
     journal: Journal,
 ) {
     loop {
@@ -116,9 +116,9 @@ pub async fn watch_sockets(
         let served = served(state_now, me);
         // A state from before the table in force knows less than the filter does.
         let known = applied.0 > 0 && state_now.epoch >= applied;
-        if known && !served.is_empty() && elsewhere.has_filter() {
-            let looked = elsewhere.look(&served).await;
-            tell(&journal, &elsewhere, looked);
+        if known && !served.is_empty() && socketless.has_filter() {
+            let looked = socketless.look(&served).await;
+            tell(&journal, &socketless, looked);
         }
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
@@ -127,9 +127,13 @@ pub async fn watch_sockets(
     }
 }
 
-fn tell(journal: &Journal, elsewhere: &Elsewhere, looked: Result<[BTreeSet<Service>; 2], ElsewhereError>) {
+fn tell(
+    journal: &Journal,
+    socketless: &SocketlessServices,
+    looked: Result<[BTreeSet<Service>; 2], SocketlessError>,
+) {
     let trouble = looked.as_ref().err().map(ToString::to_string);
-    let former = std::mem::replace(&mut elsewhere.seen().trouble, trouble.clone());
+    let former = std::mem::replace(&mut socketless.seen().trouble, trouble.clone());
     if let Some(text) = trouble.filter(|text| former.as_ref() != Some(text)) {
         journal.note_about("sockets_unknown", "filter", text, "");
     }

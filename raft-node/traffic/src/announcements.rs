@@ -54,17 +54,17 @@ pub struct Means {
 }
 
 /// The table that this node works with, and those before it.
-pub struct News {
+pub struct Announcements {
     table: watch::Sender<Option<Arc<Image>>>,
 }
 
-impl Default for News {
+impl Default for Announcements {
     fn default() -> Self {
         Self { table: watch::Sender::new(None) }
     }
 }
 
-impl News {
+impl Announcements {
     /// Changes to `table`. With the first one no host is told, because it only repeats what was so before.
     pub fn follow(&self, table: Image, means: impl FnOnce() -> Option<Means>) {
         let table = Arc::new(table);
@@ -110,7 +110,7 @@ impl Means {
     fn tell_one(&self, told: &Told, table: Option<&Image>) {
         let Some(table) = table.filter(|table| is_mine(table, &told.asker)) else { return };
         let Some(link) = self.links.get(usize::from(told.asker.link)) else { return };
-        if !self.lease.lasts() {
+        if !self.lease.is_valid() {
             return;
         }
         let own = table.node(told.asker.link, me(table)).mac;

@@ -3,7 +3,7 @@
 use farm_core::lease::Timing;
 use farm_core::lease::timing::RATE_ERROR_PERCENT;
 use farm_core::model::Profile;
-use farm_core::tiebreak::decide::{Act, Arbiter, Kind, Loss, Phase, Rules};
+use farm_core::tiebreak::decide::{Act, Decider, Kind, Loss, Phase, Rules};
 use farm_core::time::{BootTime, Span};
 
 const PROFILES: [Profile; 3] = [Profile::Fast, Profile::Standard, Profile::Virtual];
@@ -17,29 +17,29 @@ fn fast() -> Rules {
 }
 
 /// One that has had a round trip at 1000 ms, the last for now.
-fn silent(kind: Kind, routers: usize) -> Arbiter {
-    let mut arbiter = Arbiter::new(fast(), kind, routers, false);
-    arbiter.answered(ms(1_000));
-    arbiter.heard(ms(1_000));
-    arbiter
+fn silent(kind: Kind, routers: usize) -> Decider {
+    let mut decider = Decider::new(fast(), kind, routers, false);
+    decider.answered(ms(1_000));
+    decider.heard(ms(1_000));
+    decider
 }
 
 /// Runs it for every millisecond until `until`; `answers`: whether a router answers a ping sent then. When what was decided.
-fn play(arbiter: &mut Arbiter, until: u64, answers: impl Fn(usize, u64) -> bool) -> Vec<(u64, Act)> {
-    turns(arbiter, 1_000..until, answers)
+fn play(decider: &mut Decider, until: u64, answers: impl Fn(usize, u64) -> bool) -> Vec<(u64, Act)> {
+    turns(decider, 1_000..until, answers)
 }
 
 fn turns(
-    arbiter: &mut Arbiter,
+    decider: &mut Decider,
     turns: impl Iterator<Item = u64>,
     answers: impl Fn(usize, u64) -> bool,
 ) -> Vec<(u64, Act)> {
     let mut decided = Vec::new();
     for at in turns {
-        for act in arbiter.tick(ms(at), true) {
+        for act in decider.tick(ms(at), true) {
             match act {
                 Act::Claim(router) | Act::Ping(router) if answers(router, at) => {
-                    arbiter.pong(router, ms(at), ms(at));
+                    decider.pong(router, ms(at), ms(at));
                 }
                 Act::Claim(_) | Act::Ping(_) => {}
                 Act::Record | Act::TakeOver | Act::Withdraw => decided.push((at, act)),
@@ -65,81 +65,81 @@ fn the_lengths_are_the_documented_ones_and_let_only_one_win() {
 
 #[test]
 fn a_router_that_answers_lets_it_go_on_once_that_is_written_down() {
-    let mut arbiter = silent(Kind::Exclusive, 1);
-    assert!(!arbiter.hushed() && arbiter.due(ms(1_000)) == Some(ms(1_075)));
-    let decided = play(&mut arbiter, 1_300, |_, _| true);
+    let mut decider = silent(Kind::Exclusive, 1);
+    assert!(!decider.muted() && decider.due(ms(1_000)) == Some(ms(1_075)));
+    let decided = play(&mut decider, 1_300, |_, _| true);
     // The first ping at 1075; the one sent at 1215 is the first that lies 132 ms behind it.
     assert_eq!(decided, [(1_216, Act::Record)]);
-    assert!(arbiter.hushed());
-    assert_eq!(arbiter.recorded(ms(1_300)), [Act::TakeOver]);
-    assert!(arbiter.phase() == Phase::Alone && arbiter.hushed());
+    assert!(decider.muted());
+    assert_eq!(decider.recorded(ms(1_300)), [Act::TakeOver]);
+    assert!(decider.phase() == Phase::Alone && decider.muted());
 }
 
 #[test]
 fn one_answer_may_be_lost_while_every_turn_is_late() {
     let every = || (1_005..1_300).step_by(7);
     for lost in every() {
-        let mut arbiter = silent(Kind::Exclusive, 1);
-        let decided = turns(&mut arbiter, every(), |_, at| at != lost);
+        let mut decider = silent(Kind::Exclusive, 1);
+        let decided = turns(&mut decider, every(), |_, at| at != lost);
         assert!(matches!(decided[..], [(_, Act::Record)]), "without the answer to the ping at {lost}");
     }
 }
 
 #[test]
 fn a_first_answer_that_comes_late_is_none() {
-    let mut arbiter = silent(Kind::Exclusive, 1);
-    play(&mut arbiter, 1_105, |_, _| false);
-    arbiter.pong(0, ms(1_103), ms(1_116));
-    arbiter.tick(ms(1_116), true);
-    assert!(matches!(arbiter.phase(), Phase::Spent { loss: Loss::Unanswered, .. }));
+    let mut decider = silent(Kind::Exclusive, 1);
+    play(&mut decider, 1_105, |_, _| false);
+    decider.pong(0, ms(1_103), ms(1_116));
+    decider.tick(ms(1_116), true);
+    assert!(matches!(decider.phase(), Phase::Spent { loss: Loss::Unanswered, .. }));
 }
 
 #[test]
 fn what_took_too_long_to_write_is_taken_back() {
-    let mut arbiter = silent(Kind::Exclusive, 1);
-    play(&mut arbiter, 1_217, |_, _| true);
-    assert_eq!(arbiter.recorded(ms(1_400)), [Act::Withdraw], "nobody knows what happened since");
-    assert!(arbiter.hushed(), "a restart would go on from what is still written down");
-    arbiter.refused();
-    assert!(!arbiter.hushed() && matches!(arbiter.phase(), Phase::Spent { loss: Loss::Interrupted, .. }));
+    let mut decider = silent(Kind::Exclusive, 1);
+    play(&mut decider, 1_217, |_, _| true);
+    assert_eq!(decider.recorded(ms(1_400)), [Act::Withdraw], "nobody knows what happened since");
+    assert!(decider.muted(), "a restart would go on from what is still written down");
+    decider.refused();
+    assert!(!decider.muted() && matches!(decider.phase(), Phase::Spent { loss: Loss::Interrupted, .. }));
 }
 
 #[test]
 fn without_answers_the_claim_is_used_up_until_a_round_trip() {
-    let mut arbiter = silent(Kind::Exclusive, 1);
-    assert_eq!(play(&mut arbiter, 2_000, |_, _| false), []);
-    assert!(matches!(arbiter.phase(), Phase::Spent { loss: Loss::Unanswered, .. }) && !arbiter.hushed());
-    arbiter.answered(ms(1_050));
-    assert!(matches!(arbiter.phase(), Phase::Spent { .. }), "that was sent before the claim");
-    arbiter.answered(ms(2_000));
-    assert_eq!(arbiter.phase(), Phase::Together);
+    let mut decider = silent(Kind::Exclusive, 1);
+    assert_eq!(play(&mut decider, 2_000, |_, _| false), []);
+    assert!(matches!(decider.phase(), Phase::Spent { loss: Loss::Unanswered, .. }) && !decider.muted());
+    decider.answered(ms(1_050));
+    assert!(matches!(decider.phase(), Phase::Spent { .. }), "that was sent before the claim");
+    decider.answered(ms(2_000));
+    assert_eq!(decider.phase(), Phase::Together);
 }
 
 #[test]
 fn a_lock_that_is_lost_is_not_taken_back() {
-    let mut arbiter = silent(Kind::Exclusive, 1);
-    assert_eq!(play(&mut arbiter, 2_000, |_, at| !(1_120..1_180).contains(&at)), []);
-    let mut arbiter = silent(Kind::Exclusive, 1);
-    play(&mut arbiter, 1_100, |_, _| true);
-    arbiter.foreign(0);
-    assert!(matches!(arbiter.phase(), Phase::Spent { loss: Loss::Claimed, .. }));
+    let mut decider = silent(Kind::Exclusive, 1);
+    assert_eq!(play(&mut decider, 2_000, |_, at| !(1_120..1_180).contains(&at)), []);
+    let mut decider = silent(Kind::Exclusive, 1);
+    play(&mut decider, 1_100, |_, _| true);
+    decider.foreign(0);
+    assert!(matches!(decider.phase(), Phase::Spent { loss: Loss::Claimed, .. }));
 }
 
 #[test]
 fn a_peer_that_is_heard_ends_the_contest() {
-    let mut arbiter = silent(Kind::Exclusive, 1);
-    play(&mut arbiter, 1_150, |_, _| true);
-    arbiter.heard(ms(1_150));
-    assert!(matches!(arbiter.phase(), Phase::Spent { loss: Loss::Heard, .. }) && !arbiter.hushed());
+    let mut decider = silent(Kind::Exclusive, 1);
+    play(&mut decider, 1_150, |_, _| true);
+    decider.heard(ms(1_150));
+    assert!(matches!(decider.phase(), Phase::Spent { loss: Loss::Heard, .. }) && !decider.muted());
 }
 
 #[test]
 fn it_is_too_late_long_after_the_last_round_trip() {
-    let mut arbiter = silent(Kind::Exclusive, 1);
-    arbiter.heard(ms(1_060));
-    assert_eq!(arbiter.due(ms(1_060)), None);
-    assert_eq!(play(&mut arbiter, 2_000, |_, _| true), []);
-    assert_eq!(arbiter.phase(), Phase::Together);
+    let mut decider = silent(Kind::Exclusive, 1);
+    decider.heard(ms(1_060));
+    assert_eq!(decider.due(ms(1_060)), None);
+    assert_eq!(play(&mut decider, 2_000, |_, _| true), []);
+    assert_eq!(decider.phase(), Phase::Together);
 }
 
 #[test]
@@ -152,11 +152,11 @@ fn of_several_routers_a_majority_decides_and_of_plain_ones_any() {
 
 #[test]
 fn who_is_not_one_of_two_begins_nothing() {
-    let mut arbiter = silent(Kind::Exclusive, 1);
+    let mut decider = silent(Kind::Exclusive, 1);
     for at in 1_000..1_200 {
-        assert_eq!(arbiter.tick(ms(at), false), []);
+        assert_eq!(decider.tick(ms(at), false), []);
     }
-    play(&mut arbiter, 1_110, |_, _| true);
-    arbiter.refused();
-    assert!(matches!(arbiter.phase(), Phase::Spent { loss: Loss::Ineligible, .. }));
+    play(&mut decider, 1_110, |_, _| true);
+    decider.refused();
+    assert!(matches!(decider.phase(), Phase::Spent { loss: Loss::Ineligible, .. }));
 }

@@ -7,12 +7,12 @@ use tokio::sync::Mutex;
 
 /// The last answer, and its maximum age.
 #[derive(Debug)]
-pub struct Recent<T: ?Sized> {
+pub struct Cached<T: ?Sized> {
     last: Mutex<Option<(Instant, Arc<T>)>>,
     fresh: Duration,
 }
 
-impl<T: ?Sized> Recent<T> {
+impl<T: ?Sized> Cached<T> {
     /// An empty cache.
     pub const fn new(fresh: Duration) -> Self {
         Self { last: Mutex::const_new(None), fresh }
@@ -38,7 +38,7 @@ mod tests {
 
     #[tokio::test]
     async fn it_is_made_once_for_all_who_ask_in_time() {
-        let recent = Recent::new(Duration::from_secs(60));
+        let recent = Cached::new(Duration::from_secs(60));
         let first = recent.get(async { Arc::new(1) }).await;
         assert!(Arc::ptr_eq(&first, &recent.get(async { Arc::new(2) }).await), "it was not made again");
         *recent.last.lock().await = Some((Instant::now() - Duration::from_secs(60), first));
