@@ -11,10 +11,10 @@ use tokio::sync::watch;
 
 use crate::{Denied, Handle, Role};
 
-/// A node that said nothing for this long is shown as silent: four renewals of the slowest profile.
+/// A node that has not renewed its lease for this long is shown as unreachable: four renewals of the slowest profile.
 pub const SILENT: Span = Span::millis(1000);
 
-/// When each node was last heard, and what it said then.
+/// Looks up the last renewal that was received from a node.
 pub type HeardOf = Arc<dyn Fn(NodeId) -> Option<Heard> + Send + Sync>;
 
 /// What this node knows of its cluster. Reading never waits. It does not keep Raft running: [`Cluster::states`] and
@@ -30,7 +30,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// By the log of `raft`, and by what the elector of this node has `heard`.
+    /// Combines the state of `raft` with the renewals that this node's elector has `heard`.
     #[must_use]
     pub fn new(raft: &Handle, heard: HeardOf, now: fn() -> BootTime) -> Self {
         let (state, role, trouble) = (raft.state(), raft.role(), raft.gate().trouble());
@@ -49,7 +49,7 @@ impl Cluster {
         self.state.borrow().clone()
     }
 
-    /// The applied state, each time it changes from now on.
+    /// Subscribes to future changes of the applied state.
     #[must_use]
     pub fn states(&self) -> watch::Receiver<Arc<Snapshot>> {
         let mut states = self.state.clone();
@@ -57,13 +57,13 @@ impl Cluster {
         states
     }
 
-    /// Who leads and votes, as this node knows.
+    /// This node's view of the leader and the voters.
     #[must_use]
     pub fn role(&self) -> Role {
         self.role.borrow().clone()
     }
 
-    /// The same, each time it changes.
+    /// Subscribes to changes of [`Cluster::role`].
     #[must_use]
     pub fn roles(&self) -> watch::Receiver<Role> {
         self.role.clone()
@@ -75,7 +75,7 @@ impl Cluster {
         self.role.borrow().leader == Some(self.me)
     }
 
-    /// When `node` was last heard by this node's elector.
+    /// The last renewal that this node's elector received from `node`.
     #[must_use]
     pub fn heard(&self, node: NodeId) -> Option<Heard> {
         (self.heard)(node)
@@ -87,8 +87,8 @@ impl Cluster {
         self.absence_in(&self.snapshot().state, node)
     }
 
-    /// Why `node` cannot serve, by the state that the caller has; `None` when it can, or when this node's elector is not to
-    /// hear it.
+    /// Why `node` cannot serve, according to `state`. `None` if it can, or if this node is not an elector and therefore
+    /// receives no renewals.
     #[must_use]
     pub fn absence_in(&self, state: &ClusterState, node: NodeId) -> Option<Absence> {
         if !state.electors.all().contains(&self.me) {
@@ -106,10 +106,11 @@ impl Cluster {
         self.trouble.borrow().as_ref().map(ToString::to_string)
     }
 
-    /// Returns when the cluster has forgotten this node.
+    /// Waits until this node has been removed from the cluster.
     pub async fn removed(&self) {
         let mut states = self.states();
-        // An id is the index of the entry that gave it: before that the state does not name the node either.
+        // A node's id is the index of the entry that admitted it. Earlier states lack the node too, but that is no
+        // removal.
         let was_here = |s: &Snapshot| s.state.is_founded() && s.last_applied.index >= self.me.0;
         let gone = states.wait_for(|s| was_here(s) && !s.state.nodes.contains_key(&self.me)).await.is_ok();
         if !gone {
@@ -117,8 +118,8 @@ impl Cluster {
         }
     }
 
-    /// Returns when others have continued without this node, or its store is a copy, with the reason: its membership is
-    /// over.
+    /// Waits until this node's membership ends because a peer took over or because its store is a copy. Returns the
+    /// reason.
     pub async fn overruled(&self) -> Denied {
         let mut trouble = self.trouble.clone();
         let over = |denied: &Option<Denied>| {

@@ -1,4 +1,4 @@
-//! Between `farm/v1/peer.proto` and openraft's messages, and the bytes of what the store keeps.
+//! Converts openraft's types to and from `farm/v1/peer.proto`, for the network and for the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::types::{
     entry_id, log_id,
 };
 
-/// As [`Wire`], for the types of openraft: Rust lets a crate implement only its own traits for types of others.
+/// Like [`Wire`], for the types of openraft. The orphan rule forbids implementing `Wire` for them here.
 pub(crate) trait RaftWire: Sized {
     /// The generated message.
     type Proto;
@@ -254,7 +254,8 @@ impl RaftWire for TransferLeaderRequest<Types> {
     }
 }
 
-/// The answer to a transfer. What the target expected instead is not sent: the leader asked, it knows.
+/// Encodes the response to a leadership transfer. The expected values are omitted, because the leader has them in its
+/// request.
 pub(crate) fn transfer_to_wire(answer: &TransferLeaderResponse<Types>) -> v1::TransferResponse {
     use v1::transfer_response::Refused;
     let refused = match answer {

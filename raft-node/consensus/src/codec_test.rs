@@ -1,4 +1,4 @@
-//! Raft's messages survive the wire, in every shape that openraft makes.
+//! Round trips of every variant of Raft's messages through protobuf.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,36 +44,36 @@ fn entries() -> Vec<Entry> {
     (1..).zip(payloads).map(|(index, payload)| Entry { log_id: log_id(index), payload }).collect()
 }
 
-fn survives<T: RaftWire + PartialEq + std::fmt::Debug>(value: T) {
+fn assert_round_trip<T: RaftWire + PartialEq + std::fmt::Debug>(value: T) {
     assert_eq!(T::from_wire(value.to_wire()).as_ref(), Ok(&value));
 }
 
 #[test]
 fn votes_members_and_entries_survive() {
-    survives(vote(true));
-    survives(vote(false));
-    survives(log_id(0));
-    survives(joint());
-    survives(Members::default());
-    entries().into_iter().for_each(survives);
-    survives(SnapshotMeta::default());
+    assert_round_trip(vote(true));
+    assert_round_trip(vote(false));
+    assert_round_trip(log_id(0));
+    assert_round_trip(joint());
+    assert_round_trip(Members::default());
+    entries().into_iter().for_each(assert_round_trip);
+    assert_round_trip(SnapshotMeta::default());
     let last_membership = StoredMembers::new(Some(log_id(3)), joint());
-    survives(SnapshotMeta { last_log_id: Some(log_id(8)), last_membership });
+    assert_round_trip(SnapshotMeta { last_log_id: Some(log_id(8)), last_membership });
 }
 
 #[test]
 fn requests_and_answers_survive() {
-    survives(AppendEntriesResponse::<Types>::Success);
-    survives(AppendEntriesResponse::<Types>::Conflict);
-    survives(AppendEntriesResponse::<Types>::PartialSuccess(None));
-    survives(AppendEntriesResponse::<Types>::PartialSuccess(Some(log_id(1))));
-    survives(AppendEntriesResponse::<Types>::HigherVote(vote(true)));
-    survives(SnapshotResponse::<Types>::new(vote(true)));
+    assert_round_trip(AppendEntriesResponse::<Types>::Success);
+    assert_round_trip(AppendEntriesResponse::<Types>::Conflict);
+    assert_round_trip(AppendEntriesResponse::<Types>::PartialSuccess(None));
+    assert_round_trip(AppendEntriesResponse::<Types>::PartialSuccess(Some(log_id(1))));
+    assert_round_trip(AppendEntriesResponse::<Types>::HigherVote(vote(true)));
+    assert_round_trip(SnapshotResponse::<Types>::new(vote(true)));
     for leadership_transfer in [false, true] {
-        survives(VoteRequest::<Types> { vote: vote(false), last_log_id: None, leadership_transfer });
+        assert_round_trip(VoteRequest::<Types> { vote: vote(false), last_log_id: None, leadership_transfer });
     }
     for granted in [false, true] {
-        survives(VoteResponse::<Types>::new(vote(false), Some(log_id(2)), granted));
+        assert_round_trip(VoteResponse::<Types>::new(vote(false), Some(log_id(2)), granted));
     }
 }
 
@@ -96,7 +96,7 @@ fn an_append_survives() {
 #[test]
 fn a_transfer_and_its_refusals_survive() {
     let asked = TransferLeaderRequest::<Types>::new(vote(true), 7, Some(log_id(4)));
-    survives(asked.clone());
+    assert_round_trip(asked.clone());
     let behind = |actual| TransferLeaderError::LogNotFlushed { expected: Some(log_id(4)), actual };
     let changed = TransferLeaderError::VoteChanged { expected: vote(true), actual: vote(false) };
     for answer in [Ok(()), Err(changed), Err(behind(None)), Err(behind(Some(log_id(2))))] {

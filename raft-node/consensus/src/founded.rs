@@ -1,4 +1,4 @@
-//! The store of a cluster that begins with a state of its own instead of an empty log.
+//! Creates the store of a cluster that starts from an existing state instead of an empty log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,14 +14,14 @@ use crate::codec::bytes;
 use crate::start::OWNER;
 use crate::types::{Endpoint, Members, SnapshotMeta, StoredMembers, Vote, log_id};
 
-/// Before the first term that Raft counts in such a store.
+/// The term of the initial snapshot. The first election uses the next one.
 const TERM: u64 = 1;
 
-/// Makes `disk`, which is empty, the store of `me`, the only voter of the cluster in `state`. Its log begins behind the
-/// index that is the id of `me`.
+/// Initializes the empty `disk` as the store of `me`, the only voter of the cluster in `state`. The log starts after
+/// the index that equals the id of `me`.
 ///
 /// # Errors
-/// The store's.
+/// If the store cannot be written.
 pub fn found(disk: &dyn LogStore, me: NodeId, state: &ClusterState) -> io::Result<()> {
     let last = log_id(EntryId { by: Leadership { term: TERM, leader: me }, index: me.0 });
     let endpoint = state.nodes.get(&me).map(Endpoint::of).unwrap_or_default();

@@ -17,17 +17,17 @@ use crate::runs::{OwnStore, Runs};
 const CLUSTER: &str = "farm-cluster";
 const GENERATION: &str = "farm-generation";
 const NODE: &str = "farm-node";
-/// Which run of its store it is in.
+/// The current run of the sender's store; see [`Runs`].
 const RUN: &str = "farm-run";
-/// With what that run began.
+/// The extent of the sender's store when that run began.
 const BEGAN: &str = "farm-began";
-/// What its store holds for good by now.
+/// The durable, committed extent of the sender's store.
 const HOLDS: &str = "farm-holds";
 /// The node that a message is for.
 const TO: &str = "farm-to";
 /// The newest run of that node that the sender has seen.
 const TO_RUN: &str = "farm-to-run";
-/// A run of that node that does not count for the sender.
+/// A run of that node that the sender has rejected.
 const NOT_RUN: &str = "farm-not-run";
 const LEVEL: &str = "farm-level";
 const PROOF: &str = "farm-proof";
@@ -61,7 +61,7 @@ pub enum Denied {
         /// The node that received it.
         ours: NodeId,
     },
-    /// Votes and entries may be missing in the store of that node: another copy of it has run since, or runs.
+    /// The node's store may lack votes and entries, because another copy of it has run in the meantime or is running.
     #[error(
         "the data directory of node {node} is a copy, or older than what the node had acknowledged: it may have forgotten what it agreed to"
     )]
@@ -130,7 +130,7 @@ pub fn refusal(status: &Status) -> Option<&str> {
     status.metadata().get(REFUSAL)?.to_str().ok()
 }
 
-/// The sender of an admitted message. `cluster` is set unless the sender is about to join.
+/// The sender of an admitted message. `member` is set unless the sender is about to join.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Caller {
     /// The sender; `None` before it is a member.
@@ -141,7 +141,7 @@ pub struct Caller {
     pub member: bool,
 }
 
-/// What a node says of itself, and what it asks of others. Clones share the generation.
+/// Adds this node's credentials to outgoing messages, and checks those of incoming ones. Clones share their state.
 #[derive(Clone)]
 pub struct Gate {
     inner: Arc<Inner>,
@@ -157,11 +157,11 @@ struct Inner {
     trouble: watch::Sender<Option<Denied>>,
     /// The address of a caller that showed a higher generation.
     told_by: Mutex<Option<IpAddr>>,
-    /// The members that have checked this run of the own store, and accept it.
+    /// The members that have checked and accepted the current run of this node's store.
     verified_by: watch::Sender<BTreeSet<NodeId>>,
-    /// Set while this node looks for a way to go on without its peer: no answer of Raft's leaves.
+    /// Set while a tie-break is being decided. No Raft responses are sent then.
     muted: AtomicBool,
-    /// The same for one that started alone.
+    /// Like `muted`, for a node that started alone.
     start_alone: AtomicBool,
     refused: AtomicU64,
     /// The last entry of the log that was committed before this node had it, or before it started.
@@ -223,13 +223,13 @@ impl Gate {
         self.inner.cluster
     }
 
-    /// The generation that is spoken for.
+    /// The generation that this node sends with its messages.
     #[must_use]
     pub fn generation(&self) -> Generation {
         *self.inner.generation.borrow()
     }
 
-    /// Speaks for `generation` from now on, if it is higher. It must be durable already.
+    /// Adopts `generation` if it is higher. It must already be durable.
     pub(crate) fn raise(&self, generation: Generation) {
         self.inner.generation.send_if_modified(|now| {
             let higher = generation > *now;
@@ -240,7 +240,7 @@ impl Gate {
         });
     }
 
-    /// Others have applied the log up to `index` by now: this node applies it late.
+    /// Marks the entries up to `index` as late: other nodes have already applied them.
     pub(crate) fn catch_up_to(&self, index: u64) {
         self.inner.late.fetch_max(index, Ordering::Relaxed);
     }
@@ -250,13 +250,14 @@ impl Gate {
         index <= self.inner.late.load(Ordering::Relaxed)
     }
 
-    /// From now on (`true`) no answer of Raft's leaves this node. What a peer may count as kept here was in the log before.
+    /// Suppresses (`true`) or resumes Raft responses. Every entry that a peer may count as replicated here was then in
+    /// the log before this call.
     pub fn mute(&self, muted: bool) {
         self.inner.muted.store(muted, Ordering::SeqCst);
     }
 
-    /// As [`Gate::mute`], for a node that started alone and is about to serve; a contest that is not open changes nothing
-    /// about it.
+    /// Like [`Gate::mute`], for a node that started alone and is about to serve. The flag is separate so that an idle
+    /// tie-break does not clear it.
     pub fn mute_for_start_alone(&self, muted: bool) {
         self.inner.start_alone.store(muted, Ordering::SeqCst);
     }
@@ -267,10 +268,10 @@ impl Gate {
         self.inner.muted.load(Ordering::SeqCst) || self.inner.start_alone.load(Ordering::SeqCst)
     }
 
-    /// The log of `node` has gone back in time while it ran: nothing that it says counts any more, and it is told.
-    pub(crate) fn disown(&self, node: NodeId) {
+    /// Rejects the current run of `node`, because its log lost entries while it was running. Later messages inform it.
+    pub(crate) fn reject_run(&self, node: NodeId) {
         tracing::error!(%node, "the log of this node lost entries that it had acknowledged: it must rejoin");
-        self.inner.runs.disown(node);
+        self.inner.runs.reject_run(node);
     }
 
     /// The runs of the members' stores.
@@ -279,8 +280,8 @@ impl Gate {
         &self.inner.runs
     }
 
-    /// What a peer showed or said that keeps this node from taking part (a higher generation, a copied
-    /// store): it must close.
+    /// Subscribes to the reason why this node cannot take part: a peer has a higher generation, or the store is a copy.
+    /// The node must then stop accepting clients.
     #[must_use]
     pub fn trouble(&self) -> watch::Receiver<Option<Denied>> {
         self.inner.trouble.subscribe()
@@ -292,8 +293,8 @@ impl Gate {
         *self.inner.told_by.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The members that have checked this run of the own store and accept it: they have called it by its number, or answered
-    /// it.
+    /// The members that have checked and accepted the current run of this node's store. Each has named the run in a
+    /// request, or answered a request from it.
     #[must_use]
     pub fn verified_by(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.inner.verified_by.subscribe()
@@ -321,7 +322,7 @@ impl Gate {
         put(PROOF, inner.proof.clone());
     }
 
-    /// Judges the metadata of a message or answer.
+    /// Validates the metadata of a request or response.
     ///
     /// # Errors
     /// [`Denied`]; a higher generation is also shown by [`Gate::trouble`].
@@ -329,9 +330,9 @@ impl Gate {
         self.check_call(metadata, None)
     }
 
-    /// The same of a call that came `from` there.
+    /// Like [`Gate::check`]. Also records the address of a caller with a higher generation.
     fn check_call(&self, metadata: &MetadataMap, from: Option<SocketAddr>) -> Result<Caller, Denied> {
-        let verdict = self.judge(metadata);
+        let verdict = self.validate(metadata);
         if let Err(denied @ Denied::HigherGeneration { .. }) = &verdict {
             if let Some(from) = from {
                 *self.inner.told_by.lock().unwrap_or_else(PoisonError::into_inner) = Some(from.ip());
@@ -341,19 +342,19 @@ impl Gate {
         verdict
     }
 
-    /// Judges the metadata of an answer to what was meant for `to`.
+    /// Validates the metadata of the response to a request for `to`.
     ///
     /// # Errors
     /// As [`Gate::check`], or [`Denied::WrongNode`].
     pub(crate) fn check_answer(&self, to: Option<NodeId>, metadata: &MetadataMap) -> Result<(), Denied> {
         let caller = self.check(metadata)?;
         same_node(to, caller.node)?;
-        // What was asked named the own run.
-        self.believed(&caller);
+        // The request named this node's run, so a response means that the peer accepts it.
+        self.mark_verified(&caller);
         Ok(())
     }
 
-    /// The answer to a refused caller. A caller that knows the secret is also told which generation it met.
+    /// Builds the response to a refused caller. It includes this node's generation if the caller knows the secret.
     fn refuse(&self, denied: &Denied) -> Status {
         let mut status = denied.status();
         match denied {
@@ -368,7 +369,7 @@ impl Gate {
         status
     }
 
-    /// A refused peer comes back every 50 ms: the 1st, 2nd, 4th, 8th ... refusal is logged.
+    /// Logs only the 1st, 2nd, 4th, 8th ... refusal, because a refused peer retries every 50 ms.
     fn log_refused(&self, denied: &Denied, from: Option<SocketAddr>) {
         let count = self.inner.refused.fetch_add(1, Ordering::Relaxed) + 1;
         if count.is_power_of_two() {
@@ -376,23 +377,23 @@ impl Gate {
         }
     }
 
-    fn judge(&self, metadata: &MetadataMap) -> Result<Caller, Denied> {
+    fn validate(&self, metadata: &MetadataMap) -> Result<Caller, Denied> {
         let proof = text(metadata, PROOF)?.ok_or(Denied::WrongProof)?;
-        // Compared as hashes: in a time that does not depend on where they differ.
+        // Hashes are compared in constant time.
         if blake3::hash(proof.as_bytes()) != blake3::hash(self.inner.proof.as_bytes()) {
             return Err(Denied::WrongProof);
         }
         let level = number(metadata, LEVEL)?.and_then(|n| u32::try_from(n).ok());
         let node = number(metadata, NODE)?.map(NodeId);
-        let member = self.judge_cluster(metadata)?;
+        let member = self.check_cluster(metadata)?;
         if let Some(node) = node.filter(|_| member) {
-            self.judge_run(node, metadata)?;
+            self.check_sender_run(node, metadata)?;
         }
         Ok(Caller { node, level: FeatureLevel(level.ok_or(Denied::Unreadable { field: LEVEL })?), member })
     }
 
-    /// Older builds do not say it.
-    fn judge_run(&self, node: NodeId, metadata: &MetadataMap) -> Result<(), Denied> {
+    /// Checks the run of the sender's store. Older builds send none, and are accepted.
+    fn check_sender_run(&self, node: NodeId, metadata: &MetadataMap) -> Result<(), Denied> {
         let Some(run) = text(metadata, RUN)? else { return Ok(()) };
         let run = run.parse().map_err(|()| Denied::Unreadable { field: RUN })?;
         let extent = |field: &'static str| {
@@ -407,9 +408,9 @@ impl Gate {
         if admitted { Ok(()) } else { Err(Denied::Copied { node }) }
     }
 
-    /// The sender has seen another copy of this node's store, or more in it than there is: nothing that this one agreed to
-    /// would count.
-    fn is_meant(&self, caller: &Caller, metadata: &MetadataMap) -> Result<(), Denied> {
+    /// Fails if the sender has seen another copy of this node's store, or more data than it now holds. This node's
+    /// votes and acknowledgements cannot be trusted then.
+    fn check_own_run(&self, caller: &Caller, metadata: &MetadataMap) -> Result<(), Denied> {
         let run = |field: &'static str| {
             let run = text(metadata, field)?.map(str::parse::<Run>).transpose();
             run.map_err(|()| Denied::Unreadable { field })
@@ -424,21 +425,21 @@ impl Gate {
             return Err(Denied::Copied { node });
         }
         if newest == Some(own) {
-            self.believed(caller);
+            self.mark_verified(caller);
         }
         Ok(())
     }
 
-    /// It has judged this run, and has not refused it.
-    fn believed(&self, by: &Caller) {
+    /// Records that a member has checked and accepted this node's run.
+    fn mark_verified(&self, by: &Caller) {
         if let Some(node) = by.node.filter(|_| by.member) {
             self.inner.verified_by.send_if_modified(|verified_by| verified_by.insert(node));
         }
     }
 
-    /// A peer that belongs to this cluster has refused this node, with that code.
+    /// Handles a refusal of this node with `code`, if the peer belongs to this cluster.
     pub(crate) fn refused(&self, code: &str, metadata: &MetadataMap) {
-        // What matters of it, a higher generation, is kept.
+        // `check` itself records the only error that matters here, a higher generation.
         let known = self.check(metadata).is_ok_and(|peer| peer.member);
         let Some(node) = self.inner.me.filter(|_| known) else { return };
         let copied = Denied::Copied { node };
@@ -447,7 +448,7 @@ impl Gate {
         }
     }
 
-    fn judge_cluster(&self, metadata: &MetadataMap) -> Result<bool, Denied> {
+    fn check_cluster(&self, metadata: &MetadataMap) -> Result<bool, Denied> {
         let (Some(ours), Some(theirs)) = (self.inner.cluster.as_ref().map(hex), text(metadata, CLUSTER)?)
         else {
             // One of the two is about to join.
@@ -476,7 +477,7 @@ impl Interceptor for Gate {
         let admitted = self.check_call(request.metadata(), request.remote_addr()).and_then(|caller| {
             let meant = number(request.metadata(), TO)?.map(NodeId);
             same_node(meant, self.inner.me)?;
-            self.is_meant(&caller, request.metadata()).map(|()| caller)
+            self.check_own_run(&caller, request.metadata()).map(|()| caller)
         });
         let caller = admitted.map_err(|denied| {
             self.log_refused(&denied, request.remote_addr());
@@ -495,7 +496,7 @@ fn same_node(meant: Option<NodeId>, ours: Option<NodeId>) -> Result<(), Denied> 
     }
 }
 
-/// On a client: adds the identity of this node, and the node that is meant.
+/// A client interceptor that adds this node's identity and the recipient.
 #[derive(Clone)]
 pub struct Stamp {
     pub(crate) gate: Gate,

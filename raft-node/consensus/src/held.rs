@@ -15,24 +15,24 @@ use crate::store::{Log, committed};
 use crate::takeover::TakeOver;
 use crate::types::{Endpoint, Entry, LogId, Members, Payload, Proposal, SnapshotMeta, entry_id, log_id};
 
-/// The last word of a store about everything, whether it was agreed on or not.
+/// The latest state in a store, including uncommitted entries.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredState {
-    /// Whose store it is.
+    /// The node that owns the store.
     pub me: NodeId,
-    /// Of which cluster.
+    /// Its cluster.
     pub cluster: ClusterId,
     /// The state, with the whole log applied.
     pub state: ClusterState,
     /// Last entry.
     pub last: EntryId,
-    /// Index of the last entry that this node knows to be agreed on.
+    /// Index of the last entry that this node knows to be committed.
     pub agreed: u64,
     /// The voters.
     pub voters: BTreeSet<NodeId>,
     /// The highest generation that this node knows.
     pub generation: Generation,
-    /// The node that it votes for already.
+    /// The nodes in whose name this node already votes.
     pub overruled: BTreeSet<NodeId>,
 }
 
@@ -40,7 +40,7 @@ impl StoredState {
     /// Reads all of `disk`; `None` if it belongs to no member yet.
     ///
     /// # Errors
-    /// What cannot be read, or is of a newer version.
+    /// If the store is unreadable, or was written by a newer version.
     pub fn read(disk: &dyn LogStore) -> io::Result<Option<Self>> {
         let Some((me, cluster)) = owner(disk) else { return Ok(None) };
         let decided = TakeOver::recorded(disk)?.unwrap_or_default();
@@ -52,7 +52,7 @@ impl StoredState {
             }
             None => (ClusterState::default(), None, Members::default()),
         };
-        // The entry that founds a log, and has the first voters, has the index 0.
+        // The first entry of a log, which names the first voters, has index 0.
         let next = last.as_ref().map_or(0, |last| last.index + 1);
         for entry in Log::read_from(disk, next..u64::MAX)? {
             match entry.payload {
@@ -78,7 +78,8 @@ impl StoredState {
         }))
     }
 
-    /// What people have this node decide: to go on alone. `nonce` tells it from others of that number.
+    /// The takeover with which an operator makes this node continue alone. `nonce` distinguishes generations with the
+    /// same number.
     #[must_use]
     pub fn alone(&self, nonce: u64) -> TakeOver {
         let generation = self.generation.next(Decided::People, self.me, nonce);
@@ -92,21 +93,21 @@ impl StoredState {
         self.voters.contains(&self.me)
     }
 
-    /// Writes `decision` into `store`, from which this was read. Raft never lets a node stand for election that only follows:
-    /// to one, the log also says that it votes, alone. All of it is durable in one step.
+    /// Writes `decision` atomically to `store`, from which `self` was read. On a learner it also appends an entry that
+    /// makes this node the only voter, because Raft never lets a learner campaign.
     ///
     /// # Errors
-    /// The store's; nothing has changed then.
+    /// If the store cannot be written. Nothing has changed then.
     pub fn decide(&self, store: &Store, decision: &TakeOver) -> io::Result<()> {
-        let own = (!self.votes()).then(|| self.own_vote()).transpose()?;
+        let own = (!self.votes()).then(|| self.sole_voter_entry()).transpose()?;
         let vote = store.vote().ok_or_else(|| io::Error::other("it has never had contact with a leader"))?;
         let rewrite =
             Rewrite { vote, entries: own.into_iter().collect(), meta: BTreeMap::from([decision.record()]) };
         store.rewrite(rewrite).map(drop)
     }
 
-    /// The entry behind the last one: this node alone votes.
-    fn own_vote(&self) -> io::Result<(u64, Bytes)> {
+    /// Builds the next log entry, which makes this node the only voter.
+    fn sole_voter_entry(&self) -> io::Result<(u64, Bytes)> {
         let endpoint = self.state.nodes.get(&self.me).map(Endpoint::of).unwrap_or_default();
         let members =
             Members::new(vec![BTreeSet::from([self.me.0])], BTreeMap::from([(self.me.0, endpoint)]));

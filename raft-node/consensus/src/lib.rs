@@ -65,7 +65,7 @@ pub use role::{Role, no_leader};
 pub use runs::{OwnStore, Runs};
 pub use server::PeerHandler;
 pub use start::owner;
-use store::Asks;
+use store::VotedTerm;
 use takeover::Overruled;
 pub use takeover::{Ineligible, TakeOver};
 pub use timing::Timing;
@@ -78,17 +78,17 @@ use types::{LeaderId, Proposal, Types, entry_id};
 const ENTRIES_PER_APPEND: u64 = 64;
 /// A snapshot is made after this many entries: replaying a thousand takes milliseconds, and they hold a few MiB at most.
 const SNAPSHOT_EVERY: u64 = 1_000;
-/// Entries kept behind a snapshot, so that a member that was away for a failover or two needs no snapshot.
+/// Entries retained after compaction, so that a member that missed a failover or two needs no snapshot.
 const ENTRIES_KEPT: u64 = 500;
-/// A whole snapshot (tens of MiB at worst) is sent, stored and taken over within this time.
+/// Timeout for sending, storing and installing a snapshot (tens of MiB at worst).
 const SNAPSHOT_TIMEOUT_MS: u64 = 10_000;
 /// Raft's runtime has no blocking tasks, and what it polls returns within microseconds.
-const RUNTIME_ENDS_WITHIN: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Threads of Raft's runtime: Raft's own task, and one for connections and the state machine.
 const THREADS: usize = 2;
 
 type RaftOf = openraft::Raft<Types, Machine>;
-/// Called once, with the reason, when Raft cannot go on. The daemon ends its process here.
+/// Called once, with the reason, when Raft fails permanently. The daemon exits here.
 pub type Fatal = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// What Raft needs to start.
@@ -101,17 +101,17 @@ pub struct Options {
     pub level: FeatureLevel,
     /// Derived from the cluster secret; printable ASCII.
     pub proof: String,
-    /// What the cluster said at `Join`; afterwards the recorded one counts if it is higher.
+    /// The generation from the `Join` response. The recorded one is used if it is higher.
     pub generation: Generation,
     /// Election times; `None`: those of the profile in the log, or of `standard` if there is none.
     pub timing: Option<Timing>,
-    /// Whether it rather has others lead: a witness, which gives the lead away.
+    /// Whether this node prefers other nodes as leader. Set on a witness, which hands leadership over.
     pub yields: bool,
     /// The durable store.
     pub store: Arc<dyn farm_store::LogStore>,
-    /// Told of every change of the durable log before Raft counts it.
+    /// Is notified of every change of the durable log before Raft is.
     pub watch: Arc<dyn LogWatch>,
-    /// Called when Raft cannot go on.
+    /// Called when Raft fails permanently.
     pub fatal: Fatal,
     /// Runs first on each thread of Raft, to raise its priority.
     pub on_thread_start: fn(),
@@ -125,7 +125,7 @@ pub enum StartError {
         "the store belongs to node {recorded}, not to {given}; move the data directory aside, or start it as that node"
     )]
     OtherNode {
-        /// Whose it is.
+        /// The owner of the store.
         recorded: NodeId,
         /// The node that was to start.
         given: NodeId,
@@ -141,7 +141,7 @@ pub enum StartError {
     Raft(String),
 }
 
-/// A command that is in the state.
+/// A command that has been applied to the state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Applied {
     /// Its entry.
@@ -156,7 +156,7 @@ pub enum ProposeError {
     /// Another node is the leader, or there is none; or the leadership is not the one asked for. Nothing was appended.
     #[error("this node is not the leader; ask {}", leader.map_or("again when there is a leader".to_owned(), |n| format!("node {n}")))]
     NotLeader {
-        /// Who leads, if known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
     /// The command cannot be written in a form that every member reads. Nothing was appended.
@@ -181,12 +181,12 @@ struct Inner {
     raft: RaftOf,
     gate: Gate,
     timing: Timing,
-    /// Raft has it open, and nothing else once Raft has ended.
+    /// Weak, so that the store is closed when Raft stops.
     disk: Weak<dyn farm_store::LogStore>,
     overruled: Overruled,
     decided: watch::Sender<Option<TakeOver>>,
     published: Published,
-    asks: Asks,
+    voted_term: VotedTerm,
     role: watch::Receiver<Role>,
     membership: Mutex<()>,
     stopping: Arc<AtomicBool>,
@@ -199,7 +199,7 @@ impl Inner {
     }
 
     fn threads(&self) -> std::sync::MutexGuard<'_, Threads> {
-        // What it holds is whole at every step.
+        // Poisoning is harmless: the value is always consistent.
         self.threads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -210,7 +210,7 @@ impl Drop for Inner {
     }
 }
 
-/// Raft's runtime, until it is taken to be ended.
+/// Owns Raft's runtime until shutdown takes it.
 struct Threads(Option<Runtime>);
 
 impl Drop for Threads {
@@ -223,7 +223,7 @@ impl Drop for Threads {
 }
 
 impl Handle {
-    /// Takes up the log and starts. Before Raft does, `watch` has been told of everything that is in the log.
+    /// Recovers the log and starts Raft. All entries are replayed to `watch` first.
     ///
     /// # Errors
     /// [`StartError`].
@@ -235,8 +235,8 @@ impl Handle {
             .enable_all()
             .build()
             .map_err(|e| StartError::Raft(e.to_string()))?;
-        let starting = runtime.spawn(start::take_up(options));
-        // From here on it ends with this future, too.
+        let starting = runtime.spawn(start::start_raft(options));
+        // Shuts the runtime down if this future is dropped.
         let threads = Threads(Some(runtime));
         let inner = starting.await.map_err(|e| StartError::Raft(e.to_string()))??;
         *inner.threads() = threads;
@@ -251,9 +251,8 @@ impl Handle {
         self.write(command, None).await
     }
 
-    /// As [`Handle::propose`], but only in exactly this leadership: what a leader learned in one must not be said in
-    /// the next. Waits while that leadership lasts: what no majority has confirmed
-    /// may still come about in it.
+    /// Like [`Handle::propose`], but only within `leadership`, because what a leader observed in one term may be stale
+    /// in the next. Waits as long as that leadership lasts, since the entry can still be committed.
     ///
     /// # Errors
     /// [`ProposeError`]; `NotLeader` also when this node leads again, in another term; `Unknown` when the leadership
@@ -267,7 +266,7 @@ impl Handle {
     }
 
     async fn write(&self, command: Command, only: Option<Leadership>) -> Result<Applied, ProposeError> {
-        // What one member cannot read would stop all of them.
+        // Check that the command decodes, because an unreadable entry would stop every member.
         farm_wire::decode::<Command>(&farm_wire::encode(&command))?;
         let (responder, reply) = ProgressResponder::complete_only();
         let mut request = self.inner.raft.write(Proposal(command, UnixTime(now_ms()))).responder(responder);
@@ -278,7 +277,7 @@ impl Handle {
         let mut role = self.role();
         let patience = async {
             if let Some(l) = only {
-                // Raft's end ends it too.
+                // An error means that Raft has stopped, which also ends the leadership.
                 drop(role.wait_for(|role| role.leadership != Some(l)).await);
             }
             tokio::time::sleep(self.patience()).await;
@@ -288,24 +287,24 @@ impl Handle {
             written = reply => written,
             () = patience => return Err(ProposeError::Unknown),
         };
-        let response = written.map_err(|_| ProposeError::Unknown)?.map_err(not_written)?;
+        let response = written.map_err(|_| ProposeError::Unknown)?.map_err(propose_error)?;
         let outcome = response.data.expect("only entries of Raft itself have no outcome");
         Ok(Applied { entry: entry_id(&response.log_id), outcome })
     }
 
-    /// The replicated state, each time it changes.
+    /// Subscribes to the replicated state.
     #[must_use]
     pub fn state(&self) -> watch::Receiver<Arc<Snapshot>> {
         self.inner.published.state.subscribe()
     }
 
-    /// What happens from now on. A subscriber that falls 4096 events behind is told how many it missed.
+    /// Subscribes to future events. A subscriber that falls 4096 events behind learns how many it missed.
     #[must_use]
     pub fn events(&self) -> broadcast::Receiver<LogEvent> {
         self.inner.published.events.subscribe()
     }
 
-    /// Who leads, votes and has caught up, each time it changes.
+    /// Subscribes to this node's view of the group.
     #[must_use]
     pub fn role(&self) -> watch::Receiver<Role> {
         self.inner.role.clone()
@@ -329,19 +328,19 @@ impl Handle {
         self.inner.timing
     }
 
-    /// Stands for election now, if a majority has heard no leader for the time of its lease; otherwise does nothing. Also
-    /// does nothing if this node votes already in a later term than `after`, because it would start again.
+    /// Starts an election if the leader's lease has expired on a majority. Does nothing if this node has already voted
+    /// in a term later than `after`, because that would restart the election.
     ///
     /// # Errors
     /// [`ProposeError::Stopped`].
     pub async fn campaign(&self, after: u64) -> Result<(), ProposeError> {
-        if self.inner.asks.beyond(after) {
+        if self.inner.voted_term.exceeds(after) {
             return Ok(());
         }
         self.inner.raft.trigger().elect(true).await.map_err(|e| ProposeError::Stopped(e.to_string()))
     }
 
-    /// Makes a snapshot now; it is there some time after the return.
+    /// Starts building a snapshot in the background.
     ///
     /// # Errors
     /// [`ProposeError::Stopped`].
@@ -349,9 +348,8 @@ impl Handle {
         self.inner.raft.trigger().snapshot().await.map_err(|e| ProposeError::Stopped(e.to_string()))
     }
 
-    /// Ends Raft, the servers of [`Handle::serve`] and the runtime; commands that wait are answered with an error. On
-    /// return nothing of it holds the store or a listener any more. Not to be called by what runs on that runtime
-    /// (a [`PeerHandler`]).
+    /// Stops Raft, the servers of [`Handle::serve`] and the runtime. Pending commands fail. On return, the store and
+    /// the listeners are released. Must not be called on Raft's runtime, for example by a [`PeerHandler`].
     pub async fn shutdown(&self) {
         self.inner.stopping.store(true, Ordering::Release);
         if let Err(error) = self.inner.raft.shutdown().await {
@@ -359,8 +357,7 @@ impl Handle {
         }
         let runtime = self.inner.threads().0.take();
         if let Some(runtime) = runtime {
-            let ended =
-                tokio::task::spawn_blocking(move || runtime.shutdown_timeout(RUNTIME_ENDS_WITHIN)).await;
+            let ended = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(SHUTDOWN_TIMEOUT)).await;
             ended.expect("ending a runtime does not panic");
         }
     }
@@ -373,12 +370,12 @@ impl Handle {
         self.inner.timing.patience()
     }
 
-    async fn membership_turn(&self) -> MutexGuard<'_, ()> {
+    async fn lock_membership(&self) -> MutexGuard<'_, ()> {
         self.inner.membership.lock().await
     }
 }
 
-fn not_written(error: ClientWriteError<Types>) -> ProposeError {
+fn propose_error(error: ClientWriteError<Types>) -> ProposeError {
     match error {
         ClientWriteError::ForwardToLeader(to) => ProposeError::NotLeader { leader: to.leader_id.map(NodeId) },
         ClientWriteError::LogEntryDiscarded(_)

@@ -13,7 +13,7 @@ use tonic::{Code, Response, Status};
 use crate::gate::{Denied, Gate, Stamp, refusal};
 use crate::types::Endpoint;
 
-/// A peer on the same site answers a SYN within a millisecond; behind a dead one nothing may wait longer than this.
+/// Bounds the wait for a dead peer. A live one on the same site answers a SYN within a millisecond.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 /// A connection whose peer vanished without a FIN is given up after this much silence (interval plus timeout).
 const KEEPALIVE: Duration = Duration::from_millis(500);
@@ -26,12 +26,12 @@ pub type Client = PeerClient<InterceptedService<Channel, Stamp>>;
 /// Why a call to a peer has no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// The peer did not answer in time. It may have acted all the same.
+    /// The peer did not answer in time. It may still have executed the call.
     #[error("{address} did not answer within {after:?}")]
     Timeout {
         /// The address tried.
         address: SocketAddr,
-        /// How long was waited.
+        /// The timeout.
         after: Duration,
     },
     /// The peer cannot be reached on this address; the next call tries the next one.
@@ -39,7 +39,7 @@ pub enum CallError {
     Unreachable {
         /// The address tried.
         address: SocketAddr,
-        /// What the transport says.
+        /// The transport's error message.
         reason: String,
     },
     /// The membership names no address for the peer.
@@ -52,7 +52,7 @@ pub enum CallError {
         address: SocketAddr,
         /// Stable code, see [`Denied::code`].
         code: String,
-        /// The peer's words.
+        /// The peer's error message.
         reason: String,
     },
     /// We refuse the peer's answer.
@@ -84,13 +84,13 @@ pub struct Link {
 }
 
 impl Link {
-    /// A link that is not connected yet, to the node `to`, or to whoever is there.
+    /// Creates an unconnected link to the node `to`, or to any node at `endpoint` if it is `None`.
     #[must_use]
     pub fn new(gate: Gate, to: Option<NodeId>, endpoint: Endpoint) -> Self {
         Self { gate, to, endpoint, at: 0, timeouts: 0, client: None }
     }
 
-    /// Who says who this node is.
+    /// This node's credentials.
     pub(crate) fn gate(&self) -> &Gate {
         &self.gate
     }
@@ -136,7 +136,7 @@ impl Link {
             let (code, reason) = (code.to_owned(), status.message().to_owned());
             return CallError::Refused { address, code, reason };
         }
-        // What tonic makes of a broken transport; the peer's own errors have other codes.
+        // tonic reports transport failures with these codes; the peer's own errors have others.
         match status.code() {
             Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled => {
                 self.rotate();
@@ -153,7 +153,7 @@ impl Link {
         }
     }
 
-    /// Drops the connection: a dead one that stays pooled would starve the peer for ever.
+    /// Switches to the next address. Drops the connection, because reusing a dead one would cut the peer off forever.
     fn rotate(&mut self) {
         self.client = None;
         self.timeouts = 0;

@@ -35,15 +35,15 @@ pub struct LogEvent {
     pub entry: EntryId,
     /// Its position among the events of that entry.
     pub position: usize,
-    /// What.
+    /// The event.
     pub event: Event,
-    /// When: before anybody acts by it. Unix time in ms.
+    /// Unix time in ms, taken before anything reacts to the event.
     pub at_ms: u64,
-    /// Others knew of it before: the time is that of the leader then.
+    /// Whether other nodes applied the entry earlier. `at_ms` is then the leader's time of the proposal.
     pub late: bool,
 }
 
-/// Where others follow the state.
+/// The channels that publish the state and its events.
 #[derive(Clone)]
 pub(crate) struct Published {
     pub(crate) state: watch::Sender<Arc<Snapshot>>,
@@ -66,15 +66,15 @@ pub(crate) struct Machine {
     state: ClusterState,
     last: Option<LogId>,
     members: StoredMembers,
-    kept: Kept,
+    last_snapshot: LastSnapshot,
 }
 
-/// Up to where the snapshot on the disk reaches. openraft builds one while it installs another: the older of the two
-/// must not come last, for the log is purged up to the newer one.
-type Kept = Arc<tokio::sync::Mutex<Option<LogId>>>;
+/// The last entry of the snapshot on disk. openraft may build one snapshot while it installs another. The older must
+/// not overwrite the newer, because the log is purged up to the newer one.
+type LastSnapshot = Arc<tokio::sync::Mutex<Option<LogId>>>;
 
 impl Machine {
-    /// The machine as the last snapshot left it. `watch` has been told of it.
+    /// Restores the state machine from the last snapshot, and notifies `watch` of it.
     ///
     /// # Errors
     /// A snapshot that cannot be read.
@@ -85,11 +85,20 @@ impl Machine {
         published: Published,
     ) -> io::Result<Self> {
         let (state, last, members) = (ClusterState::default(), None, StoredMembers::default());
-        let mut machine = Self { disk, watch, gate, published, state, last, members, kept: Kept::default() };
+        let mut machine = Self {
+            disk,
+            watch,
+            gate,
+            published,
+            state,
+            last,
+            members,
+            last_snapshot: LastSnapshot::default(),
+        };
         if let Some(snapshot) = machine.disk.snapshot()? {
             let meta = read_meta(&snapshot.meta)?;
             machine.replace(&meta, &snapshot.data)?;
-            machine.kept = Arc::new(tokio::sync::Mutex::new(meta.last_log_id));
+            machine.last_snapshot = Arc::new(tokio::sync::Mutex::new(meta.last_log_id));
         }
         Ok(machine)
     }
@@ -121,7 +130,7 @@ impl Machine {
                 // Entries of earlier versions do not say when they were proposed.
                 let at_ms = if late && proposed.0 > 0 { proposed.0 } else { now_ms() };
                 for (position, event) in outcome.events.iter().enumerate() {
-                    // Nobody may be listening.
+                    // Sending fails only if there is no subscriber.
                     let event = event.clone();
                     let _ = self.published.events.send(LogEvent { entry, position, event, at_ms, late });
                 }
@@ -136,8 +145,8 @@ impl Machine {
         Ok(reply)
     }
 
-    /// Peers hear of a higher generation only when it is durable here.
-    async fn keep_generation(&self) -> io::Result<()> {
+    /// Persists a higher generation before the gate announces it to peers.
+    async fn persist_generation(&self) -> io::Result<()> {
         let generation = self.state.generation;
         if generation > self.gate.generation() {
             durable(|done| self.disk.put_meta(GENERATION, encode(&generation).into(), done)).await?;
@@ -155,20 +164,20 @@ fn read_meta(bytes: &[u8]) -> io::Result<SnapshotMeta> {
     codec::parse(bytes).map_err(invalid)
 }
 
-/// Keeps the snapshot, unless a newer one is kept already.
+/// Stores the snapshot, unless a newer one is already stored.
 async fn store(
     disk: &Arc<dyn farm_store::LogStore>,
-    kept: &Kept,
+    last_snapshot: &LastSnapshot,
     meta: &SnapshotMeta,
     data: Vec<u8>,
 ) -> io::Result<()> {
-    let mut kept = kept.lock().await;
-    if *kept > meta.last_log_id {
+    let mut last_snapshot = last_snapshot.lock().await;
+    if *last_snapshot > meta.last_log_id {
         return Ok(());
     }
     let snapshot = farm_store::Snapshot { meta: bytes(meta).into(), data: data.into() };
     durable(|done| disk.put_snapshot(snapshot, done)).await?;
-    *kept = meta.last_log_id;
+    *last_snapshot = meta.last_log_id;
     Ok(())
 }
 
@@ -190,8 +199,8 @@ impl RaftStateMachine<Types> for Machine {
             let reply = self.apply_one(entry.log_id, entry.payload)?;
             replies.extend(responder.map(|responder| (responder, reply)));
         }
-        self.keep_generation().await?;
-        // Who gets a reply finds its effect in the published state.
+        self.persist_generation().await?;
+        // Publish first, so that a proposer that gets its reply sees the effect in the state.
         self.published.state.send_replace(Arc::new(self.snapshot()));
         for (responder, reply) in replies {
             responder.send(reply);
@@ -201,15 +210,20 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         let meta = SnapshotMeta { last_log_id: self.last, last_membership: self.members.clone() };
-        Builder { disk: self.disk.clone(), kept: self.kept.clone(), meta, state: self.state.clone() }
+        Builder {
+            disk: self.disk.clone(),
+            last_snapshot: self.last_snapshot.clone(),
+            meta,
+            state: self.state.clone(),
+        }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Vec<u8>) -> io::Result<()> {
-        // Parsed before it is stored: what cannot be read must not become this node's past.
+        // Decode first, so that an unreadable snapshot is never stored.
         decode::<ClusterState>(&data).map_err(invalid)?;
-        store(&self.disk, &self.kept, meta, data.clone()).await?;
+        store(&self.disk, &self.last_snapshot, meta, data.clone()).await?;
         self.replace(meta, &data)?;
-        self.keep_generation().await
+        self.persist_generation().await
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
@@ -218,10 +232,10 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// Writes the state of one moment as a snapshot, while the machine goes on.
+/// Writes a copy of the state as a snapshot, while the state machine keeps applying entries.
 pub(crate) struct Builder {
     disk: Arc<dyn farm_store::LogStore>,
-    kept: Kept,
+    last_snapshot: LastSnapshot,
     meta: SnapshotMeta,
     state: ClusterState,
 }
@@ -231,7 +245,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
     async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         let data = encode(&self.state);
-        store(&self.disk, &self.kept, &self.meta, data.clone()).await?;
+        store(&self.disk, &self.last_snapshot, &self.meta, data.clone()).await?;
         Ok(RaftSnapshot { meta: self.meta.clone(), snapshot: data })
     }
 }

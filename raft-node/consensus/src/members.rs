@@ -1,4 +1,4 @@
-//! Changes of the group: one at a time, each only on top of the membership it was decided on.
+//! Membership changes. They run one at a time, and each applies only to the membership that it was computed from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +17,10 @@ pub enum MembersError {
     /// Another node is the leader, or there is none.
     #[error("this node is not the leader; ask {}", leader.map_or("again when there is a leader".to_owned(), |n| format!("node {n}")))]
     NotLeader {
-        /// Who leads, if known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// The node is no learner yet.
+    /// The node is not a learner yet.
     #[error("node {node} is not in the group; add it as a learner first")]
     Unknown {
         /// The node.
@@ -37,7 +37,7 @@ pub enum MembersError {
     IdTaken {
         /// The id.
         node: NodeId,
-        /// Whose it is.
+        /// The endpoint that has the id.
         endpoint: Endpoint,
     },
     /// There would be no voters any more.
@@ -46,7 +46,7 @@ pub enum MembersError {
     /// The group changed in the meantime, or a change is under way.
     #[error("the group is changing: {0}; try again")]
     Busy(String),
-    /// No majority answered in time. The change may still come about.
+    /// No quorum answered in time. The change may still take effect.
     #[error("no majority confirmed the change in time; it may still come about")]
     Timeout,
     /// Raft has stopped.
@@ -72,13 +72,13 @@ impl Handle {
         }
     }
 
-    /// Lets `node` follow the log. Returns when that is committed, not when the node has caught up: see
-    /// [`super::Role::caught_up`]. Adding it again is no error.
+    /// Adds `node` as a learner; idempotent. Returns when the change is committed, not when the node has caught up: see
+    /// [`crate::Role::caught_up`].
     ///
     /// # Errors
     /// [`MembersError`]; `IdTaken` if the id has another endpoint.
     pub async fn add_learner(&self, node: NodeId, endpoint: Endpoint) -> Result<(), MembersError> {
-        let change = self.changing().await?;
+        let change = self.begin_change().await?;
         match change.members.get_node(&node.0) {
             Some(known) if *known == endpoint => Ok(()),
             Some(known) => Err(MembersError::IdTaken { node, endpoint: known.clone() }),
@@ -98,9 +98,9 @@ impl Handle {
         self.step_to(Some(only), voters).await
     }
 
-    /// Makes exactly `voters` vote, one node after the other. Leavers go first: the rest can confirm that alone,
-    /// while a newcomer that dies half-way would hold up whatever follows. Ended early by an error, it may have
-    /// done a part; call it again.
+    /// Changes the voters to `voters`, one node at a time. Removals come first: the remaining voters can commit them
+    /// alone, while a new voter that dies midway would block later steps. After an error the change may be partial;
+    /// call it again.
     ///
     /// # Errors
     /// [`MembersError`]; a newcomer must be a learner that has caught up.
@@ -124,29 +124,29 @@ impl Handle {
     /// # Errors
     /// [`MembersError`].
     pub async fn remove(&self, node: NodeId) -> Result<(), MembersError> {
-        let voters: BTreeSet<NodeId> = self.changing().await?.members.voter_ids().map(NodeId).collect();
+        let voters: BTreeSet<NodeId> = self.begin_change().await?.members.voter_ids().map(NodeId).collect();
         if voters.contains(&node) {
             self.set_voters(voters.into_iter().filter(|n| *n != node).collect()).await?;
         }
-        let change = self.changing().await?;
+        let change = self.begin_change().await?;
         match change.members.get_node(&node.0) {
             None => Ok(()),
             Some(_) => change.commit(ChangeMembers::RemoveNodes(BTreeSet::from([node.0]))).await,
         }
     }
 
-    /// Hands the leadership `only` to `to`, a voter, and waits until this node follows another leader. A node that has been
-    /// elected again since may be the last that can lead.
+    /// Transfers the leadership `only` to the voter `to`, and waits until this node follows another leader. A later
+    /// leadership is not transferred, because a re-elected node may be the only one that can lead.
     ///
     /// # Errors
-    /// [`MembersError`]; `NotLeader` also when this node leads again, in another term; `Timeout` when the target did not take
-    /// over: this node writes nothing more in its term, so it makes way for the next election.
+    /// [`MembersError`]. `NotLeader` also if this node leads in another term. `Timeout` if the target did not take
+    /// over: this node then steps down, because it accepts no more writes in its term.
     pub async fn transfer(&self, only: Leadership, to: NodeId) -> Result<(), MembersError> {
         if to == self.me() {
             return Ok(());
         }
-        let change = self.changing().await?;
-        self.ensure_in(Some(only), &change)?;
+        let change = self.begin_change().await?;
+        self.ensure_leadership(Some(only), &change)?;
         if !change.members.voter_ids().any(|id| id == to.0) {
             return Err(MembersError::Unknown { node: to });
         }
@@ -158,24 +158,24 @@ impl Handle {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(MembersError::Stopped("it was shut down".to_owned())),
             Err(_) => {
-                // It may have been elected again in the meantime, and work.
+                // Do not step down if this node has been re-elected in the meantime.
                 let still = self.role().borrow().leadership == Some(only);
                 if still {
-                    self.make_way(to).await.map_err(stopped)?;
+                    self.step_down(to).await.map_err(stopped)?;
                 }
                 Err(MembersError::Timeout)
             }
         }
     }
 
-    /// The next single change on the way to `wanted`: a leaver, except the last one, then a newcomer.
+    /// The next step towards `wanted`: removes a voter unless it is the last one, otherwise adds one.
     async fn next_step(
         &self,
         only: Option<Leadership>,
         wanted: &BTreeSet<u64>,
-    ) -> Result<Option<(Changing<'_>, Step)>, MembersError> {
-        let change = self.changing().await?;
-        self.ensure_in(only, &change)?;
+    ) -> Result<Option<(PendingChange<'_>, Step)>, MembersError> {
+        let change = self.begin_change().await?;
+        self.ensure_leadership(only, &change)?;
         let now: BTreeSet<u64> = change.members.voter_ids().collect();
         if let Some(leaver) = now.difference(wanted).next().filter(|_| now.len() > 1) {
             return Ok(Some((change, ChangeMembers::RemoveVoters(BTreeSet::from([*leaver])))));
@@ -191,8 +191,12 @@ impl Handle {
         Ok(Some((change, ChangeMembers::AddVoterIds(BTreeSet::from([newcomer])))))
     }
 
-    /// Whether `change` is of the leadership that is meant.
-    fn ensure_in(&self, only: Option<Leadership>, change: &Changing<'_>) -> Result<(), MembersError> {
+    /// Fails if `change` belongs to a leadership other than `only`.
+    fn ensure_leadership(
+        &self,
+        only: Option<Leadership>,
+        change: &PendingChange<'_>,
+    ) -> Result<(), MembersError> {
         let leads = Leadership { term: change.vote.leader_id().term, leader: self.me() };
         if only.is_some_and(|only| only != leads) {
             return Err(MembersError::NotLeader { leader: Some(self.me()) });
@@ -200,9 +204,9 @@ impl Handle {
         Ok(())
     }
 
-    /// Waits for its turn and looks at the membership as it then is.
-    async fn changing(&self) -> Result<Changing<'_>, MembersError> {
-        let turn = self.membership_turn().await;
+    /// Takes the membership lock, and reads the current membership.
+    async fn begin_change(&self) -> Result<PendingChange<'_>, MembersError> {
+        let guard = self.lock_membership().await;
         let (vote, leader, members) = {
             let metrics = self.raft().metrics();
             let m = metrics.borrow_watched();
@@ -212,22 +216,22 @@ impl Handle {
             return Err(MembersError::NotLeader { leader: leader.map(NodeId) });
         }
         let patience = self.patience();
-        Ok(Changing { raft: self.raft().clone(), vote, members, patience, _turn: turn })
+        Ok(PendingChange { raft: self.raft().clone(), vote, members, patience, _guard: guard })
     }
 }
 
 type Step = ChangeMembers<u64, Endpoint>;
 
-/// A change that is decided but not made; no other node makes one in the meantime.
-struct Changing<'a> {
+/// A change that is not committed yet. It holds the lock that excludes other changes.
+struct PendingChange<'a> {
     raft: RaftOf,
     vote: Vote,
     members: StoredMembers,
     patience: std::time::Duration,
-    _turn: tokio::sync::MutexGuard<'a, ()>,
+    _guard: tokio::sync::MutexGuard<'a, ()>,
 }
 
-impl Changing<'_> {
+impl PendingChange<'_> {
     /// Refused unless this node still leads, in the same term, over the same membership.
     async fn commit(self, step: Step) -> Result<(), MembersError> {
         let preconditions = [

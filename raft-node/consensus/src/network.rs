@@ -1,4 +1,4 @@
-//! openraft's way to the peers.
+//! Implements openraft's network traits over gRPC.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -21,13 +21,13 @@ use crate::codec::{RaftWire, transfer_from_wire};
 use crate::gate::Gate;
 use crate::link::{CallError, Client, Link};
 use crate::machine::Published;
-use crate::store::Kept;
+use crate::store::DurableIndex;
 use crate::takeover::Overruled;
 use crate::types::{Endpoint, RaftSnapshot, Types, Vote};
 
-/// Between two tries to reach a peer that does not answer: short, so that one that comes back is used at once.
+/// Delay between attempts to reach a peer. It is short so that a returning peer is used at once.
 const BACKOFF: Duration = Duration::from_millis(50);
-/// Part of a snapshot per message.
+/// Bytes of snapshot data per message.
 const CHUNK: usize = 256 << 10;
 
 /// Makes the connections.
@@ -37,33 +37,33 @@ pub(crate) struct Network {
     /// How long an append with entries may take. openraft offers the heartbeat interval, which a slow fsync of the
     /// follower exceeds; each miss sends all entries again.
     pub(crate) append_timeout: Duration,
-    /// The state, which knows where a member is now.
+    /// The state, which has the members' current addresses.
     pub(crate) published: Published,
-    /// The node that this node votes for itself.
+    /// The nodes in whose name this node votes.
     pub(crate) overruled: Overruled,
-    /// How far each log has come.
+    /// The replication progress of each peer.
     pub(crate) matched: Matched,
-    /// How far this node's own one is durable.
-    pub(crate) kept: Kept,
+    /// The last durable index of the local log.
+    pub(crate) durable_index: DurableIndex,
 }
 
-/// How far the log of each peer is known to be this leader's, under the vote that this leader sent by. Within one
-/// leadership that cannot shrink: a peer that says otherwise has lost what it had acknowledged, and Raft must not be told,
-/// which takes it for a fault of its own and ends.
+/// The index that each peer has acknowledged, with the leader's vote at that time. It cannot decrease within one
+/// leadership: a peer that reports less has lost acknowledged entries. openraft must not see that response, because it
+/// treats it as an internal error and stops.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Matched(Arc<Mutex<BTreeMap<u64, (Vote, u64)>>>);
 
 impl Matched {
-    /// `node` has all up to `index`.
+    /// Records that `node` has all entries up to `index`.
     fn reached(&self, node: u64, vote: &Vote, index: u64) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = all.entry(node).or_insert((*vote, index));
         *known = if known.0 == *vote { (*vote, known.1.max(index)) } else { (*vote, index) };
     }
 
-    /// Whether `node` has said that it has the entry at `index`.
+    /// Whether `node` has acknowledged the entry at `index`.
     fn has_reached(&self, node: u64, vote: &Vote, index: u64) -> bool {
-        // A panic elsewhere leaves the map whole.
+        // Poisoning is harmless: the map is always consistent.
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.get(&node).is_some_and(|known| known.0 == *vote && index <= known.1)
     }
@@ -83,7 +83,7 @@ impl RaftNetworkFactory<Types> for Network {
             published: self.published.clone(),
             overruled: self.overruled.clone(),
             matched: self.matched.clone(),
-            kept: self.kept.clone(),
+            durable_index: self.durable_index.clone(),
         }
     }
 }
@@ -93,24 +93,24 @@ pub(crate) struct PeerNetwork {
     me: u64,
     target: u64,
     link: Link,
-    /// Where the peer was when it joined: all that Raft's own membership knows.
+    /// The peer's addresses when it joined. Raft's membership knows only these.
     joined_at: Endpoint,
     append_timeout: Duration,
     published: Published,
     overruled: Overruled,
     matched: Matched,
-    kept: Kept,
+    durable_index: DurableIndex,
 }
 
 impl PeerNetwork {
-    /// One call to where the peer is now.
+    /// Calls the peer at its current address.
     async fn call<T, F, Fut>(&mut self, timeout: Duration, call: F) -> Result<T, CallError>
     where
         F: FnOnce(Client) -> Fut,
         Fut: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
         let now = self.published.state.borrow().state.nodes.get(&NodeId(self.target)).map(Endpoint::of);
-        // A mistyped address must not cost the majority that it takes to correct it.
+        // Fall back to the original addresses, so that a mistyped one does not cost the quorum needed to correct it.
         self.link.redirect(&now.unwrap_or_default().or(&self.joined_at));
         self.link.call(timeout, call).await
     }
@@ -130,19 +130,19 @@ impl PeerNetwork {
     }
 }
 
-fn garbled(error: WireError) -> RPCError<Types> {
+fn malformed(error: WireError) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(&error))
 }
 
-/// What the peer itself is asked.
+/// Requests that are sent over the network.
 impl PeerNetwork {
-    async fn ask_to_append(
+    async fn send_append(
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let beat = request.entries.is_empty();
-        let timeout = if beat { option.soft_ttl() } else { self.append_timeout };
+        let is_heartbeat = request.entries.is_empty();
+        let timeout = if is_heartbeat { option.soft_ttl() } else { self.append_timeout };
         let (vote, from) = (request.vote, request.prev_log_id.map(|id| id.index));
         let last = request.entries.last().map(|entry| entry.log_id.index).or(from);
         let message = request.to_wire();
@@ -154,13 +154,13 @@ impl PeerNetwork {
             let error = io::Error::other("this node is deciding whether to continue alone");
             return Err(RPCError::Unreachable(Unreachable::new(&error)));
         }
-        let answer = AppendEntriesResponse::from_wire(answer).map_err(garbled)?;
+        let answer = AppendEntriesResponse::from_wire(answer).map_err(malformed)?;
         let reached = match &answer {
             AppendEntriesResponse::Success => last,
             AppendEntriesResponse::PartialSuccess(matching) => matching.map(|id| id.index),
             AppendEntriesResponse::Conflict => {
                 if from.is_some_and(|index| self.matched.has_reached(self.target, &vote, index)) {
-                    self.link.gate().disown(NodeId(self.target));
+                    self.link.gate().reject_run(NodeId(self.target));
                     let error = io::Error::other("its log lost entries that it had acknowledged");
                     return Err(RPCError::Unreachable(Unreachable::new(&error)));
                 }
@@ -174,8 +174,8 @@ impl PeerNetwork {
         Ok(answer)
     }
 
-    /// For its vote, or whether it would give it.
-    async fn ask_to_vote(
+    /// Requests the peer's vote or pre-vote.
+    async fn send_vote(
         &mut self,
         request: VoteRequest<Types>,
         option: RPCOption,
@@ -186,10 +186,10 @@ impl PeerNetwork {
             if pre_vote { c.pre_vote(message).await } else { c.vote(message).await }
         };
         let answer = self.call(option.soft_ttl(), call).await;
-        VoteResponse::from_wire(answer.map_err(|e| self.failed(RPCTypes::Vote, &e))?).map_err(garbled)
+        VoteResponse::from_wire(answer.map_err(|e| self.failed(RPCTypes::Vote, &e))?).map_err(malformed)
     }
 
-    /// This node gives the vote of one that it overrules to itself.
+    /// Requests the peer's vote, or grants it locally if the peer is overruled.
     async fn obtain_vote(
         &mut self,
         request: VoteRequest<Types>,
@@ -198,7 +198,7 @@ impl PeerNetwork {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let (overruled, target) = (self.overruled.clone(), NodeId(self.target));
         let own = ready(Ok(VoteResponse::new(request.vote, None, true)));
-        overruled.answer_for(target, own, self.ask_to_vote(request, option, pre_vote)).await
+        overruled.answer_for(target, own, self.send_vote(request, option, pre_vote)).await
     }
 
     async fn send_snapshot(
@@ -215,11 +215,12 @@ impl PeerNetwork {
             closed = cancel => return Err(closed.into()),
         };
         let answer = answer.map_err(|e| self.failed(RPCTypes::InstallSnapshot, &e))?;
-        Ok(SnapshotResponse::from_wire(answer).map_err(garbled)?)
+        Ok(SnapshotResponse::from_wire(answer).map_err(malformed)?)
     }
 }
 
-/// What is asked of a peer that this node overrules, this node answers: it has kept what it sends, and votes for itself.
+/// Requests to an overruled peer are answered locally: appends succeed once they are durable here, and votes are
+/// granted.
 impl RaftNetworkV2<Types> for PeerNetwork {
     type SnapshotData = Vec<u8>;
 
@@ -228,14 +229,16 @@ impl RaftNetworkV2<Types> for PeerNetwork {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let (overruled, target, kept) = (self.overruled.clone(), NodeId(self.target), self.kept.clone());
+        let (overruled, target, durable_index) =
+            (self.overruled.clone(), NodeId(self.target), self.durable_index.clone());
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let own = async {
-            // Two of three that this node answers for would be a majority before anything is on a disk.
-            kept.reaches(last.map_or(0, |id| id.index)).await;
+            // Wait for the local disk. Otherwise two overruled voters of three would commit an entry that is on no
+            // disk.
+            durable_index.wait_for(last.map_or(0, |id| id.index)).await;
             Ok(AppendEntriesResponse::Success)
         };
-        overruled.answer_for(target, own, self.ask_to_append(request, option)).await
+        overruled.answer_for(target, own, self.send_append(request, option)).await
     }
 
     async fn vote(
@@ -275,7 +278,7 @@ impl RaftNetworkV2<Types> for PeerNetwork {
         let answer =
             self.call(option.soft_ttl(), |mut c| async move { c.transfer_leader(message).await }).await;
         let answer = answer.map_err(|e| self.failed(RPCTypes::TransferLeader, &e))?;
-        transfer_from_wire(answer, &request).map_err(garbled)
+        transfer_from_wire(answer, &request).map_err(malformed)
     }
 
     fn backoff(&self) -> Option<Backoff> {
@@ -283,7 +286,7 @@ impl RaftNetworkV2<Types> for PeerNetwork {
     }
 }
 
-/// The first chunk carries vote and description, every chunk a part of the data. An empty snapshot is one chunk.
+/// Splits a snapshot into a first chunk with the vote and the metadata, followed by the data, if there is any.
 fn chunks(vote: &Vote, snapshot: RaftSnapshot) -> impl Iterator<Item = v1::SnapshotChunk> + Send + use<> {
     let head = v1::SnapshotChunk {
         vote: Some(vote.to_wire()),

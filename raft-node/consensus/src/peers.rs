@@ -23,27 +23,27 @@ use crate::{
     Applied, CallError, Caller, Client, Cluster, Denied, Endpoint, Gate, Link, PeerHandler, no_leader,
 };
 
-/// A newcomer waits this long for the member it asks, which may have to find the leader first.
-const JOIN_WAIT: Duration = Duration::from_secs(15);
-/// A forwarded command waits this long for its commit; then its fate is unknown to the caller.
-const PROPOSE_WAIT: Duration = Duration::from_secs(5);
-/// An elector that does not answer within this is asked again; it covers the elector's own wait for the entry.
-const ASK_WAIT: Duration = Duration::from_millis(300);
+/// Timeout for joining. The member that is asked may have to find the leader first.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for the commit of a forwarded command. After it, the outcome is unknown.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for expiry and drain reports, which are then retried. It covers the elector's own wait for the entry.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// A node that does not say within this how it is is shown without: a person waits for the answer.
-const LOOK_WAIT: Duration = Duration::from_millis(250);
+/// Timeout for a node's status. It is short because a user is waiting; the node is then shown without details.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// A node that does not do within this what its part of a module is asked for is one that does not answer.
-const CONTROL_WAIT: Duration = Duration::from_secs(2);
-/// A part of a module that has just been applied may still be on its way to a busy node's disk.
-const PART_WAIT: Duration = Duration::from_secs(8);
-/// A contest that is tried lasts as long as a real one, which may have to be learnt of first.
-const TRIAL_WAIT: Duration = Duration::from_secs(5);
+/// Timeout for drills, pauses, events and application logs.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for starting or stopping a module. A busy node may still be writing a newly applied module to disk.
+const MODULE_TIMEOUT: Duration = Duration::from_secs(8);
+/// A self-test lasts as long as a real tie-break, and the node may have to learn of it first.
+const SELF_TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A node that is examined looks at its machine and at every peer, each for a bounded time; these add up to less.
-const EXAMINE_WAIT: Duration = Duration::from_secs(20);
+/// Exceeds the sum of the timeouts with which a node examines its machine and every peer.
+const EXAMINE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What came of a command.
+/// The result of a proposal.
 #[derive(Clone, Debug)]
 pub struct Proposed {
     /// Index of its entry.
@@ -52,12 +52,12 @@ pub struct Proposed {
     pub epoch: Epoch,
     /// The node that it admitted.
     pub node: Option<NodeId>,
-    /// Set when it changed nothing.
+    /// Why it was refused, in which case it changed nothing.
     pub refused: Option<Problem>,
 }
 
 impl Proposed {
-    /// Not even tried.
+    /// A command that was refused before it reached the log.
     #[must_use]
     pub fn refused(why: Problem) -> Self {
         Self { index: 0, epoch: Epoch(0), node: None, refused: Some(why) }
@@ -127,14 +127,14 @@ pub struct Peers {
 
 type Links = BTreeMap<(NodeId, Purpose), Arc<tokio::sync::Mutex<Link>>>;
 
-/// Makes the call `$call` on a node: on the own handler, or over the network.
+/// Makes the call `$call` on a node, through the local handler or over the network.
 macro_rules! ask {
     ($peers:ident, $node:ident, $call:ident($request:ident), $purpose:expr, $timeout:expr) => {
         if let Some((own, from)) = $peers.own($node) {
-            own.$call(from, $request).await.map_err(|status| silent(&status))
+            own.$call(from, $request).await.map_err(|status| not_responding(&status))
         } else {
             let call = |mut client: Client| async move { client.$call($request).await };
-            $peers.call(($node, $purpose), $timeout, call).await.map_err(|error| silent(&error))
+            $peers.call(($node, $purpose), $timeout, call).await.map_err(|error| not_responding(&error))
         }
     };
 }
@@ -151,13 +151,13 @@ impl Peers {
         self.own.get_or_init(|| Arc::downgrade(handler));
     }
 
-    /// The own handler and this node as its caller, if `node` is this node.
+    /// The local handler and this node as its caller, if `node` is this node.
     fn own(&self, node: NodeId) -> Option<(Arc<dyn PeerHandler>, Caller)> {
         let handler = self.own.get().filter(|_| node == self.cluster.me())?.upgrade()?;
         Some((handler, Caller { node: Some(node), level: LEVEL, member: true }))
     }
 
-    /// One call to where `node` is now.
+    /// Calls a node at its current address.
     async fn call<T, F, Fut>(&self, to: (NodeId, Purpose), wait: Duration, call: F) -> Result<T, CallError>
     where
         F: FnOnce(Client) -> Fut,
@@ -171,14 +171,14 @@ impl Peers {
     }
 
     fn link(&self, to: (NodeId, Purpose)) -> Arc<tokio::sync::Mutex<Link>> {
-        // A panic while the map was held leaves it whole: inserting is one step.
+        // Poisoning is harmless: the map is always consistent.
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let link = || Link::new(self.gate.clone(), Some(to.0), Endpoint::default());
         let fresh = || Arc::new(tokio::sync::Mutex::new(link()));
         links.entry(to).or_insert_with(fresh).clone()
     }
 
-    /// Asks `elector`; `None` when it does not answer.
+    /// Requests an expiry report from `elector`; `None` if it does not answer.
     pub async fn expiry(&self, elector: NodeId, ask: Ask) -> Option<Expiry> {
         let request = v1::ExpiryRequest {
             entry: Some(ask.entry.to_wire()),
@@ -187,7 +187,8 @@ impl Peers {
             leader: ask.leadership.leader.0,
         };
         let call = |mut client: Client| async move { client.expiry(request).await };
-        let answer: v1::ExpiryResponse = self.call((elector, Purpose::Expiry), ASK_WAIT, call).await.ok()?;
+        let answer: v1::ExpiryResponse =
+            self.call((elector, Purpose::Expiry), REPORT_TIMEOUT, call).await.ok()?;
         Some(match answer.result? {
             v1::expiry_response::Result::RemainingNs(ns) => Expiry::Remaining(Span(ns)),
             v1::expiry_response::Result::NotFenced(_) => Expiry::NotFenced,
@@ -197,15 +198,16 @@ impl Peers {
     /// Hands `command` to the leader.
     ///
     /// # Errors
-    /// When the leader does not answer, or is none any more: the command's fate is then unknown.
+    /// If the node does not answer or no longer leads. The outcome of the command is then unknown.
     pub async fn propose(&self, leader: NodeId, command: &Command) -> Result<Proposed, CallError> {
         let request = v1::ProposeRequest { command: Some(command.to_wire()) };
         let call = |mut client: Client| async move { client.propose(request).await };
-        let answer: v1::ProposeResponse = self.call((leader, Purpose::Propose), PROPOSE_WAIT, call).await?;
+        let answer: v1::ProposeResponse =
+            self.call((leader, Purpose::Propose), PROPOSE_TIMEOUT, call).await?;
         Ok(Proposed::from_wire(answer))
     }
 
-    /// Tells the leader about this node's sockets; what is lost is repeated by the next survey.
+    /// Reports this node's sockets to the leader. The next survey repeats a lost report.
     pub async fn drain(&self, module: &ModuleName, state: &DrainState) {
         let Some(leader) = self.cluster.role().leader else { return };
         let drain = v1::ModuleDrain {
@@ -217,18 +219,18 @@ impl Peers {
         };
         let report =
             v1::DrainReport { node: self.cluster.me().0, epoch: state.epoch.0, modules: vec![drain] };
-        if let Err(problem) = ask!(self, leader, drain(report), Purpose::Drain, ASK_WAIT) {
+        if let Err(problem) = ask!(self, leader, drain(report), Purpose::Drain, REPORT_TIMEOUT) {
             tracing::debug!(error = problem.fact, "drain report not delivered");
         }
     }
 
-    /// Asks `node` how it is; `None` when it does not answer at once.
+    /// Requests the status of `node`; `None` if it does not answer promptly.
     pub async fn look(&self, node: NodeId) -> Option<v1::LookResponse> {
         if let Some((own, from)) = self.own(node) {
             return own.look(from).await.ok();
         }
         let call = |mut client: Client| async move { client.look(v1::LookRequest {}).await };
-        self.call((node, Purpose::Look), LOOK_WAIT, call).await.ok()
+        self.call((node, Purpose::Look), STATUS_TIMEOUT, call).await.ok()
     }
 
     /// Starts or stops `node`'s part of a module.
@@ -242,8 +244,8 @@ impl Peers {
         if is_dead && node != self.cluster.me() {
             return Err(Problem::new("node_silent", "the node does not respond", "farmctl node list"));
         }
-        let answer = ask!(self, node, control(request), Purpose::Modules, PART_WAIT);
-        granted(answer?.refused)
+        let answer = ask!(self, node, control(request), Purpose::Modules, MODULE_TIMEOUT);
+        check_refusal(answer?.refused)
     }
 
     /// Asks the leader for a drill.
@@ -252,9 +254,9 @@ impl Peers {
     /// Its refusal, or `node_silent`.
     pub async fn drill(&self, request: v1::DrillRequest) -> Result<v1::DrillResponse, Problem> {
         let leader = self.cluster.role().leader.ok_or_else(no_leader)?;
-        let answer = ask!(self, leader, drill(request), Purpose::Modules, CONTROL_WAIT);
+        let answer = ask!(self, leader, drill(request), Purpose::Modules, CALL_TIMEOUT);
         let v1::PeerDrillResponse { drill, refused } = answer?;
-        granted(refused).map(|()| drill.unwrap_or_default())
+        check_refusal(refused).map(|()| drill.unwrap_or_default())
     }
 
     /// Freezes the daemon of `node`.
@@ -262,8 +264,8 @@ impl Peers {
     /// # Errors
     /// Its refusal, or `node_silent`.
     pub async fn pause(&self, node: NodeId, request: v1::PauseRequest) -> Result<(), Problem> {
-        let answer = ask!(self, node, pause(request), Purpose::Modules, CONTROL_WAIT);
-        granted(answer?.refused)
+        let answer = ask!(self, node, pause(request), Purpose::Modules, CALL_TIMEOUT);
+        check_refusal(answer?.refused)
     }
 
     /// The last events of `node`.
@@ -272,45 +274,45 @@ impl Peers {
     /// `node_silent`.
     pub async fn tail(&self, node: NodeId, last: u64) -> Result<Vec<v1::Event>, Problem> {
         let request = v1::TailRequest { last };
-        let answer = ask!(self, node, tail(request), Purpose::Modules, CONTROL_WAIT);
+        let answer = ask!(self, node, tail(request), Purpose::Modules, CALL_TIMEOUT);
         answer.map(|tail| tail.events)
     }
 
-    /// What keeps `node` from working well.
+    /// Runs the doctor's checks on `node`.
     ///
     /// # Errors
     /// `node_silent`.
     pub async fn examine(&self, node: NodeId) -> Result<v1::ExamineResponse, Problem> {
         if let Some((own, from)) = self.own(node) {
-            return own.examine(from).await.map_err(|status| silent(&status));
+            return own.examine(from).await.map_err(|status| not_responding(&status));
         }
         let call = |mut client: Client| async move { client.examine(v1::ExamineRequest {}).await };
-        let ask = || self.call((node, Purpose::Examine), EXAMINE_WAIT, call);
+        let ask = || self.call((node, Purpose::Examine), EXAMINE_TIMEOUT, call);
         let answer = match ask().await {
-            // It takes seconds, in which a connection may break; and another address may be reached.
+            // Retry once: the connection may break during a call of several seconds, and the next address may work.
             Err(CallError::Unreachable { .. }) => ask().await,
             answer => answer,
         };
-        answer.map_err(|error| silent(&error))
+        answer.map_err(|error| not_responding(&error))
     }
 
-    /// Has `node` send echoes as the address of the tie-break; whether they are answered.
+    /// Makes `node` send echo requests from the tie-break address. Returns whether they were answered.
     ///
     /// # Errors
-    /// `node_silent`, or what keeps it from sending.
+    /// `node_silent`, or the reason why it cannot send.
     pub async fn echoes(&self, node: NodeId, request: v1::EchoesRequest) -> Result<bool, Problem> {
-        let answer = ask!(self, node, echoes(request), Purpose::Examine, TRIAL_WAIT);
+        let answer = ask!(self, node, echoes(request), Purpose::Examine, SELF_TEST_TIMEOUT);
         let v1::EchoesResponse { answered, problem } = answer?;
         if problem.is_empty() { Ok(answered) } else { Err(Problem::new("tie_break", problem, "ip route")) }
     }
 
-    /// A piece of what support needs to know of `node`, or the names of all.
+    /// Fetches one piece of the support snapshot from `node`, or the names of all pieces.
     ///
     /// # Errors
     /// `node_silent`.
     pub async fn piece(&self, node: NodeId, name: &str) -> Result<v1::PieceResponse, Problem> {
         let request = v1::PieceRequest { name: name.to_owned() };
-        ask!(self, node, piece(request), Purpose::Examine, EXAMINE_WAIT)
+        ask!(self, node, piece(request), Purpose::Examine, EXAMINE_TIMEOUT)
     }
 
     /// The last lines of a module's application log on `node`, or what follows.
@@ -322,20 +324,20 @@ impl Peers {
             return own.log(from, request).await;
         }
         let call = |mut client: Client| async move { client.log(request).await };
-        let answer = self.call((node, Purpose::Modules), CONTROL_WAIT, call).await;
-        answer.map_err(|error| silent(&error))
+        let answer = self.call((node, Purpose::Modules), CALL_TIMEOUT, call).await;
+        answer.map_err(|error| not_responding(&error))
     }
 }
 
-fn granted(refused: Option<v1::Refusal>) -> Result<(), Problem> {
+fn check_refusal(refused: Option<v1::Refusal>) -> Result<(), Problem> {
     refused.map_or(Ok(()), |refused| Err(problem_from_wire(refused)))
 }
 
-fn silent(error: &dyn std::fmt::Display) -> Problem {
+fn not_responding(error: &dyn std::fmt::Display) -> Problem {
     Problem::new("node_silent", format!("the node does not respond: {error}"), "farmctl node list")
 }
 
-/// Asks the cluster behind `peer` for membership; `former`: the id that it had, if it comes back by itself, else 0.
+/// Asks to join the cluster of `peer`. `former` is this node's previous id if it rejoins automatically, otherwise 0.
 ///
 /// # Errors
 /// `peer_unreachable` with what was tried, `peer_refused`, or the refusal of the peer's gate.
@@ -349,7 +351,7 @@ pub async fn ask_to_join(
     let mut link = Link::new(gate, None, [peer].into_iter().collect());
     let request = v1::JoinRequest { node: Some(node.to_wire()), feature_level: LEVEL.0, former: former.0 };
     let call = |mut client: Client| async move { client.join(request).await };
-    let joined: Result<v1::JoinResponse, CallError> = link.call(JOIN_WAIT, call).await;
+    let joined: Result<v1::JoinResponse, CallError> = link.call(JOIN_TIMEOUT, call).await;
     joined.map_err(|error| match error {
         CallError::Status { status, .. } => {
             let fact = format!("{peer} could not add this node: {}", status.message());
@@ -371,7 +373,7 @@ pub async fn ask_to_join(
     })
 }
 
-/// As scp wants it before a colon.
+/// Formats `ip` as a host for scp, which needs brackets around IPv6 addresses.
 pub fn bracketed(ip: IpAddr) -> String {
     if ip.is_ipv4() { ip.to_string() } else { format!("[{ip}]") }
 }

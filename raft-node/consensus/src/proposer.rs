@@ -1,4 +1,4 @@
-//! The way of a command into the log, from whichever member it starts.
+//! Proposes commands from any member, and forwards them to the leader if necessary.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use farm_telemetry::journal::Journal;
 use crate::peers::{Peers, Proposed, surely_not_proposed};
 use crate::{Handle, ProposeError};
 
-/// Pause before a command that found no leader is tried again: an election of the fastest profile takes longer.
+/// Delay between attempts to find a leader. It is shorter than an election of the fastest profile.
 const RETRY: Duration = Duration::from_millis(50);
-/// Tries of a command that found no leader: together longer than two elections of the slowest profile.
+/// Attempts to find a leader. Together they outlast two elections of the slowest profile.
 const TRIES: u32 = 100;
 
-/// How long this node may be behind the leader when a command has been carried out: several heartbeats.
+/// How long to wait for this node to apply a committed command: several heartbeats.
 const LEARN_MAX: Duration = Duration::from_secs(2);
 
 /// Puts commands into the log, here or through the leader.
@@ -24,7 +24,7 @@ const LEARN_MAX: Duration = Duration::from_secs(2);
 pub struct Proposer {
     /// The log.
     raft: Handle,
-    /// The way to a leader elsewhere.
+    /// Used to reach a remote leader.
     peers: Peers,
     /// The log's disk: when it is full, commands that can wait are refused, so that the others still work.
     disk: Gauge,
@@ -38,11 +38,11 @@ impl Proposer {
         Self { raft, peers, disk, journal }
     }
 
-    /// Returns when `command` is committed and applied; waits for a leader for a while. What may be repeated is, where
-    /// a leader dies over it.
+    /// Returns when `command` is committed and applied. Waits a limited time for a leader. A repeatable command is
+    /// retried if the leader dies while processing it.
     ///
     /// # Errors
-    /// [`ProposeError`] when there is none, or the command's fate is unknown.
+    /// [`ProposeError`] if there is no leader, or the outcome is unknown.
     pub async fn propose(&self, command: Command) -> Result<Proposed, ProposeError> {
         let mut role = self.raft.role();
         for _ in 0..TRIES {
@@ -66,11 +66,11 @@ impl Proposer {
         Err(ProposeError::NotLeader { leader: None })
     }
 
-    /// As [`Proposer::propose`]. Then this node knows the result too, so the next query to it finds what was answered, unless
-    /// it has lost contact in the meantime.
+    /// Like [`Proposer::propose`], but also waits until this node has applied the command. The next local query then
+    /// sees its effect, unless the node has lost contact in the meantime.
     ///
     /// # Errors
-    /// [`ProposeError`] when there is no leader, or the command's fate is unknown.
+    /// [`ProposeError`] if there is no leader, or the outcome is unknown.
     pub async fn propose_and_learn(&self, command: Command) -> Result<Proposed, ProposeError> {
         let proposed = self.propose(command).await?;
         let mut state = self.raft.state();
@@ -113,8 +113,8 @@ impl Proposer {
         self.raft.propose(command).await.map(|applied| Proposed::from(&applied))
     }
 
-    /// What not every member can read must not get into the log at all. Asked of a command from elsewhere before it is
-    /// read: this build may not know it.
+    /// Refuses a feature level above the cluster's, because every member must be able to read the log. Call it before
+    /// decoding a forwarded command, which this build may not know.
     #[must_use]
     pub fn too_early(&self, needs: FeatureLevel) -> Option<Problem> {
         let level = self.raft.state().borrow().state.level;
@@ -125,7 +125,7 @@ impl Proposer {
     }
 
     fn disk_full(&self) -> Option<Problem> {
-        // A file system that cannot be asked says nothing about its room; a write that fails ends the daemon anyway.
+        // If the free space is unknown, assume that it suffices. A failed write stops the daemon anyway.
         let full = self.disk.pressure().is_ok_and(|p| p == DiskPressure::CommandsRefused);
         let fact =
             "the disk with the leader's log is nearly full; the remaining space is reserved for failovers";

@@ -20,7 +20,7 @@ pub(crate) const CAUGHT_UP_LAG: u64 = super::ENTRIES_PER_APPEND;
 /// This node's view of the group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Role {
-    /// Who leads, as far as this node knows. Itself only from when it can take commands.
+    /// The leader, as far as this node knows. A leader names itself only once it can accept commands.
     pub leader: Option<NodeId>,
     /// The leadership this node follows or holds, once a majority has granted it. On the leader
     /// `leadership.leader` is itself; a leader that was cut off may still believe so.
@@ -35,7 +35,7 @@ pub struct Role {
     pub caught_up: BTreeSet<NodeId>,
 }
 
-/// This node knows no leader.
+/// The error for a node that knows no leader.
 #[must_use]
 pub fn no_leader() -> Problem {
     let fact = "the cluster has no leader: no majority of the voters can reach each other";
@@ -69,7 +69,7 @@ fn caught_up(metrics: &RaftMetrics<Types>) -> BTreeSet<NodeId> {
     followers.map(|(node, _)| NodeId(*node)).chain([NodeId(metrics.id)]).collect()
 }
 
-/// Follows the metrics until Raft ends. If it ends by itself, `fatal` is told why.
+/// Publishes the role until Raft stops. Calls `fatal` if it stops unexpectedly.
 pub(crate) async fn follow(
     raft: RaftOf,
     role: watch::Sender<Role>,
@@ -78,7 +78,7 @@ pub(crate) async fn follow(
 ) {
     let mut metrics = raft.metrics();
     loop {
-        // A borrow blocks Raft: it ends with this statement.
+        // Keep the borrow short, because it blocks Raft.
         let (now, running) = {
             let m = metrics.borrow_watched();
             (Role::of(&m), m.running_state.clone())

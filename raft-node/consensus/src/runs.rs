@@ -1,13 +1,13 @@
-//! Which run of its store each member is in. A store that was copied, restored from a backup or reverted with its virtual
-//! machine has forgotten votes and entries: as the member that it was it could elect a leader that lacks what was
-//! acknowledged, or vote twice.
+//! Detects stores that were copied, restored from a backup or reverted with their virtual machine. Such a store has
+//! lost votes and entries. Under its old id it could vote twice, or elect a leader that lacks acknowledged entries.
 //!
-//! Each start takes the next number, durable before anybody hears of it, and draws a nonce. Every message carries both. Who
-//! shows a number below the highest that was seen of its id, or the same one with another nonce, is a copy.
+//! Each start of a store begins a *run*, with the next number (persisted before it is sent) and a random nonce. Every
+//! message carries both. A store is a copy if its number is below the highest seen for its id, or equal with another
+//! nonce.
 //!
-//! That does not tell a store that was reverted to a moment of its last run. So every renewal of a lease also says what the
-//! store holds for good, and every message with what its run has begun: who begins with less than it was known to hold has
-//! gone back in time.
+//! That does not detect a store that was reverted to a point within its last run. So every lease renewal also carries
+//! the store's durable, committed extent, and every message the extent at the start of the run. A store that starts
+//! with less than it was known to hold has been reverted.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,7 +29,7 @@ const RUN: &str = "run";
 /// Record: the newest run seen of each member (`farm.v1.StoreRuns`).
 const SEEN: &str = "runs seen";
 
-/// What this node says of its own store. It grows while that runs; clones share it.
+/// The run and the growing extent of the local store, as reported to peers. Clones share it.
 #[derive(Clone, Debug)]
 pub struct OwnStore {
     run: Run,
@@ -39,23 +39,23 @@ pub struct OwnStore {
 }
 
 impl OwnStore {
-    /// `run` has begun, with so much.
+    /// Starts tracking `run`, whose store initially holds `began`.
     #[must_use]
     pub fn new(run: Run, began: Extent) -> Self {
         Self { run, began, term: Arc::default(), index: Arc::default() }
     }
 
-    /// A vote of that term is on its disk.
-    pub(crate) fn votes(&self, term: u64) {
+    /// Records that a vote of `term` is durable.
+    pub(crate) fn record_vote(&self, term: u64) {
         self.term.fetch_max(term, Ordering::Relaxed);
     }
 
-    /// Up to `index` everything is agreed on and on its disk: it is never taken back.
-    pub(crate) fn keeps(&self, index: u64) {
+    /// Records that all entries up to `index` are committed and durable, so they are never truncated.
+    pub(crate) fn record_committed(&self, index: u64) {
         self.index.fetch_max(index, Ordering::Relaxed);
     }
 
-    /// All of it.
+    /// The current values, for a message.
     #[must_use]
     pub fn mark(&self) -> Mark {
         let holds =
@@ -64,27 +64,27 @@ impl OwnStore {
     }
 }
 
-/// Of a store that is being opened: up to its last entry.
+/// The extent of a store that is being opened, up to its last entry.
 fn extent(disk: &dyn LogStore) -> io::Result<Extent> {
     Ok(Extent { term: term_of(disk)?, index: disk.bounds().end().unwrap_or_default() })
 }
 
-/// What is known of another one's store.
+/// What this node knows about a member's store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Seen {
+struct KnownStore {
     /// Its newest run.
     run: Run,
-    /// The least that is in it.
+    /// A lower bound of its extent.
     holds: Extent,
-    /// A run that does not count: its store lacks some of that.
-    lacks: Option<Run>,
+    /// A run that was rejected because its store held less than `holds`.
+    rejected: Option<Run>,
 }
 
-/// The own run, and the newest that was seen of each member. Unknown and empty for who has no store.
+/// This node's run, and the newest known run of each member. Empty on a node without a store.
 #[derive(Clone, Debug)]
 pub struct Runs {
     own: Option<OwnStore>,
-    seen: watch::Sender<BTreeMap<NodeId, Seen>>,
+    seen: watch::Sender<BTreeMap<NodeId, KnownStore>>,
 }
 
 impl Default for Runs {
@@ -94,7 +94,7 @@ impl Default for Runs {
 }
 
 impl Runs {
-    /// Begins the next run of the store of `me`: that, and all runs.
+    /// Begins the next run of the store of `me`. Returns it together with all known runs.
     ///
     /// # Errors
     /// The store cannot be read or written, or there is no randomness.
@@ -109,21 +109,25 @@ impl Runs {
         let seen = disk.meta(SEEN).map(v1::StoreRuns::decode).transpose().map_err(unreadable)?;
         let other = |r: v1::StoreRun| {
             let run = Run { number: r.number, nonce: r.nonce };
-            (NodeId(r.node), Seen { run, holds: Extent { term: r.term, index: r.index }, lacks: None })
+            (
+                NodeId(r.node),
+                KnownStore { run, holds: Extent { term: r.term, index: r.index }, rejected: None },
+            )
         };
-        let mut seen: BTreeMap<NodeId, Seen> = seen.unwrap_or_default().runs.into_iter().map(other).collect();
-        seen.insert(me, Seen { run, holds: Extent::default(), lacks: None });
+        let mut seen: BTreeMap<NodeId, KnownStore> =
+            seen.unwrap_or_default().runs.into_iter().map(other).collect();
+        seen.insert(me, KnownStore { run, holds: Extent::default(), rejected: None });
         Ok((own.clone(), Self { own: Some(own), seen: watch::Sender::new(seen) }))
     }
 
-    /// The own one.
+    /// The local store, if there is one.
     #[must_use]
     pub fn own(&self) -> Option<&OwnStore> {
         self.own.as_ref()
     }
 
-    /// Whether `run` of `node`, which began with so much, may go on. A newer one is remembered; of the own id there is none but
-    /// the own one. Who does not say with what it began is believed.
+    /// Whether to accept `run` of `node`, which started with the extent `began`. A newer run is remembered. For this
+    /// node's id, only its current run is accepted. Without `began`, the extent is not checked.
     #[must_use]
     pub fn admits(&self, me: Option<NodeId>, node: NodeId, run: Run, began: Option<Extent>) -> bool {
         let mut admitted = false;
@@ -131,14 +135,15 @@ impl Runs {
             let Some(known) = seen.get_mut(&node) else {
                 admitted = me != Some(node);
                 if admitted {
-                    seen.insert(node, Seen { run, holds: Extent::default(), lacks: None });
+                    seen.insert(node, KnownStore { run, holds: Extent::default(), rejected: None });
                 }
                 return admitted;
             };
             let newer = run.number > known.run.number && me != Some(node);
-            if known.lacks == Some(run) || (newer && began.is_some_and(|began| !began.covers(known.holds))) {
-                // The original may go on, elsewhere or later.
-                known.lacks = Some(run);
+            if known.rejected == Some(run) || (newer && began.is_some_and(|began| !began.covers(known.holds)))
+            {
+                // Reject only this run, because the original store may be running elsewhere or start later.
+                known.rejected = Some(run);
                 return false;
             }
             admitted = newer || known.run == run;
@@ -150,7 +155,7 @@ impl Runs {
         admitted
     }
 
-    /// As [`Runs::admits`], of a `node` that says what its store holds. It is written down with the next run that is seen.
+    /// Like [`Runs::admits`], but also records the extent in `mark`. It is persisted when the next new run is seen.
     pub fn hear(&self, me: Option<NodeId>, node: NodeId, mark: &Mark) -> bool {
         if !self.admits(me, node, mark.run, Some(mark.began)) {
             return false;
@@ -164,36 +169,40 @@ impl Runs {
         true
     }
 
-    /// The store of `node` has lost what it had agreed to while it ran: nothing of that run counts any more.
-    pub(crate) fn disown(&self, node: NodeId) {
+    /// Rejects the current run of `node`, because its store lost acknowledged data while it was running.
+    pub(crate) fn reject_run(&self, node: NodeId) {
         self.seen.send_if_modified(|seen| {
             if let Some(known) = seen.get_mut(&node) {
-                known.lacks = Some(known.run);
+                known.rejected = Some(known.run);
             }
             false
         });
     }
 
-    /// The run of `node` that does not count, if one was met.
+    /// The rejected run of `node`, if any.
     #[must_use]
     pub fn lacking(&self, node: NodeId) -> Option<Run> {
-        self.seen.borrow().get(&node).and_then(|seen| seen.lacks)
+        self.seen.borrow().get(&node).and_then(|seen| seen.rejected)
     }
 
-    /// The newest that was seen of `node`.
+    /// The newest known run of `node`.
     #[must_use]
     pub fn newest(&self, node: NodeId) -> Option<Run> {
         self.seen.borrow().get(&node).map(|seen| seen.run)
     }
 
-    /// Writes down what is seen of members, again and again, until Raft has ended. There is little room, and an id never comes
-    /// back.
-    pub(crate) async fn remember(self, disk: Arc<dyn LogStore>, state: watch::Receiver<Arc<Snapshot>>) {
+    /// Persists the known runs on every change, until Raft stops. Omits removed nodes, because space is limited and ids
+    /// are never reused.
+    pub(crate) async fn persist_changes(
+        self,
+        disk: Arc<dyn LogStore>,
+        state: watch::Receiver<Arc<Snapshot>>,
+    ) {
         let mut seen = self.seen.subscribe();
-        // Whoever can change it goes on elsewhere: this must not keep itself alive.
+        // Drop this sender, or the loop would never end.
         drop(self);
         while seen.changed().await.is_ok() {
-            let run = |(node, seen): (NodeId, Seen)| v1::StoreRun {
+            let run = |(node, seen): (NodeId, KnownStore)| v1::StoreRun {
                 node: node.0,
                 number: seen.run.number,
                 nonce: seen.run.nonce,
@@ -230,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_goes_on_and_is_followed_by_a_later_one_only() {
+    fn only_the_current_or_a_later_run_is_admitted() {
         let runs = Runs::default();
         assert!(admits(&runs, 3, 7, FRESH) && admits(&runs, 3, 7, FRESH));
         assert!(!admits(&runs, 3, 8, FRESH), "the same number twice");
@@ -256,18 +265,18 @@ mod tests {
     }
 
     #[test]
-    fn who_is_disowned_is_refused_and_told() {
+    fn a_rejected_run_is_refused_and_reported() {
         let runs = Runs::default();
         assert!(admits(&runs, 3, 7, FRESH));
-        runs.disown(OTHER);
+        runs.reject_run(OTHER);
         assert!(!admits(&runs, 3, 7, FRESH));
         assert_eq!(runs.lacking(OTHER), Some(run(3, 7)));
     }
 
     #[test]
-    fn nobody_else_is_this_node() {
+    fn other_runs_with_this_nodes_id_are_refused() {
         let own = run(5, 1);
-        let seen = BTreeMap::from([(ME, Seen { run: own, holds: FRESH, lacks: None })]);
+        let seen = BTreeMap::from([(ME, KnownStore { run: own, holds: FRESH, rejected: None })]);
         let runs = Runs { own: Some(OwnStore::new(own, FRESH)), seen: watch::Sender::new(seen) };
         assert!(runs.admits(Some(ME), ME, own, None));
         assert!(!runs.admits(Some(ME), ME, run(6, 1), None) && !runs.admits(Some(ME), ME, run(4, 1), None));

@@ -23,16 +23,16 @@ pub trait PeerHandler: Send + Sync + 'static {
     async fn propose(&self, from: Caller, request: v1::ProposeRequest)
     -> Result<v1::ProposeResponse, Status>;
 
-    /// A node asks to become a member. The caller may be nobody yet.
+    /// A node asks to become a member. The caller may have no id yet.
     async fn join(&self, from: Caller, request: v1::JoinRequest) -> Result<v1::JoinResponse, Status>;
 
-    /// Reports how long the last grant to a node may still be out.
+    /// Reports how long the last lease granted to a node may still be valid.
     async fn expiry(&self, from: Caller, request: v1::ExpiryRequest) -> Result<v1::ExpiryResponse, Status>;
 
     /// A node reports the sockets of its open changes.
     async fn drain(&self, from: Caller, request: v1::DrainReport) -> Result<v1::DrainAck, Status>;
 
-    /// What only this node itself knows of itself.
+    /// The part of this node's status that is not replicated.
     async fn look(&self, from: Caller) -> Result<v1::LookResponse, Status>;
 
     /// Starts or stops this node's part of a module.
@@ -44,22 +44,22 @@ pub trait PeerHandler: Send + Sync + 'static {
 
     /// The last events of this node.
     async fn tail(&self, from: Caller, request: v1::TailRequest) -> Result<v1::TailResponse, Status>;
-    /// A failure is to be rehearsed; this node leads.
+    /// Starts a drill. Called on the leader.
     async fn drill(&self, from: Caller, request: v1::DrillRequest) -> Result<v1::PeerDrillResponse, Status>;
-    /// The daemon is to stand still for a while.
+    /// Freezes the daemon for a limited time.
     async fn pause(&self, from: Caller, request: v1::PauseRequest) -> Result<v1::PauseResponse, Status>;
 
-    /// A piece of what support needs to know of this node.
+    /// One piece of this node's support snapshot.
     async fn piece(&self, from: Caller, request: v1::PieceRequest) -> Result<v1::PieceResponse, Status>;
 
-    /// Sends echoes as the address of the tie-break.
+    /// Sends echo requests from the tie-break address.
     async fn echoes(&self, from: Caller, request: v1::EchoesRequest) -> Result<v1::EchoesResponse, Status>;
 
-    /// What keeps this node from working well.
+    /// Runs the doctor's checks on this node.
     async fn examine(&self, from: Caller) -> Result<v1::ExamineResponse, Status>;
 }
 
-/// The service.
+/// The gRPC service for peers.
 pub(crate) struct PeerService {
     pub(crate) raft: RaftOf,
     pub(crate) gate: Gate,
@@ -67,15 +67,15 @@ pub(crate) struct PeerService {
 }
 
 impl PeerService {
-    /// An answer of Raft's, which others count as kept or voted.
-    fn count<T>(&self, message: T) -> Result<Response<T>, Status> {
+    /// Builds a response that the peer relies on, such as a vote or an acknowledgement. Fails while the gate is muted.
+    fn answer_unless_muted<T>(&self, message: T) -> Result<Response<T>, Status> {
         if self.gate.is_muted() {
             return Err(Status::unavailable("this node is deciding whether to continue alone"));
         }
         self.answer(message)
     }
 
-    /// The answer says who gives it, in which generation.
+    /// Builds a response with this node's identity and generation.
     fn answer<T>(&self, message: T) -> Result<Response<T>, Status> {
         let mut response = Response::new(message);
         self.gate.stamp(response.metadata_mut());
@@ -83,12 +83,12 @@ impl PeerService {
     }
 }
 
-/// Who called. Every request has passed the gate, which leaves this behind.
+/// The caller, which the gate attaches to every request.
 fn caller<T>(request: &Request<T>) -> Result<Caller, Status> {
     request.extensions().get::<Caller>().cloned().ok_or_else(|| Status::internal("served without the gate"))
 }
 
-/// Only who named this cluster may take part in it.
+/// The caller, who must be a member of this cluster.
 fn member<T>(request: &Request<T>) -> Result<Caller, Status> {
     let caller = caller(request)?;
     if caller.member {
@@ -115,7 +115,7 @@ impl v1::peer_server::Peer for PeerService {
     ) -> Result<Response<v1::AppendResponse>, Status> {
         member(&request)?;
         let request = AppendEntriesRequest::from_wire(request.into_inner()).map_err(malformed)?;
-        // Entries that were committed before they came here; those that it had already are applied in time.
+        // Entries that were committed before they arrived are late. Those that this node already had are not.
         let entries = &request.entries;
         if let (Some(first), Some(last), Some(commit)) =
             (entries.first(), entries.last(), &request.leader_commit)
@@ -123,13 +123,13 @@ impl v1::peer_server::Peer for PeerService {
         {
             self.gate.catch_up_to(last.log_id.index.min(commit.index));
         }
-        self.count(self.raft.append_entries(request).await.map_err(stopped)?.to_wire())
+        self.answer_unless_muted(self.raft.append_entries(request).await.map_err(stopped)?.to_wire())
     }
 
     async fn vote(&self, request: Request<v1::VoteRequest>) -> Result<Response<v1::VoteResponse>, Status> {
         member(&request)?;
         let request = VoteRequest::from_wire(request.into_inner()).map_err(malformed)?;
-        self.count(self.raft.vote(request).await.map_err(stopped)?.to_wire())
+        self.answer_unless_muted(self.raft.vote(request).await.map_err(stopped)?.to_wire())
     }
 
     async fn pre_vote(
@@ -138,7 +138,7 @@ impl v1::peer_server::Peer for PeerService {
     ) -> Result<Response<v1::VoteResponse>, Status> {
         member(&request)?;
         let request = VoteRequest::from_wire(request.into_inner()).map_err(malformed)?;
-        self.count(self.raft.pre_vote(request).await.map_err(stopped)?.to_wire())
+        self.answer_unless_muted(self.raft.pre_vote(request).await.map_err(stopped)?.to_wire())
     }
 
     async fn snapshot(
@@ -147,7 +147,9 @@ impl v1::peer_server::Peer for PeerService {
     ) -> Result<Response<v1::SnapshotResponse>, Status> {
         member(&request)?;
         let (vote, snapshot) = receive(request.into_inner()).await?;
-        self.count(self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?.to_wire())
+        self.answer_unless_muted(
+            self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?.to_wire(),
+        )
     }
 
     async fn transfer_leader(
@@ -156,7 +158,9 @@ impl v1::peer_server::Peer for PeerService {
     ) -> Result<Response<v1::TransferResponse>, Status> {
         member(&request)?;
         let request = TransferLeaderRequest::from_wire(request.into_inner()).map_err(malformed)?;
-        self.count(transfer_to_wire(&self.raft.handle_transfer_leader(request).await.map_err(stopped)?))
+        self.answer_unless_muted(transfer_to_wire(
+            &self.raft.handle_transfer_leader(request).await.map_err(stopped)?,
+        ))
     }
 
     async fn propose(
@@ -188,7 +192,7 @@ impl v1::peer_server::Peer for PeerService {
     async fn look(&self, request: Request<v1::LookRequest>) -> Result<Response<v1::LookResponse>, Status> {
         let from = member(&request)?;
         // A peer that gets this answer assumes that no tie-break is being decided here.
-        self.count(self.handler.look(from).await?)
+        self.answer_unless_muted(self.handler.look(from).await?)
     }
 
     async fn control(

@@ -1,4 +1,4 @@
-//! From what the store holds to a running Raft.
+//! Recovers the store and starts Raft.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::machine::{GENERATION, Machine, Published};
 use crate::network::{Matched, Network};
 use crate::role::{self, Role};
 use crate::runs::Runs;
-use crate::store::{Log, durable, forget_leader, tell};
+use crate::store::{Log, durable, forget_leader, notify_appended};
 use crate::takeover::{Overruled, TakeOver};
 use crate::timing::Timing;
 use crate::types::{Entry, Payload, Proposal};
@@ -30,8 +30,8 @@ use crate::{
 /// Record: whose store this is (`farm.v1.StoreOwner`).
 pub(crate) const OWNER: &str = "owner";
 
-/// Everything but the runtime, which the caller owns.
-pub(crate) async fn take_up(options: Options) -> Result<Inner, StartError> {
+/// Builds everything except the runtime, which the caller owns.
+pub(crate) async fn start_raft(options: Options) -> Result<Inner, StartError> {
     let disk = options.store.clone();
     claim(&disk, options.me, options.cluster).await?;
     let decided = TakeOver::recorded(&*disk)?;
@@ -41,11 +41,11 @@ pub(crate) async fn take_up(options: Options) -> Result<Inner, StartError> {
     let (cluster, proof) = (options.cluster, options.proof.clone());
     let gate = Gate::new(options.me, cluster, options.level, proof, generation, runs.clone());
     let published = Published::new();
-    tokio::spawn(runs.remember(disk.clone(), published.state.subscribe()));
+    tokio::spawn(runs.persist_changes(disk.clone(), published.state.subscribe()));
     let machine = Machine::recover(disk.clone(), options.watch.clone(), gate.clone(), published.clone())?;
     let log = Log::new(disk.clone(), options.watch.clone(), own);
     let entries = log.entries()?;
-    tell(&*options.watch, &entries);
+    notify_appended(&*options.watch, &entries);
     let timing = options.timing.unwrap_or_else(|| Timing::of(profile(&published, &entries)));
     gate.catch_up_to(entries.last().map_or(0, |entry| entry.log_id.index));
     drop(entries);
@@ -58,16 +58,16 @@ pub(crate) async fn take_up(options: Options) -> Result<Inner, StartError> {
         published: published.clone(),
         overruled: overruled.clone(),
         matched: Matched::default(),
-        kept: log.kept(),
+        durable_index: log.durable_index(),
     };
-    let asks = log.asks();
+    let voted_term = log.voted_term();
     forget_leader(&*disk, options.me).await?;
     let config = config(options.cluster, if options.yields { timing.late() } else { timing })?;
     let raft = RaftOf::new(options.me.0, Arc::new(config), network, log, machine).await;
     let raft = raft.map_err(|e| StartError::Raft(e.to_string()))?;
     let stopping = Arc::new(AtomicBool::new(false));
-    let (told, role) = watch::channel(Role::default());
-    tokio::spawn(role::follow(raft.clone(), told, stopping.clone(), options.fatal.clone()));
+    let (role_sender, role) = watch::channel(Role::default());
+    tokio::spawn(role::follow(raft.clone(), role_sender, stopping.clone(), options.fatal.clone()));
     Ok(Inner {
         me: options.me,
         raft,
@@ -77,7 +77,7 @@ pub(crate) async fn take_up(options: Options) -> Result<Inner, StartError> {
         overruled,
         decided: watch::Sender::new(decided),
         published,
-        asks,
+        voted_term,
         role,
         membership: Mutex::new(()),
         stopping,
@@ -85,14 +85,15 @@ pub(crate) async fn take_up(options: Options) -> Result<Inner, StartError> {
     })
 }
 
-/// Whose store this is, once it has been used.
+/// The node and cluster that own `store`; `None` if it has never been used.
 #[must_use]
 pub fn owner(store: &dyn LogStore) -> Option<(NodeId, ClusterId)> {
     let record = v1::StoreOwner::decode(store.meta(OWNER)?).ok()?;
     Some((NodeId(record.node), ClusterId(record.cluster.as_ref().try_into().ok()?)))
 }
 
-/// A store belongs to one member of one cluster for ever: under another id its votes and entries would be lies.
+/// Binds a new store permanently to this member, or checks its owner. Its votes and entries are invalid under another
+/// id.
 async fn claim(disk: &Arc<dyn LogStore>, me: NodeId, cluster: ClusterId) -> Result<(), StartError> {
     if disk.meta(OWNER).is_none() {
         let record = v1::StoreOwner { cluster: cluster.0.to_vec().into(), node: me.0 };
@@ -112,7 +113,7 @@ pub(crate) fn recorded_generation(disk: &dyn LogStore) -> io::Result<Option<Gene
     recorded.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
 }
 
-/// The highest generation seen, durable before anybody hears of it.
+/// Returns the higher of the recorded and the given generation, and persists it before any peer sees it.
 async fn highest_generation(disk: &Arc<dyn LogStore>, given: Generation) -> Result<Generation, StartError> {
     match recorded_generation(&**disk)? {
         Some(recorded) if recorded >= given => Ok(recorded),
@@ -143,9 +144,9 @@ fn config(cluster: ClusterId, timing: Timing) -> Result<Config, StartError> {
         election_timeout_max: millis(timing.election_max),
         // A node that was cut off must not depose a leader that a majority hears.
         enable_pre_vote: Some(true),
-        // A leader without a majority falls silent, so that those who hear only it can elect another.
+        // A leader without a quorum stops sending, so that its remaining followers can elect another.
         quorum_loss_probe_interval: Some(millis(timing.election_max * 2)),
-        // The state is not durable as such: a leader that restarts must be elected again.
+        // The state is kept in memory, so a leader that restarts must be elected again.
         enable_leader_restore: Some(false),
         max_payload_entries: ENTRIES_PER_APPEND,
         // Only the blocking form of add_learner uses it, which we do not; 5000 would call an empty log caught up.

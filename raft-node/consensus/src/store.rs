@@ -1,4 +1,4 @@
-//! openraft's log storage over the durable store. Everything durable is told to the [`LogWatch`] before openraft.
+//! openraft's log storage over the durable store. [`LogWatch`] is notified of each durable change before openraft.
 
 use std::fmt::Debug;
 use std::io;
@@ -30,52 +30,59 @@ pub(crate) struct Log {
     disk: Arc<dyn farm_store::LogStore>,
     watch: Arc<dyn LogWatch>,
     own: OwnStore,
-    kept: Kept,
-    agreed: Agreed,
-    asks: Asks,
+    durable_index: DurableIndex,
+    commit_index: CommitIndex,
+    voted_term: VotedTerm,
 }
 
-/// Index of the last entry that is known to be agreed on, on this disk or not. Clones share it.
+/// The last index known to be committed. It may not be on the local disk yet. Clones share it.
 #[derive(Clone, Debug, Default)]
-struct Agreed(Arc<AtomicU64>);
+struct CommitIndex(Arc<AtomicU64>);
 
-/// Highest term for which this node has begun to write down a vote. Clones share it.
+/// The highest term for which this node has started to persist a vote. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Asks(Arc<AtomicU64>);
+pub(crate) struct VotedTerm(Arc<AtomicU64>);
 
-impl Asks {
-    /// Whether the vote of a later term than `term` is on its way to the disk, or there.
-    pub(crate) fn beyond(&self, term: u64) -> bool {
+impl VotedTerm {
+    /// Whether a vote for a term later than `term` is durable or being written.
+    pub(crate) fn exceeds(&self, term: u64) -> bool {
         self.0.load(Ordering::Relaxed) > term
     }
 }
 
 /// The last entry that is durable in this node's log. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Kept(watch::Sender<u64>);
+pub(crate) struct DurableIndex(watch::Sender<u64>);
 
-impl Kept {
+impl DurableIndex {
     /// Returns when the entry at `index` is durable.
-    pub(crate) async fn reaches(&self, index: u64) {
+    pub(crate) async fn wait_for(&self, index: u64) {
         // The sender lives as long as `self`.
-        let _ = self.0.subscribe().wait_for(|kept| *kept >= index).await;
+        let _ = self.0.subscribe().wait_for(|durable_index| *durable_index >= index).await;
     }
 }
 
 impl Log {
     pub(crate) fn new(disk: Arc<dyn farm_store::LogStore>, watch: Arc<dyn LogWatch>, own: OwnStore) -> Self {
-        let kept = Kept(watch::Sender::new(disk.bounds().end().unwrap_or_default()));
-        Self { disk, watch, own, kept, agreed: Agreed::default(), asks: Asks::default() }
+        let durable_index = DurableIndex(watch::Sender::new(disk.bounds().end().unwrap_or_default()));
+        Self {
+            disk,
+            watch,
+            own,
+            durable_index,
+            commit_index: CommitIndex::default(),
+            voted_term: VotedTerm::default(),
+        }
     }
 
-    /// For which terms it votes.
-    pub(crate) fn asks(&self) -> Asks {
-        self.asks.clone()
+    /// Tracks the term of this node's latest vote.
+    pub(crate) fn voted_term(&self) -> VotedTerm {
+        self.voted_term.clone()
     }
 
-    /// How far it is durable.
-    pub(crate) fn kept(&self) -> Kept {
-        self.kept.clone()
+    /// Tracks the last durable index.
+    pub(crate) fn durable_index(&self) -> DurableIndex {
+        self.durable_index.clone()
     }
 
     /// All entries, parsed.
@@ -93,8 +100,8 @@ impl Log {
     }
 }
 
-/// Tells `watch` of the commands among `entries`.
-pub(crate) fn tell(watch: &dyn LogWatch, entries: &[Entry]) {
+/// Notifies `watch` of the commands among `entries`.
+pub(crate) fn notify_appended(watch: &dyn LogWatch, entries: &[Entry]) {
     for entry in entries {
         match &entry.payload {
             Payload::Normal(Proposal(command, _)) => watch.appended(entry_id(&entry.log_id), command),
@@ -115,8 +122,8 @@ pub(crate) fn term_of(disk: &dyn farm_store::LogStore) -> io::Result<u64> {
     Ok(vote.map_or(0, |vote| vote.leader_id.term))
 }
 
-/// Who led when the last run ended may lead no more: nobody does before it is heard. Raft itself forgets only that this node
-/// led.
+/// Forgets the leader of the previous run until it makes contact, because it may no longer lead. openraft does this
+/// only if this node was the leader.
 pub(crate) async fn forget_leader(disk: &dyn farm_store::LogStore, me: NodeId) -> io::Result<()> {
     let vote: Option<Vote> = disk.vote().map(|vote| parse(&vote)).transpose()?;
     match vote.filter(|vote| vote.committed && vote.leader_id.node_id != me.0) {
@@ -132,14 +139,14 @@ pub(crate) async fn forget_leader(disk: &dyn farm_store::LogStore, me: NodeId) -
 pub(crate) async fn durable(request: impl FnOnce(Done)) -> io::Result<()> {
     let (tx, rx) = tokio::sync::oneshot::channel();
     request(Box::new(move |result| {
-        // Nobody waits any more only when the runtime ends.
+        // The receiver is gone only if the runtime is shutting down.
         let _ = tx.send(result);
     }));
     rx.await.unwrap_or_else(|_| Err(io::ErrorKind::BrokenPipe.into()))
 }
 
 /// For requests whose failure the store's own hook reports.
-fn unwatched() -> Done {
+fn ignore_result() -> Done {
     Box::new(|_| {})
 }
 
@@ -200,20 +207,20 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.asks.0.fetch_max(vote.leader_id.term, Ordering::Relaxed);
+        self.voted_term.0.fetch_max(vote.leader_id.term, Ordering::Relaxed);
         durable(|done| self.disk.save_vote(bytes(vote).into(), done)).await?;
-        self.own.votes(vote.leader_id.term);
+        self.own.record_vote(vote.leader_id.term);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let record = committed.as_ref().map(bytes).unwrap_or_default();
-        self.disk.put_meta(COMMITTED, record.into(), unwatched());
+        self.disk.put_meta(COMMITTED, record.into(), ignore_result());
         if let Some(id) = committed {
-            // Others may have agreed before it is on this disk: then its flush tells.
-            self.agreed.0.fetch_max(id.index, Ordering::SeqCst);
-            let kept = *self.kept.0.borrow();
-            self.own.keeps(id.index.min(kept));
+            // An entry may be committed before it is durable here. The callback in `append` records it then.
+            self.commit_index.0.fetch_max(id.index, Ordering::SeqCst);
+            let durable_index = *self.durable_index.0.borrow();
+            self.own.record_committed(id.index.min(durable_index));
         }
         Ok(())
     }
@@ -230,17 +237,18 @@ impl RaftLogStorage<Types> for Log {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let records: Vec<(u64, Bytes)> = entries.iter().map(|e| (e.log_id.index, bytes(e).into())).collect();
         let (watch, begun) = (self.watch.clone(), Instant::now());
-        let (own, kept, agreed) = (self.own.clone(), self.kept(), self.agreed.clone());
+        let (own, durable_index, commit_index) =
+            (self.own.clone(), self.durable_index(), self.commit_index.clone());
         let last = entries.last().map(|entry| entry.log_id.index);
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
                 if let Some(last) = last {
-                    kept.0.send_replace(last);
-                    own.keeps(last.min(agreed.0.load(Ordering::SeqCst)));
+                    durable_index.0.send_replace(last);
+                    own.record_committed(last.min(commit_index.0.load(Ordering::SeqCst)));
                 }
                 watch.flushed(begun.elapsed());
-                // The fences of these entries hold before anybody counts them.
-                tell(&*watch, &entries);
+                // Install the fences before the entries are acknowledged.
+                notify_appended(&*watch, &entries);
             }
             flushed.io_completed(result);
         };
@@ -251,15 +259,15 @@ impl RaftLogStorage<Types> for Log {
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let after = last.map(|id| id.index);
         durable(|done| self.disk.truncate_after(after, done)).await?;
-        // Now: what was on its way to the disk before has told of itself, too.
-        self.kept.0.send_replace(after.unwrap_or_default());
+        // Lower the index only now, after the callbacks of all earlier appends have run.
+        self.durable_index.0.send_replace(after.unwrap_or_default());
         self.watch.truncated(after);
         Ok(())
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        // Nothing depends on when the entries are gone; until then they are read as gone.
-        self.disk.purge(upto.index, bytes(&upto).into(), unwatched());
+        // No need to wait: reads already omit the purged entries.
+        self.disk.purge(upto.index, bytes(&upto).into(), ignore_result());
         Ok(())
     }
 }

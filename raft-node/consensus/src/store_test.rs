@@ -23,7 +23,7 @@ use crate::runs::{OwnStore, Runs};
 use crate::store::Log;
 use crate::types::{Entry, LeaderId, LogId, Payload, Proposal, Types};
 
-/// Remembers what it is told.
+/// Records every notification.
 #[derive(Default)]
 struct Notes(Mutex<Vec<String>>);
 
@@ -103,7 +103,7 @@ fn entry(index: u64) -> Entry {
 }
 
 #[tokio::test]
-async fn whatever_changes_the_log_is_told_in_order() {
+async fn the_watch_sees_log_changes_in_order() {
     let dir = tempfile::tempdir().expect("a scratch directory");
     let notes = Arc::new(Notes::default());
     let mut log = Log::new(open(&dir), notes.clone(), own());
@@ -118,7 +118,7 @@ async fn whatever_changes_the_log_is_told_in_order() {
     assert_eq!(notes.take(), told);
 }
 
-/// Holds every append until it is let go.
+/// Blocks every append until the test releases it.
 struct Slow {
     entered: tokio::sync::mpsc::UnboundedSender<u64>,
     go_on: Mutex<std::sync::mpsc::Receiver<()>>,
@@ -135,7 +135,7 @@ impl LogWatch for Slow {
     fn installed(&self, _: &Snapshot) {}
 }
 
-/// The fence of an entry holds before the entry is acknowledged: while the watch is being told, openraft is not.
+/// An entry's fence must be installed before it is acknowledged, so openraft has to wait for the watch.
 #[tokio::test]
 async fn an_append_is_acknowledged_only_after_the_watch_was_told() {
     let dir = tempfile::tempdir().expect("a scratch directory");

@@ -1,14 +1,14 @@
-//! Going on without peers that do not answer (docs/protocol.md).
+//! Takeover: continuing without unreachable peers (docs/protocol.md).
 //!
-//! A survivor does not rewrite its log. It writes down whom it overrules and the generation that begins, and from then on
-//! answers Raft's requests to them in their place: it votes for itself in their name, and counts what it keeps as kept by
-//! them. Whatever was committed before is in its log (with two voters no majority exists without it), so nothing that was
-//! acknowledged is lost; and nothing of theirs counts any more, for every message says its generation, and a lower one is
-//! refused. Ids are never given again: what is overruled once stays overruled.
+//! The survivor does not rewrite its log. It persists the new generation and the peers that it *overrules*. From then
+//! on it answers Raft's requests in their place: it grants their votes, and acknowledges entries that are durable
+//! locally. No committed entry is lost, because with two voters every quorum included the survivor. Messages from
+//! overruled peers are refused, because they carry a lower generation. Ids are never reused, so an id stays overruled
+//! forever.
 //!
 //! ```text
 //! record ─ durable ─▶ act: generation raised, votes cast ─▶ leader ─▶ TakeOver applied ─▶ voters {self}
-//!   └─ withdraw: nothing was done by it                         (after a crash it goes on from the record)
+//!   └─ withdraw: only before act                                (after a crash it resumes from the record)
 //! ```
 
 use std::collections::BTreeSet;
@@ -30,20 +30,20 @@ use crate::store::{Log, durable};
 use crate::types::{Payload, Proposal, Types, Vote};
 use crate::{Handle, ProposeError};
 
-/// Record: what this node has decided to do without others (`farm.v1.StoreTakeOver`).
+/// Key of the record that holds this node's takeover (`farm.v1.StoreTakeOver`).
 const TAKE_OVER: &str = "take over";
 
-/// A decision to go on without `overruled`, in `generation`.
+/// A decision to continue without `overruled`, in `generation`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TakeOver {
     /// The generation that begins; it names this node.
     pub generation: Generation,
-    /// For whom this node votes.
+    /// The nodes in whose name this node votes.
     pub overruled: BTreeSet<NodeId>,
 }
 
 impl TakeOver {
-    /// What `disk` says.
+    /// Reads the decision from `disk`, if there is one.
     ///
     /// # Errors
     /// A record that cannot be read.
@@ -64,14 +64,14 @@ impl TakeOver {
         (TAKE_OVER.to_owned(), record.encode_to_vec().into())
     }
 
-    /// Writes it down; `done` is told when it is durable.
+    /// Persists the decision, and calls `done` when it is durable.
     fn put(&self, disk: &dyn LogStore, done: Done) {
         let (name, record) = self.record();
         disk.put_meta(&name, record, done);
     }
 }
 
-/// For whom this node votes. Clones share it.
+/// The nodes in whose name this node votes. Clones share the set.
 #[derive(Clone, Debug)]
 pub(crate) struct Overruled(watch::Sender<BTreeSet<NodeId>>);
 
@@ -84,7 +84,7 @@ impl Overruled {
         self.0.send_modify(|all| all.extend(more));
     }
 
-    /// What `node` says, or `own` as soon as it is overruled: then it is not asked any more.
+    /// Awaits the response of `node` (`asked`). As soon as `node` is overruled, abandons it and returns `own`.
     pub(crate) async fn answer_for<T>(
         &self,
         node: NodeId,
@@ -102,24 +102,24 @@ impl Overruled {
     }
 }
 
-/// Why this node must not go on without its peer.
+/// Why this node must not continue without its peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Ineligible {
-    /// Others vote, or are about to.
+    /// The voters differ from the pair, or are being changed.
     #[error("the voters are not exactly this node and its peer")]
     Voters,
-    /// The electors are being changed, or are others than the voters.
+    /// The electors differ from the voters, or are being changed.
     #[error("the electors are not exactly this node and its peer")]
     Electors,
-    /// The log cannot be looked at.
+    /// The log cannot be read.
     #[error("the log cannot be read")]
     Log,
 }
 
 impl Handle {
-    /// Whether exactly this node and `peer` vote and grant, by the last word of the own log, committed or not. To be asked
-    /// after the last answer to the peer has left ([`super::Gate::mute`]): what it may count as kept here is then in that
-    /// log.
+    /// Checks that exactly this node and `peer` are voters and electors, including uncommitted entries of the local
+    /// log. Call it after [`crate::Gate::mute`], so that it sees every entry that the peer may count as replicated
+    /// here.
     ///
     /// # Errors
     /// [`Ineligible`].
@@ -147,19 +147,19 @@ impl Handle {
         Ok(entries.into_iter().filter_map(|entry| command(entry.payload)).collect())
     }
 
-    /// Writes the decision down. Nothing is done by it yet.
+    /// Persists the decision without acting on it.
     ///
     /// # Errors
-    /// The store's.
+    /// If the store cannot be written.
     pub async fn record(&self, decision: &TakeOver) -> io::Result<()> {
         let disk = self.inner.disk()?;
         durable(|done| decision.put(&*disk, done)).await
     }
 
-    /// Takes back a decision by which nothing was done.
+    /// Withdraws a recorded decision that has not been acted on.
     ///
     /// # Errors
-    /// The store's.
+    /// If the store cannot be written.
     pub async fn withdraw(&self) -> io::Result<()> {
         let (disk, before) = (self.inner.disk()?, self.inner.decided.borrow().clone());
         let restore = |done: Done| match before {
@@ -169,11 +169,11 @@ impl Handle {
         durable(restore).await
     }
 
-    /// Acts by a decision that is durable: speaks for its generation, votes for whom it overrules, and leads as soon as
-    /// it can.
+    /// Carries out a durable decision: adopts its generation, votes in the name of the overruled nodes, and starts an
+    /// election.
     ///
     /// # Errors
-    /// That Raft has stopped.
+    /// If Raft has stopped.
     pub async fn act(&self, decision: TakeOver) -> Result<(), ProposeError> {
         let rival = decision.overruled.first().copied();
         self.gate().raise(decision.generation);
@@ -181,18 +181,19 @@ impl Handle {
         self.inner.decided.send_replace(Some(decision));
         let stopped = |e: &dyn std::fmt::Display| ProposeError::Stopped(e.to_string());
         if let Some(rival) = rival {
-            self.make_way(rival).await.map_err(|e| stopped(&e))?;
+            self.step_down(rival).await.map_err(|e| stopped(&e))?;
         }
-        // The others cannot be asked whether they hear a leader.
+        // Skip the pre-vote, because the peers cannot be asked.
         self.raft().trigger().elect(false).await.map_err(|e| stopped(&e))
     }
 
-    /// A leader that has lost its majority neither sends nor writes until its next probe, which may be hundreds of
-    /// milliseconds away, though it would have one now. As if `rival` stood for the next term it makes way, and is elected
-    /// like a follower in the one after that. Nobody tells `rival`, and its votes are this node's.
+    /// Makes a leader step down by handing it a vote request from `rival` for the next term; `rival` is not contacted.
+    /// A leader that has lost its quorum neither sends nor writes until its next probe, which may be hundreds of
+    /// milliseconds away. After a takeover it casts the votes of `rival`, so as a follower it wins the following term
+    /// at once.
     ///
-    /// So does one whose heir did not take over: it writes nothing any more.
-    pub(crate) async fn make_way(&self, rival: NodeId) -> Result<(), RaftError<Types>> {
+    /// Also used after a failed leadership transfer, because that leader accepts no more writes.
+    pub(crate) async fn step_down(&self, rival: NodeId) -> Result<(), RaftError<Types>> {
         let seen =
             self.raft().with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied())).await;
         let (vote, last) = seen.map_err(RaftError::Fatal)?;
@@ -204,20 +205,20 @@ impl Handle {
         self.raft().vote(request).await.map(drop)
     }
 
-    /// What this node has decided, each time it acts by something new.
+    /// Subscribes to the decisions that this node acts on.
     #[must_use]
     pub fn decisions(&self) -> watch::Receiver<Option<TakeOver>> {
         self.inner.decided.subscribe()
     }
 
-    /// What this node has decided and the state does not say yet, as the command that says it.
+    /// The command that puts this node's takeover into the state; `None` if there is none or it is already applied.
     #[must_use]
     pub fn pending_takeover(&self) -> Option<Command> {
         let decided = self.inner.decided.borrow().clone()?;
-        let said = self.state().borrow().state.generation >= decided.generation;
+        let applied = self.state().borrow().state.generation >= decided.generation;
         let TakeOver { generation, overruled } = decided;
         let body = Body::TakeOver { generation, overruled: overruled.into_iter().collect() };
-        (!said).then(|| Command::any(body))
+        (!applied).then(|| Command::any(body))
     }
 }
 

@@ -16,7 +16,7 @@ pub struct Timing {
     pub election_min: Duration,
     /// ... to here before it becomes a candidate.
     pub election_max: Duration,
-    /// A leader is heard of this often.
+    /// The leader's heartbeat interval.
     pub heartbeat: Duration,
 }
 
@@ -26,31 +26,31 @@ impl Timing {
     pub const fn of(profile: Profile) -> Self {
         let profile = lease::Timing::of(profile);
         Self {
-            election_min: part(profile.election_min),
-            election_max: part(profile.election_max),
+            election_min: two_thirds(profile.election_min),
+            election_max: two_thirds(profile.election_max),
             heartbeat: Duration::from_nanos(profile.renewal.0),
         }
     }
 
-    /// Of a voter that rather has others lead: it stands for election when they have had nearly all the time to. The
-    /// lease that it keeps for a leader is the same, or it would hold their election up.
+    /// The timing for a voter that prefers other nodes as leader: it campaigns near the end of the election window. The
+    /// leader's lease stays the same, because a longer one would delay their election.
     #[must_use]
     pub fn late(self) -> Self {
         let spread = self.election_max.saturating_sub(self.election_min);
         Self { election_min: self.election_max - spread / 8, ..self }
     }
 
-    /// Longest that a command or membership change is waited for. A failover takes at most three `election_max` (lease,
-    /// timeout, vote) and may fail once; less than 2 s would give up on a slow disk.
+    /// Timeout for a command or membership change. A failover takes at most three `election_max` (lease, timeout, vote)
+    /// and may fail once. The minimum of 2 s allows for a slow disk.
     #[must_use]
     pub fn patience(&self) -> Duration {
         (self.election_max * 6).max(Duration::from_secs(2))
     }
 }
 
-/// openraft waits its leader's lease, which is `election_max`, *before* the election timeout: two thirds of the
-/// profile's times keep what a failover costs near them (docs/adr/0008).
-const fn part(of_profile: Span) -> Duration {
+/// openraft waits for the leader's lease (`election_max`) *before* the election timeout. Scaling to two thirds keeps
+/// the duration of a failover close to the profile's times (docs/adr/0008).
+const fn two_thirds(of_profile: Span) -> Duration {
     Duration::from_nanos(of_profile.0 / 3 * 2)
 }
 

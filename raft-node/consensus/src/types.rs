@@ -10,8 +10,8 @@ use farm_core::model::Node;
 use farm_core::time::UnixTime;
 use openraft::type_config::alias;
 
-/// What goes through the log: a command, and when it was proposed, by the clock of the leader then. Events show that time
-/// where a node learns of them later; nothing is decided by it.
+/// The payload of a log entry: a command, and the leader's time when it was proposed. The time is only shown in events
+/// that a node applies late; no decision depends on it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Proposal(pub Command, pub UnixTime);
 
@@ -26,13 +26,13 @@ impl fmt::Display for Proposal {
 pub struct Endpoint(pub Vec<SocketAddr>);
 
 impl Endpoint {
-    /// Where `node` is.
+    /// The peer addresses of `node`.
     #[must_use]
     pub fn of(node: &Node) -> Self {
         node.addresses.values().map(|ip| SocketAddr::new(*ip, node.peer_port)).collect()
     }
 
-    /// These addresses, and behind them those of `other` that are not among them.
+    /// Appends the addresses of `other`, without duplicates.
     #[must_use]
     pub fn or(mut self, other: &Self) -> Self {
         let more: Vec<SocketAddr> = other.0.iter().filter(|a| !self.0.contains(a)).copied().collect();

@@ -1,5 +1,4 @@
-//! Asks another node's lease thread whether datagrams come to its port: for whoever looks for what is wrong. It is a
-//! question beside the leases, and changes nothing about them.
+//! Tests whether another node's lease port is reachable. This is a diagnostic, and does not affect leases.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -10,26 +9,26 @@ use tokio::time::timeout;
 
 use crate::datagram::{DATAGRAM_MAX, LeaseMessage, Nonce, Sealer};
 
-/// A datagram may be lost, more than these are not.
+/// Several attempts, because a datagram may be lost.
 const TRIES: usize = 4;
 /// The lease thread answers within a few ms, on a busy machine too.
 const WAIT: Duration = Duration::from_millis(250);
 
-/// Whether `to` answers a call from the address `own`; else why not.
+/// Probes `to` from the local address `own`. The inner error says why there was no answer.
 ///
 /// # Errors
-/// Why it cannot be asked.
+/// If a local error prevents the probe.
 pub async fn answers(own: IpAddr, to: SocketAddr, sealer: &Sealer) -> Result<Result<(), String>, String> {
     match exchange(own, to, sealer).await {
         Ok(true) => Ok(Ok(())),
         Ok(false) => Ok(Err(format!("no answer to {TRIES} datagrams"))),
-        Err(error) if is_of_the_way(&error) => Ok(Err(error.to_string())),
+        Err(error) if is_network_error(&error) => Ok(Err(error.to_string())),
         Err(error) => Err(error.to_string()),
     }
 }
 
-/// An answer of the network, or of the other host: nobody listens, or a firewall says no.
-fn is_of_the_way(error: &io::Error) -> bool {
+/// Whether the network or the remote host reported the error: the port is closed, or a firewall rejects the datagram.
+fn is_network_error(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable};
     [ConnectionRefused, HostUnreachable, NetworkUnreachable].contains(&error.kind())
 }

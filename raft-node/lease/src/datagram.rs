@@ -10,33 +10,33 @@ use prost::Message;
 
 /// Largest datagram that is read; a lease message has about 150 bytes, and some for each other node.
 pub const DATAGRAM_MAX: usize = 512;
-/// Feature level whose leases these are; a level that changes their meaning raises it.
+/// The feature level of the lease protocol. Raise it when the meaning of leases changes.
 const LEASE_LEVEL: FeatureLevel = FeatureLevel(1);
-/// Bytes of the MAC that travel (128 bits).
+/// Length of the truncated MAC (128 bits).
 const MAC_LEN: usize = 16;
 
-/// Tells the answer to one call from all others.
+/// Matches an echo to its call.
 pub type Nonce = [u8; 16];
 
-/// What a node says beside its renewal; older builds say less.
+/// Data that is sent along with a renewal. Older builds omit some of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RenewalExtras {
-    /// What its store holds.
+    /// The run and extent of the sender's store.
     pub mark: Option<Mark>,
-    /// Whom it reaches.
+    /// The nodes that the sender can reach.
     pub reach: Option<Reach>,
 }
 
-/// What a datagram says.
+/// The content of a datagram.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseMessage {
     /// A node asks for its next lease.
     Renewal(Renewal, RenewalExtras),
     /// An elector grants it.
     Grant(Grant),
-    /// Somebody asks whether datagrams come here.
+    /// A probe of the lease port.
     Call(Nonce),
-    /// They do.
+    /// The answer to a probe.
     Echo(Nonce),
 }
 
@@ -75,24 +75,25 @@ impl Sealer {
     #[must_use]
     pub fn seal(&self, message: &LeaseMessage) -> Vec<u8> {
         let none = RenewalExtras::default();
-        let (kind, aside) = match message {
-            LeaseMessage::Renewal(r, aside) => (v1::lease_body::Kind::Renewal(r.to_wire()), aside),
+        let (kind, extras) = match message {
+            LeaseMessage::Renewal(r, extras) => (v1::lease_body::Kind::Renewal(r.to_wire()), extras),
             LeaseMessage::Grant(g) => (v1::lease_body::Kind::Grant(g.to_wire()), &none),
             LeaseMessage::Call(nonce) => (v1::lease_body::Kind::Call(call(nonce)), &none),
             LeaseMessage::Echo(nonce) => (v1::lease_body::Kind::Echo(call(nonce)), &none),
         };
-        let body = self.enclose(Some(kind), aside, LEASE_LEVEL);
+        let body = self.encode_body(Some(kind), extras, LEASE_LEVEL);
         let mac = self.mac(&body).to_vec();
         v1::Sealed { body: body.into(), mac: mac.into() }.encode_to_vec()
     }
 
-    fn enclose(
+    fn encode_body(
         &self,
         kind: Option<v1::lease_body::Kind>,
-        aside: &RenewalExtras,
+        extras: &RenewalExtras,
         level: FeatureLevel,
     ) -> Vec<u8> {
-        let (mark, reach) = (aside.mark.map(|mark| mark.to_wire()), aside.reach.as_ref().map(Wire::to_wire));
+        let (mark, reach) =
+            (extras.mark.map(|mark| mark.to_wire()), extras.reach.as_ref().map(Wire::to_wire));
         let cluster = self.cluster.0.to_vec().into();
         v1::LeaseBody { cluster, feature_level: level.0, mark, reach, kind }.encode_to_vec()
     }
@@ -104,7 +105,7 @@ impl Sealer {
     pub fn open(&self, bytes: &[u8]) -> Result<LeaseMessage, DatagramError> {
         let sealed = v1::Sealed::decode(bytes).map_err(|_| DatagramError::Malformed)?;
         let given: [u8; MAC_LEN] = sealed.mac.as_ref().try_into().map_err(|_| DatagramError::Malformed)?;
-        if !same(&given, &self.mac(&sealed.body)) {
+        if !constant_time_eq(&given, &self.mac(&sealed.body)) {
             return Err(DatagramError::NotAuthentic);
         }
         let body = v1::LeaseBody::decode(sealed.body).map_err(|_| DatagramError::Malformed)?;
@@ -117,8 +118,8 @@ impl Sealer {
         match body.kind.ok_or(DatagramError::Malformed)? {
             v1::lease_body::Kind::Renewal(r) => {
                 let (mark, reach) = (body.mark.map(Mark::from_wire), body.reach.map(Reach::from_wire));
-                let aside = || Ok(RenewalExtras { mark: mark.transpose()?, reach: reach.transpose()? });
-                aside().and_then(|aside| Ok(LeaseMessage::Renewal(Renewal::from_wire(r)?, aside)))
+                let extras = || Ok(RenewalExtras { mark: mark.transpose()?, reach: reach.transpose()? });
+                extras().and_then(|extras| Ok(LeaseMessage::Renewal(Renewal::from_wire(r)?, extras)))
             }
             v1::lease_body::Kind::Grant(g) => Grant::from_wire(g).map(LeaseMessage::Grant),
             v1::lease_body::Kind::Call(c) => return nonce(&c).map(LeaseMessage::Call),
@@ -143,8 +144,8 @@ fn nonce(call: &v1::Call) -> Result<Nonce, DatagramError> {
     call.nonce.as_ref().try_into().map_err(|_| DatagramError::Malformed)
 }
 
-/// Compares in a time that does not depend on where the bytes differ.
-fn same(a: &[u8; MAC_LEN], b: &[u8; MAC_LEN]) -> bool {
+/// Compares in constant time.
+fn constant_time_eq(a: &[u8; MAC_LEN], b: &[u8; MAC_LEN]) -> bool {
     a.iter().zip(b).fold(0u8, |acc, (x, y)| acc | (x ^ y)) == 0
 }
 
@@ -201,9 +202,9 @@ mod tests {
     #[test]
     fn leases_of_a_newer_kind_are_not_guessed_at() {
         let sealer = Sealer::new(ClusterId([1; 16]), [2; 32]);
-        let LeaseMessage::Renewal(known, aside) = renewal() else { unreachable!("it is a renewal") };
+        let LeaseMessage::Renewal(known, extras) = renewal() else { unreachable!("it is a renewal") };
         let kind = v1::lease_body::Kind::Renewal(known.to_wire());
-        let body = sealer.enclose(Some(kind), &aside, FeatureLevel(LEASE_LEVEL.0 + 1));
+        let body = sealer.encode_body(Some(kind), &extras, FeatureLevel(LEASE_LEVEL.0 + 1));
         let mac = sealer.mac(&body).to_vec();
         let bytes = v1::Sealed { body: body.into(), mac: mac.into() }.encode_to_vec();
         assert_eq!(sealer.open(&bytes), Err(DatagramError::Newer));

@@ -27,7 +27,7 @@ use socket::LeaseSockets;
 use thread::LeaseThread;
 use tokio::sync::mpsc;
 
-/// What leases go by: the boot clock, which neither people nor a suspended machine stop.
+/// The clock for leases: the boot clock, which cannot be set and keeps running during suspend.
 #[must_use]
 pub fn now() -> BootTime {
     BootTime(boot_now())
@@ -36,7 +36,7 @@ pub fn now() -> BootTime {
 /// Starts the thread. It grants and renews only after [`Order::Begin`].
 ///
 /// # Errors
-/// When the thread or its eventfd cannot be made.
+/// If the thread or its wake-up socket pair cannot be created.
 pub fn spawn(
     identity: Identity,
     key: [u8; 32],

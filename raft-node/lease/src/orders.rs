@@ -1,7 +1,7 @@
-//! What the rest of the daemon asks of the real-time thread, and what it learns from it.
+//! The interface between the lease thread and the rest of the daemon.
 //!
-//! One bounded queue leads to the thread (a byte on a socket pair wakes it), one bounded queue and a few atomics lead
-//! back. The thread never waits for anybody; who asks for an answer waits for the thread.
+//! Orders go to the thread through a bounded queue, and a byte on a socket pair wakes it. Results return through
+//! another bounded queue and a few atomics. Callers may wait for the thread, but it never waits for them.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -40,7 +40,7 @@ pub type Routes = BTreeMap<NodeId, BTreeMap<String, SocketAddr>>;
 /// Reports what this node's store holds. It must not block.
 pub type StoreMark = Box<dyn Fn() -> Mark + Send + Sync>;
 
-/// Who this node is; given once, when it is a member.
+/// The identity of this node. It is set once, when the node is a member.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// The cluster.
@@ -54,11 +54,11 @@ pub struct Identity {
 /// The part of the replicated state that leases depend on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseState {
-    /// Who grants.
+    /// The nodes that grant leases.
     pub electors: Electors,
-    /// Where they and all other members are.
+    /// The lease addresses of all members.
     pub routes: Routes,
-    /// Lengths.
+    /// Lease duration and renewal interval.
     pub timing: Timing,
     /// Fences of the applied state.
     pub fences: AppliedFences,
@@ -66,7 +66,7 @@ pub struct LeaseState {
     pub generation: Generation,
     /// Longest lease that the profiles ever allowed (L8).
     pub bound: Span,
-    /// Planned restarts, with what longer leases they allow.
+    /// Planned restarts, which allow longer leases.
     pub restarts: Restarts,
 }
 
@@ -74,78 +74,80 @@ pub struct LeaseState {
 pub enum Order {
     /// The node became a member: start to renew, and to grant with these fences.
     Begin(Box<LeaseState>),
-    /// This node has decided to go on alone in this generation, which the state may not know yet: lower ones are over.
+    /// This node has decided to continue alone in this generation, which may not be in the state yet. Lower ones are
+    /// obsolete.
     Generation(Generation),
     /// The applied state changed.
     State(Box<LeaseState>),
-    /// The filter is attached (or taken up): write to it from now on.
+    /// The filter was attached or adopted: write to it from now on.
     Filter(Box<dyn TableSink>),
-    /// What an earlier run left in the filter, if anything, has been taken up, and the state has come to its epoch: this
-    /// run goes on with its lease. Before that no deadline is written.
+    /// Any table that the previous run left in the filter has been adopted, and the state has reached its epoch. This
+    /// run continues that lease. No deadline is written before this order.
     Inherited,
-    /// Others have judged the store of this run, and count on it: it may grant leases.
+    /// Peers have checked and accepted this run of the store, so this node may grant leases.
     StoreVerified,
-    /// This run knows a leader: it may ask for leases also where it goes on with none.
+    /// A leader is known, so this node may request leases even if it inherited none.
     LeaderKnown,
     /// Publish this table: flip, grace period, and only then report its epoch.
     Publish(Image),
-    /// This node's table needs nothing of the filter: the epoch counts as applied.
+    /// This epoch needs no change of the filter, and counts as applied.
     Idle(Epoch),
     /// An entry is durable in this node's log; its fences hold before the append is acknowledged.
     Appended {
         /// The entry.
         entry: EntryId,
-        /// Who loses buckets, and the target epoch.
+        /// The nodes that lose buckets, each with the target epoch.
         fences: Vec<(NodeId, Epoch)>,
-        /// What it says, where that changes the leases that may be granted once it applies.
+        /// The command, if applying it changes which leases may be granted.
         leases: Option<Box<Command>>,
-        /// Told when the fences hold.
+        /// Signalled when the fences are installed.
         done: mpsc::SyncSender<()>,
     },
-    /// The log was cut after this index.
+    /// The log was truncated after this index.
     Truncated(u64),
     /// A snapshot is durable and stands for the log: its fences hold before it is acknowledged.
     Installed {
         /// Fences of the snapshot.
         fences: AppliedFences,
-        /// Told when they hold.
+        /// Signalled when the fences are installed.
         done: mpsc::SyncSender<()>,
     },
-    /// From now on routers decide if the one other voter is lost; or they do not any more. The one before comes back: to
-    /// close its sockets takes as long as the kernel likes.
+    /// Sets or removes the tie-break's watch of the other voter. The previous watch is sent back, because closing its
+    /// sockets can block in the kernel.
     Watch(Option<Box<dyn PeerWatch>>, oneshot::Sender<Option<Box<dyn PeerWatch>>>),
-    /// What the tie-break decided is written down.
+    /// The tie-break's decision is durable.
     Recorded,
-    /// Nothing is written down: it must not be decided, or is taken back.
+    /// The tie-break's decision is not recorded: it was refused or withdrawn.
     Refused,
-    /// When does the last grant below the fence of an entry run out?
+    /// Asks when the last grant below the fence of an entry expires.
     Expiry(Ask, oneshot::Sender<Expiry>),
-    /// Whom this node reaches: told with every renewal from now on.
+    /// The nodes that this node can reach. Sent with every renewal from now on.
     Reach(Reach),
-    /// Whether this node can serve clients. Without a filter it says that it holds no lease, and gets none of them.
+    /// Whether this node can serve clients. Without a filter it reports that it holds no lease, and is assigned no
+    /// clients.
     Able(bool),
     /// Close (`true`) or reopen the filter: the guard is missing, or the filter was found detached.
     Shut(bool),
-    /// Close for good and end the thread.
+    /// Close the filter and stop the thread.
     End,
 }
 
-/// One renewal that an elector heard.
+/// A renewal that this node's elector received.
 #[derive(Clone, Debug)]
 pub struct Observation {
-    /// Who.
+    /// The sender.
     pub node: NodeId,
-    /// What.
+    /// The content of the renewal, and its arrival time.
     pub heard: Heard,
-    /// What it said beside.
+    /// The data that was sent along with it.
     pub aside: RenewalExtras,
 }
 
 /// Latest observations by node.
 pub type LastRenewals = Arc<Mutex<BTreeMap<NodeId, Observation>>>;
 
-/// Bounds of the margins in seconds: fine where a lease of the profile `fast` ends, coarse where one of `virtual` does. At
-/// the first one the lease had run out.
+/// Histogram bounds for lease margins, in seconds: fine in the range of the profile `fast`, coarse in that of
+/// `virtual`. The first bucket counts expired leases.
 const MARGINS: [f64; 16] =
     [0.0, 0.01, 0.02, 0.03, 0.04, 0.05, 0.06, 0.075, 0.1, 0.2, 0.3, 0.4, 0.5, 1.0, 1.5, 2.0];
 
@@ -158,13 +160,13 @@ pub struct LeaseReadings {
     pub applied: AtomicU64,
     /// What was left (deadline minus now) each time a grant extended the lease.
     pub margins: SharedHistogram<{ MARGINS.len() }>,
-    /// Times the lease was found run out when a grant arrived.
+    /// How often the lease had already expired when a grant arrived.
     pub lapses: AtomicU64,
     /// Grants received.
     pub grants: AtomicU64,
     /// Datagrams that were refused: malformed, forged, foreign.
     pub refused: AtomicU64,
-    /// Where the others were heard.
+    /// The networks on which datagrams of each peer arrive.
     pub paths: Paths,
 }
 
@@ -182,41 +184,42 @@ impl Default for LeaseReadings {
     }
 }
 
-/// Until when a server that went on alone serves without taking the lock of the tie-break back: after that another one may,
-/// where servers may start alone. Whoever stood still for longer finds it ended, before anything else is done.
+/// The deadline until which a server that continued alone may serve without reacquiring the tie-break lock. After it,
+/// another server may start alone, if that is enabled. A server that was frozen past the deadline sees this before it
+/// does anything else.
 #[derive(Debug, Default)]
 pub struct Licence(AtomicU64);
 
 impl Licence {
-    /// It ends then; `None`: never, for nobody else could have started.
+    /// Sets the deadline. `None` means no limit, because no other server could have started.
     pub fn set(&self, end: Option<BootTime>) {
         self.0.store(end.map_or(0, |end| end.0.max(1)), Ordering::Release);
     }
 
-    /// When it ends, if ever.
+    /// The deadline, if there is one.
     #[must_use]
     pub fn end(&self) -> Option<BootTime> {
         let end = self.0.load(Ordering::Acquire);
         (end != 0).then_some(BootTime(end))
     }
 
-    /// Whether it has ended.
+    /// Whether the deadline has passed.
     #[must_use]
     pub fn is_over(&self, now: BootTime) -> bool {
         self.end().is_some_and(|end| end < now)
     }
 }
 
-/// The way to the thread. Clones share it.
+/// A handle to the lease thread. Clones share it.
 #[derive(Clone)]
 pub struct LeaseHandle {
     orders: SyncSender<Order>,
     wake: Arc<UnixStream>,
-    /// What the thread says of itself.
+    /// The thread's status and counters.
     pub readings: Arc<LeaseReadings>,
-    /// This node's store, once it is open: the thread tells of it with every renewal.
+    /// Set once the store is open. The thread sends the store's mark with every renewal.
     pub store: Arc<OnceLock<StoreMark>>,
-    /// Without it the thread asks for no lease.
+    /// The thread stops renewing when this expires.
     pub licence: Arc<Licence>,
 }
 
@@ -252,7 +255,7 @@ pub(crate) fn queues() -> std::io::Result<(LeaseHandle, ThreadEnd, tokio_mpsc::R
 }
 
 impl LeaseHandle {
-    /// Gives an order. Blocks while the queue is full: the thread empties it within microseconds.
+    /// Sends an order. Blocks while the queue is full; the thread empties it within microseconds.
     pub fn give(&self, order: Order) {
         let full = match self.orders.try_send(order) {
             Ok(()) => None,

@@ -1,4 +1,4 @@
-//! On which cluster networks the others are heard.
+//! Tracks the cluster networks on which each peer is reachable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use farm_core::id::NodeId;
 use farm_core::time::{BootTime, Span};
 
-/// A network on which a member was not heard for so long is lost between the two: many renewals of every profile.
-const LOST: Span = Span::seconds(3);
+/// A path to a member is down after this long without a datagram. This is many renewals in every profile.
+const PATH_TIMEOUT: Span = Span::seconds(3);
 
-/// When each member was last heard on each network. The thread that hears never waits for those who look.
+/// When each member's last datagram arrived on each network. The lease thread never waits for readers.
 #[derive(Debug, Default)]
 pub struct Paths(Mutex<BTreeMap<NodeId, Path>>);
 
@@ -20,9 +20,9 @@ struct Path {
 }
 
 impl Paths {
-    /// `node` was heard on `network`.
+    /// Records a datagram from `node` on `network`.
     pub(crate) fn heard(&self, node: NodeId, network: &Arc<str>, now: BootTime) {
-        // Who looks holds it for microseconds, and the next datagram says the same.
+        // Skipping is harmless: readers hold the lock for microseconds, and the next datagram repeats the update.
         let Ok(mut all) = self.0.try_lock() else { return };
         let path = all.entry(node).or_insert_with(|| Path { first: now, last: BTreeMap::new() });
         match path.last.get_mut(network) {
@@ -31,20 +31,20 @@ impl Paths {
         }
     }
 
-    /// The networks on which members are not heard that are heard on another one. `shared` says which networks a member
-    /// and this node both have.
+    /// For each network, the members that are unreachable on it but reachable on another. `shared` returns the networks
+    /// that a member has in common with this node.
     #[must_use]
     pub fn lost<'a>(
         &self,
         now: BootTime,
         shared: impl Fn(NodeId) -> Vec<&'a str>,
     ) -> BTreeMap<&'a str, BTreeSet<NodeId>> {
-        // A panic elsewhere leaves the map whole.
+        // Poisoning is harmless: the map is always consistent.
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut lost: BTreeMap<&str, BTreeSet<NodeId>> = BTreeMap::new();
         for (node, path) in all {
-            let gone = |last: BootTime| now.since(last) > LOST;
-            // Who is not heard at all has other troubles.
+            let gone = |last: BootTime| now.since(last) > PATH_TIMEOUT;
+            // A node that is unreachable on all networks is a different failure.
             if path.last.values().all(|last| gone(*last)) {
                 continue;
             }
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_is_lost_while_others_still_carry() {
+    fn a_network_is_lost_only_while_another_works() {
         let (paths, [lan, san]) = (Paths::default(), ["lan", "san"].map(Arc::from));
         let lost = |seconds| paths.lost(at(seconds), |_| vec!["lan", "san"]);
         let both = |seconds| [&lan, &san].map(|network| paths.heard(NodeId(2), network, at(seconds)));
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_never_carried_is_lost_too() {
+    fn a_network_that_never_worked_is_lost() {
         let (paths, lan) = (Paths::default(), Arc::from("lan"));
         for second in 1..=4 {
             paths.heard(NodeId(2), &lan, at(second));

@@ -41,14 +41,14 @@ impl LeaseSockets {
         self.0.values().map(AsFd::as_fd)
     }
 
-    /// Sends `bytes` over each network that both ends have. Errors are the network's: the next renewal tries again.
+    /// Sends `bytes` over each network that both ends have, and returns how many sends succeeded. The next renewal
+    /// retries the rest.
     pub fn send(&self, bytes: &[u8], peer: &BTreeMap<String, SocketAddr>) -> usize {
         let routes = peer.iter().filter_map(|(network, to)| Some((self.0.get(network.as_str())?, to)));
         routes.filter(|(socket, to)| socket.send_to(bytes, to).is_ok()).count()
     }
 
-    /// Reads what has arrived, at most `limit` datagrams per network, and hands each to `take` with its network; what
-    /// that returns is the answer.
+    /// Reads at most `limit` pending datagrams per network, and passes each to `take`. Its result is sent as the reply.
     pub fn receive(
         &self,
         limit: usize,
@@ -76,7 +76,7 @@ fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-/// Words a failed bind.
+/// Explains a failed bind to the user.
 #[must_use]
 pub fn refused(ip: IpAddr, port: u16, protocol: &str, error: &io::Error) -> Problem {
     match error.kind() {

@@ -30,10 +30,10 @@ const BATCH: usize = 64;
 /// Longest sleep; only bounds how late a missed wake-up could be noticed.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 
-/// A node that is closed on order goes on renewing so long: what takes longer to mend is left to the others.
+/// How long a node keeps renewing after [`Order::Shut`]. If the repair takes longer, other nodes take over.
 const SHUT_MAX: Span = Span::millis(500);
 
-/// A node whose filter cannot be taken up for so long says that it is alive all the same.
+/// If the filter is not adopted within this time, the node renews anyway to show that it is alive.
 const INHERIT_MAX: Span = Span::seconds(5);
 
 struct Machines {
@@ -43,7 +43,7 @@ struct Machines {
 }
 
 impl Machines {
-    fn speak_for(&mut self, generation: Generation) {
+    fn set_generation(&mut self, generation: Generation) {
         self.generation = generation;
         self.elector.set_generation(generation);
         self.holder.set_generation(generation);
@@ -59,34 +59,34 @@ pub(crate) struct LeaseThread {
     machines: Option<Machines>,
     /// The generation that this node has decided to begin, if it has.
     decided: Generation,
-    /// Fences of log entries that were recovered or appended before that.
-    early: Vec<(EntryId, Vec<(NodeId, Epoch)>)>,
-    /// Entries of the log that change what leases may be granted, until the machines start: this elector may have
-    /// granted those in its last run.
+    /// Fences of log entries that were recovered or appended before the machines started.
+    early_fences: Vec<(EntryId, Vec<(NodeId, Epoch)>)>,
+    /// Log entries that change which leases may be granted, kept until the machines start. This elector may have
+    /// granted such leases in its previous run.
     early_leases: Vec<(EntryId, Command)>,
     routes: BTreeMap<NodeId, BTreeMap<String, SocketAddr>>,
     filter: Option<Box<dyn TableSink>>,
     /// When this run began.
     started: BootTime,
-    /// What the run before left in the filter is known: see [`Order::Inherited`].
+    /// See [`Order::Inherited`].
     inherited: bool,
-    /// Others count on the store of this run: see [`Order::StoreVerified`].
-    believed: bool,
-    /// A lease was in force when it began, or a leader is known since: see [`Order::LeaderKnown`].
-    placed: bool,
+    /// See [`Order::StoreVerified`].
+    store_verified: bool,
+    /// This run inherited a valid lease, or has learned of a leader: see [`Order::LeaderKnown`].
+    may_renew: bool,
     /// A table that could not be published, or not completely; tried again in every round.
     unpublished: Option<Image>,
-    /// What happens if the one other voter is lost.
+    /// The tie-break's watch of the other voter.
     watch: Option<Box<dyn PeerWatch>>,
-    /// When the last renewal was sent that each elector answered.
+    /// For each elector, the send time of the last renewal that it answered.
     contacts: BTreeMap<NodeId, BootTime>,
-    /// Closed on order, since then.
+    /// When [`Order::Shut`] closed the filter.
     shut: Option<BootTime>,
     /// See [`Order::Able`].
     able: bool,
     /// See [`Order::Reach`].
     reach: Option<Reach>,
-    /// What the filter works with, after the grace period.
+    /// The filter's epoch, after the grace period.
     applied: Epoch,
 }
 
@@ -99,14 +99,14 @@ impl LeaseThread {
             end,
             machines: None,
             decided: Generation::default(),
-            early: Vec::new(),
+            early_fences: Vec::new(),
             routes: BTreeMap::new(),
             early_leases: Vec::new(),
             filter: None,
             started: now(),
             inherited: false,
-            believed: false,
-            placed: false,
+            store_verified: false,
+            may_renew: false,
             unpublished: None,
             watch: None,
             contacts: BTreeMap::new(),
@@ -119,8 +119,8 @@ impl LeaseThread {
 
     /// Runs until [`Order::End`].
     pub(crate) fn run(mut self) {
-        while self.obey() {
-            self.publish_again();
+        while self.process_orders() {
+            self.retry_publish();
             self.receive();
             self.renew_if_due();
             self.watch.iter_mut().for_each(|watch| watch.step(now()));
@@ -130,8 +130,11 @@ impl LeaseThread {
     }
 
     fn sleep(&self) {
-        let renewal =
-            self.machines.as_ref().filter(|_| !self.keeps_silent(now())).map(|m| m.holder.next_renewal());
+        let renewal = self
+            .machines
+            .as_ref()
+            .filter(|_| !self.renewals_suspended(now()))
+            .map(|m| m.holder.next_renewal());
         let watch = self.watch.as_ref().and_then(|watch| watch.due(now()));
         let due = renewal.into_iter().chain(watch).min();
         let wait = due.map_or(SLEEP_MAX, |due| SLEEP_MAX.min(Duration::from_nanos(due.since(now()).0)));
@@ -143,28 +146,28 @@ impl LeaseThread {
         let _ = nix::poll::ppoll(&mut fds, Some(TimeSpec::from_duration(wait)), None);
     }
 
-    fn obey(&mut self) -> bool {
+    fn process_orders(&mut self) -> bool {
         let mut bytes = [0; 64];
-        // An error means that nobody woke us.
+        // An error means that no wake-up is pending.
         let _ = (&self.end.wake).read(&mut bytes);
         loop {
             let order = match self.end.orders.try_recv() {
                 Ok(order) => order,
                 Err(TryRecvError::Empty) => return true,
-                // Nobody is left to give orders: the member did not come up.
+                // All handles were dropped, because the member failed to start.
                 Err(TryRecvError::Disconnected) => return false,
             };
             match order {
                 Order::Begin(state) => self.begin(*state),
-                Order::State(state) => self.state(*state),
-                Order::Generation(generation) => self.raise(generation),
+                Order::State(state) => self.update_state(*state),
+                Order::Generation(generation) => self.raise_generation(generation),
                 Order::Filter(sink) => self.take_filter(sink),
                 Order::Publish(image) => self.publish(image),
-                Order::Idle(epoch) => self.count_as_applied(epoch),
+                Order::Idle(epoch) => self.mark_applied(epoch),
                 Order::Inherited => self.inherit(),
                 Order::Appended { entry, fences, leases, done } => {
                     self.appended(entry, fences, leases.map(|command| *command));
-                    // The asker may have given up; the fence holds all the same.
+                    // The caller may have stopped waiting. The fence is installed regardless.
                     let _ = done.try_send(());
                 }
                 Order::Installed { fences, done } => {
@@ -177,8 +180,8 @@ impl LeaseThread {
                         self.machines.as_ref().map_or(Expiry::NotFenced, |m| m.elector.expiry(&ask, now()));
                     let _ = reply.send(answer);
                 }
-                Order::StoreVerified => self.believed = true,
-                Order::LeaderKnown => self.placed = true,
+                Order::StoreVerified => self.store_verified = true,
+                Order::LeaderKnown => self.may_renew = true,
                 Order::Watch(watch, former) => self.replace_watch(watch, former),
                 Order::Recorded => self.watch.iter_mut().for_each(|c| c.recorded(now())),
                 Order::Refused => self.watch.iter_mut().for_each(|c| c.refused()),
@@ -200,10 +203,10 @@ impl LeaseThread {
         if let Some(watch) = &mut self.watch
             && let Some(sent) = self.contacts.get(&watch.peer())
         {
-            // Its peer may die before it is heard again.
+            // Pass on the last contact, because the peer may die before the next one.
             watch.answered(*sent, now());
         }
-        // Nobody waits for it only when the member ends.
+        // The receiver is gone only during shutdown.
         let _ = former.send(over);
     }
 
@@ -211,7 +214,7 @@ impl LeaseThread {
         match &mut self.machines {
             Some(machines) => machines.elector.appended(entry, &fences),
             None => {
-                self.early.push((entry, fences));
+                self.early_fences.push((entry, fences));
                 self.early_leases.extend(leases.map(|command| (entry, command)));
             }
         }
@@ -227,15 +230,15 @@ impl LeaseThread {
     fn truncated(&mut self, after: u64) {
         match &mut self.machines {
             Some(machines) => machines.elector.truncated(after),
-            // What was granted by an entry that is cut off was granted all the same.
-            None => self.early.retain(|(entry, _)| entry.index <= after),
+            // Keep `early_leases`: leases granted under a truncated entry may still be valid.
+            None => self.early_fences.retain(|(entry, _)| entry.index <= after),
         }
     }
 
-    fn raise(&mut self, decided: Generation) {
+    fn raise_generation(&mut self, decided: Generation) {
         self.decided = decided.max(self.decided);
         if let Some(machines) = &mut self.machines {
-            machines.speak_for(self.decided);
+            machines.set_generation(self.decided);
         }
     }
 
@@ -251,35 +254,35 @@ impl LeaseThread {
         let me = self.identity.me;
         let mut elector = Elector::start(me, generation, timing, fences, longest, &longer, now());
         elector.set_restarts(restarts.clone(), bound, now());
-        for (entry, fences) in self.early.drain(..) {
+        for (entry, fences) in self.early_fences.drain(..) {
             elector.appended(entry, &fences);
         }
         let incarnation = self.identity.incarnation;
         let mut holder = Holder::new(me, incarnation, generation, electors, timing, self.applied);
-        holder.set_lease(timing, asked(&restarts, me, timing), now());
+        holder.set_lease(timing, requested_lease(&restarts, me, timing), now());
         self.machines = Some(Machines { holder, elector, generation });
         self.routes = routes;
     }
 
-    fn state(&mut self, state: LeaseState) {
+    fn update_state(&mut self, state: LeaseState) {
         let Some(machines) = &mut self.machines else { return };
-        machines.speak_for(self.decided.max(state.generation));
+        machines.set_generation(self.decided.max(state.generation));
         machines.elector.applied(state.fences);
         machines.elector.set_timing(state.timing);
         machines.elector.set_restarts(state.restarts.clone(), state.bound, now());
-        // Only ever shorter, and before the epoch that brings it is reported.
+        // This can only shorten the lease, and must happen before the epoch of the change is reported.
         machines.holder.set_electors(state.electors);
-        let asked = asked(&state.restarts, self.identity.me, state.timing);
-        let deadline = machines.holder.set_lease(state.timing, asked, now());
+        let requested_lease = requested_lease(&state.restarts, self.identity.me, state.timing);
+        let deadline = machines.holder.set_lease(state.timing, requested_lease, now());
         self.routes = state.routes;
         self.write_deadline(deadline);
     }
 
-    /// The lease of the run before goes on.
+    /// Continues the lease of the previous run.
     fn inherit(&mut self) {
         self.inherited = true;
         let pinned = self.filter.as_ref().map_or(0, |filter| filter.deadline());
-        self.placed |= BootTime(pinned) > now();
+        self.may_renew |= BootTime(pinned) > now();
         let Some(machines) = &mut self.machines else { return };
         let deadline = machines.holder.inherit(BootTime(pinned), now());
         self.write_deadline(deadline);
@@ -288,7 +291,7 @@ impl LeaseThread {
     fn take_filter(&mut self, sink: Box<dyn TableSink>) {
         let mut sink = sink;
         let pinned = sink.pinned();
-        // A predecessor may have flipped just before it died: a grace period comes before anything is written.
+        // The previous run may have flipped the slots just before it died, so wait a grace period before writing.
         let settled = sink.grace();
         let foreign = self.machines.as_ref().is_some_and(|m| m.generation.number != pinned.generation);
         if foreign {
@@ -296,10 +299,10 @@ impl LeaseThread {
         }
         self.filter = Some(sink);
         match settled {
-            // An empty table accepts nothing, so it takes nothing back that was reported before; nor does a closed one.
-            Ok(()) if foreign => self.count_as_applied(self.applied),
-            // A table that was taken up is what this node works with, whatever its log has replayed.
-            Ok(()) => self.count_as_applied(self.applied.max(Epoch(pinned.epoch))),
+            // An empty or closed table accepts nothing, so the epoch that was already reported remains valid.
+            Ok(()) if foreign => self.mark_applied(self.applied),
+            // The adopted table is in force, regardless of how far the log has been replayed.
+            Ok(()) => self.mark_applied(self.applied.max(Epoch(pinned.epoch))),
             Err(error) => tracing::error!(%error, "no grace period after taking the filter up"),
         }
     }
@@ -321,13 +324,13 @@ impl LeaseThread {
                 return;
             }
         }
-        self.count_as_applied(epoch);
+        self.mark_applied(epoch);
         if let Some(deadline) = self.deadline() {
             self.write_deadline(deadline);
         }
     }
 
-    fn publish_again(&mut self) {
+    fn retry_publish(&mut self) {
         if let Some(image) = self.unpublished.take() {
             self.publish(image);
         }
@@ -337,7 +340,7 @@ impl LeaseThread {
         self.machines.as_ref().map(|m| m.holder.deadline())
     }
 
-    fn count_as_applied(&mut self, epoch: Epoch) {
+    fn mark_applied(&mut self, epoch: Epoch) {
         self.applied = epoch;
         self.end.readings.applied.store(epoch.0, Ordering::Release);
         if let Some(machines) = &mut self.machines {
@@ -364,7 +367,7 @@ impl LeaseThread {
         if !self.inherited {
             return;
         }
-        // What was granted within the licence may last longer.
+        // A lease that was granted under the licence must not outlast it.
         let deadline = self.end.licence.end().map_or(deadline, |end| deadline.min(end));
         self.end.readings.deadline.store(deadline.0, Ordering::Relaxed);
         if self.shut.is_some() {
@@ -375,17 +378,18 @@ impl LeaseThread {
         }
     }
 
-    /// Before the filter is taken up, what this run could say of itself would not be true; before it knows its place, what it
-    /// asks for may be another one's.
-    fn keeps_silent(&self, at: BootTime) -> bool {
-        !self.placed
+    /// Whether renewals are suspended. Before the filter is adopted, they would report a wrong state. Without an
+    /// inherited lease or a known leader, or after the licence expires, they might claim what now belongs to another
+    /// node.
+    fn renewals_suspended(&self, at: BootTime) -> bool {
+        !self.may_renew
             || self.end.licence.is_over(at)
             || (!self.inherited && at.since(self.started) < INHERIT_MAX)
     }
 
     fn renew_if_due(&mut self) {
         let at = now();
-        if self.keeps_silent(at) {
+        if self.renewals_suspended(at) {
             return;
         }
         let Some(Machines { holder, .. }) = &mut self.machines else { return };
@@ -394,7 +398,8 @@ impl LeaseThread {
         }
         let mut renewal = holder.renew(at);
         if !self.inherited || !self.able {
-            // It is alive, and has no filter that goes by its lease: it has no clients, and needs no more than others.
+            // Only show that the node is alive. No filter uses its lease, so it has no clients and needs no extended
+            // lease.
             renewal.leased = false;
             renewal.lease = Span::ZERO;
         }
@@ -440,7 +445,7 @@ impl LeaseThread {
                 None
             }
             Ok(LeaseMessage::Call(nonce)) => Some(sealer.seal(&LeaseMessage::Echo(nonce))),
-            // Who asks listens elsewhere.
+            // Probes use their own socket, so no echo is expected here.
             Ok(LeaseMessage::Echo(_)) => None,
             Err(_) => {
                 readings.refused.fetch_add(1, Ordering::Relaxed);
@@ -453,13 +458,14 @@ impl LeaseThread {
         }
     }
 
-    /// Check, stamp and answer: one step of this thread, which also reports expiry.
+    /// Checks, timestamps and answers a renewal. This is atomic with respect to expiry reports, which run on the same
+    /// thread.
     fn grant(&mut self, renewal: &Renewal, aside: RenewalExtras) -> Option<Grant> {
         let machines = self.machines.as_mut()?;
         if let Some(watch) = self.watch.as_mut().filter(|watch| watch.peer() == renewal.node)
             && machines.generation == renewal.generation
         {
-            // What a slower network brings later was said before.
+            // A renewal that arrives late over a slower network is no new sign of life.
             if machines.elector.is_news(renewal) {
                 watch.heard(now());
             }
@@ -468,15 +474,15 @@ impl LeaseThread {
             }
         }
         let elector = &mut machines.elector;
-        // What a slower network brings later must not take back what was said since.
+        // A renewal that arrives late over a slower network must not overwrite a newer observation.
         let is_news = elector.is_news(renewal);
         let answer = elector.renewal(renewal, now());
         if let Some(heard) = elector.heard(renewal.node).filter(|_| is_news) {
             // A full queue loses only an observation that the next renewal repeats.
             let _ = self.end.observations.try_send(Observation { node: renewal.node, heard, aside });
         }
-        // What was not sent counts as granted all the same.
-        answer.ok().filter(|_| self.believed)
+        // The elector counts the lease as granted even if the grant is withheld.
+        answer.ok().filter(|_| self.store_verified)
     }
 
     fn granted(&mut self, grant: &Grant) {
@@ -494,11 +500,11 @@ impl LeaseThread {
         }
         let before = holder.deadline();
         let Some(deadline) = holder.granted(grant, now()) else { return };
-        self.read_margin(before);
+        self.record_margin(before);
         self.write_deadline(deadline);
     }
 
-    fn read_margin(&self, before: BootTime) {
+    fn record_margin(&self, before: BootTime) {
         let readings = &self.end.readings;
         readings.grants.fetch_add(1, Ordering::Relaxed);
         let margin = before.since(now()).0;
@@ -518,7 +524,7 @@ enum NotInForce {
     Grace(GraceError),
 }
 
-/// Flip and grace period; a grace period that an earlier flip still owes comes first.
+/// Flips the slots and waits for the grace period. Completes an outstanding grace period of an earlier flip first.
 fn put_in_force(filter: &mut dyn TableSink, image: &Image) -> Result<(), NotInForce> {
     let published = match filter.publish(image) {
         Err(PublishRefused::GraceMissing) => {
@@ -528,7 +534,7 @@ fn put_in_force(filter: &mut dyn TableSink, image: &Image) -> Result<(), NotInFo
         published => published,
     };
     match published {
-        // It flipped the last time and only its grace period is owed.
+        // The previous attempt flipped the slots; only its grace period is missing.
         Err(PublishRefused::NotNewer { pinned, offered }) if pinned == offered => {}
         published => published.map_err(NotInForce::Refused)?,
     }
@@ -536,6 +542,6 @@ fn put_in_force(filter: &mut dyn TableSink, image: &Image) -> Result<(), NotInFo
 }
 
 /// Length of the leases that `me` asks for.
-fn asked(restarts: &Restarts, me: NodeId, timing: Timing) -> Span {
+fn requested_lease(restarts: &Restarts, me: NodeId, timing: Timing) -> Span {
     restart::allowed(restarts, me).unwrap_or_default().max(timing.lease)
 }

@@ -1,4 +1,4 @@
-//! The real-time thread over loopback, as another node meets it.
+//! Tests the lease thread over loopback, from the position of a peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
@@ -17,9 +17,9 @@ const ELECTOR: NodeId = NodeId(1);
 const HOLDER: NodeId = NodeId(2);
 const CLUSTER: ClusterId = ClusterId([0xfa; 16]);
 const KEY: [u8; 32] = [7; 32];
-/// Nobody else listens there.
+/// An address that no other test uses.
 const AT: (Ipv4Addr, u16) = (Ipv4Addr::new(127, 71, 0, 1), 7601);
-/// Nothing here takes longer, unless it never comes.
+/// Only a hanging test reaches this timeout.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 struct Peer {
@@ -36,15 +36,15 @@ impl Peer {
         Self { socket, sealer: Sealer::new(CLUSTER, KEY), seq: Seq(0) }
     }
 
-    fn say(&self, message: &LeaseMessage) {
+    fn send(&self, message: &LeaseMessage) {
         self.socket.send(&self.sealer.seal(message)).expect("somebody listens");
     }
 
-    /// Asks for a lease, and then whether datagrams arrive: what is answered before that is the grant.
+    /// Sends a renewal and then a probe. A grant, if there is one, arrives before the echo.
     fn ask(&mut self) -> Option<Grant> {
         self.seq = Seq(self.seq.0 + 1);
         let timing = Timing::of(Profile::Standard);
-        self.say(&LeaseMessage::Renewal(
+        self.send(&LeaseMessage::Renewal(
             Renewal {
                 generation: Generation::default(),
                 node: HOLDER,
@@ -56,7 +56,7 @@ impl Peer {
             },
             RenewalExtras::default(),
         ));
-        self.say(&LeaseMessage::Call([3; 16]));
+        self.send(&LeaseMessage::Call([3; 16]));
         let mut granted = None;
         loop {
             let mut buffer = [0; 512];
@@ -86,7 +86,7 @@ fn an_elector_grants_nothing_before_others_count_on_its_store() {
         bound: timing.lease,
         restarts: Restarts::new(),
     })));
-    // It returns when the order before it is carried out.
+    // Orders run in sequence, so this waits for `Begin`.
     lease.install(AppliedFences::default());
     let mut peer = Peer::new();
     assert_eq!(peer.ask(), None, "its store may have forgotten whom it must not grant any");

@@ -1,4 +1,4 @@
-//! How often something took how long: counts by bounds, as Prometheus wants them.
+//! Histograms of durations, for Prometheus.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 pub struct Histogram {
     /// Upper bounds in seconds, ascending.
     pub bounds: &'static [f64],
-    /// How many were at most as long as the bound of the same place, and longer than the one before.
+    /// Samples per bucket, not cumulative: `counts[i]` covers `(bounds[i - 1], bounds[i]]`.
     pub counts: Vec<u64>,
     /// How many were longer than the last bound.
     pub beyond: u64,
@@ -17,29 +17,29 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Nothing yet.
+    /// Creates an empty histogram.
     #[must_use]
     pub fn new(bounds: &'static [f64]) -> Self {
         Self { bounds, counts: vec![0; bounds.len()], beyond: 0, sum: 0.0 }
     }
 
-    /// One more.
+    /// Records a sample.
     pub fn add(&mut self, took: Duration) {
         let seconds = took.as_secs_f64();
-        match place(self.bounds, seconds) {
+        match bucket_index(self.bounds, seconds) {
             Some(at) => self.counts[at] += 1,
             None => self.beyond += 1,
         }
         self.sum += seconds;
     }
 
-    /// How many there were.
+    /// The number of samples.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.iter().sum::<u64>() + self.beyond
     }
 
-    /// Counts with their bounds; the last one has none.
+    /// Each bucket's upper bound and count. The last bound is infinite.
     #[must_use]
     pub fn buckets(&self) -> Vec<(f64, u64)> {
         let bounded = self.bounds.iter().copied().zip(self.counts.iter().copied());
@@ -47,11 +47,11 @@ impl Histogram {
     }
 }
 
-fn place(bounds: &[f64], seconds: f64) -> Option<usize> {
+fn bucket_index(bounds: &[f64], seconds: f64) -> Option<usize> {
     bounds.iter().position(|bound| seconds <= *bound)
 }
 
-/// A histogram that one thread writes without ever waiting, and others read; what they see may be one entry apart.
+/// A histogram that one thread writes without blocking. Readers may see counts and a sum that differ by one sample.
 #[derive(Debug)]
 pub struct SharedHistogram<const N: usize> {
     bounds: &'static [f64; N],
@@ -61,7 +61,7 @@ pub struct SharedHistogram<const N: usize> {
 }
 
 impl<const N: usize> SharedHistogram<N> {
-    /// Nothing yet.
+    /// Creates an empty histogram.
     #[must_use]
     pub fn new(bounds: &'static [f64; N]) -> Self {
         Self {
@@ -72,15 +72,15 @@ impl<const N: usize> SharedHistogram<N> {
         }
     }
 
-    /// One more: two additions.
+    /// Records a sample with two atomic additions.
     pub fn add(&self, took: Duration) {
-        let count = place(self.bounds, took.as_secs_f64()).map_or(&self.beyond, |at| &self.counts[at]);
+        let count = bucket_index(self.bounds, took.as_secs_f64()).map_or(&self.beyond, |at| &self.counts[at]);
         count.fetch_add(1, Ordering::Relaxed);
         let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         self.sum_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
-    /// As it is now.
+    /// Copies the current values.
     #[must_use]
     pub fn read(&self) -> Histogram {
         Histogram {

@@ -1,6 +1,6 @@
-//! The event journal: what happened, when by this node's clock, and what caused it. Kept in memory for
-//! `events`, appended to `events.jsonl`, which is bounded by rotation, and told to the system's journal. A thread of its
-//! own writes, so that nobody who notes an event waits for a disk.
+//! The event journal: what happened, when by this node's clock, and what caused it. Events are kept in memory for
+//! `events`, appended to the rotated file `events.jsonl`, and sent to journald. A dedicated thread writes them, so
+//! recording an event never waits for the disk.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -22,7 +22,8 @@ use crate::journald::Journald;
 pub const KEPT: usize = 2000;
 /// Bytes after which the file is rotated; one older file is kept.
 const FILE_MAX: u64 = 8 << 20;
-/// Events that may wait for the disk: one that stalls for seconds in the worst incident. Later ones stay in memory only.
+/// Capacity of the write queue: enough for a disk that stalls for seconds in the worst incident. Further events stay in
+/// memory only.
 const WAITING_MAX: usize = 1024;
 /// Events a slow follower may lag behind before it is told that it missed some.
 const FOLLOW_LAG: usize = 512;
@@ -32,9 +33,9 @@ const FOLLOW_LAG: usize = 512;
 pub struct Record {
     /// Unique in the cluster: node and counter, or the log entry.
     pub id: String,
-    /// Wall clock of this node, for people; nothing is decided by it.
+    /// This node's wall clock, for display only.
     pub time_unix_ms: u64,
-    /// The node that says so.
+    /// The node that recorded the event.
     pub node: u64,
     /// Stable code.
     pub kind: String,
@@ -51,13 +52,15 @@ pub struct Record {
     /// Nodes and modules that it concerns besides `resource`, by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also: Vec<String>,
-    /// This node found out afterwards. The time is when it was; of what comes from the log by the clock of the leader then.
+    /// This node learned of the event later. The time is when it happened; for log events, by the clock of the leader
+    /// at that time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub late: bool,
 }
 
 impl Record {
-    /// Whether both tell of the same event of the log. Another cluster has entries with the same index.
+    /// Whether both describe the same log event. The index is not enough, because another cluster uses the same
+    /// indexes.
     fn is_same(&self, other: &Self) -> bool {
         self.index == other.index && self.id == other.id && self.text == other.text
     }
@@ -94,11 +97,11 @@ pub struct Journal {
 struct Shared {
     inner: Mutex<Inner>,
     follow: broadcast::Sender<Record>,
-    // Declared before the thread: it ends when nobody can send any more.
+    // Must be dropped before `writer` is joined, because the thread runs until the channel closes.
     disk: Option<SyncSender<ToDisk>>,
     writer: Option<JoinHandle<()>>,
-    /// The system's journal is told: the standard error need not say it there again.
-    told: bool,
+    /// Events go to journald directly. Logging them to standard error would duplicate them.
+    has_journald: bool,
 }
 
 struct Inner {
@@ -107,21 +110,21 @@ struct Inner {
     run: u64,
 }
 
-/// Whether the disk has room for what the cluster can do without.
+/// Whether the disk has room for nonessential data.
 type HasRoom = Box<dyn Fn() -> bool + Send>;
 
-/// What the thread is told.
+/// A message to the writer thread.
 enum ToDisk {
     Write(Record),
-    /// From now on write only while this says that there is room.
-    Heed(HasRoom),
+    /// From now on, write the file only while this returns `true`.
+    SetSpaceCheck(HasRoom),
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
         drop(self.disk.take());
         if let Some(writer) = self.writer.take() {
-            // A panic there has been reported by it.
+            // If the thread panicked, the panic has already been reported.
             let _ = writer.join();
         }
     }
@@ -134,10 +137,10 @@ impl Journal {
         Self::open_to(dir, name, Journald::of_system())
     }
 
-    /// The same, also to `journald`.
+    /// Like [`Journal::open`], with an explicit connection to journald.
     #[must_use]
     pub(crate) fn open_to(dir: &Path, name: &str, journald: Option<Journald>) -> Self {
-        let told = journald.is_some();
+        let has_journald = journald.is_some();
         let path = dir.join("events.jsonl");
         let inner = Inner { records: read_back(&path), counter: 0, run: now_ms() };
         let (disk, orders) = sync_channel(WAITING_MAX);
@@ -145,7 +148,7 @@ impl Journal {
         let writer = std::thread::Builder::new().name("farm-journal".into()).spawn(move || file.run(&orders));
         let writer = writer.map_err(|error| tracing::warn!(%error, "events are kept in memory only")).ok();
         let follow = broadcast::channel(FOLLOW_LAG).0;
-        let shared = Shared { inner: Mutex::new(inner), follow, disk: Some(disk), writer, told };
+        let shared = Shared { inner: Mutex::new(inner), follow, disk: Some(disk), writer, has_journald };
         Self { shared: Arc::new(shared), node: NodeId(0), name: name.into() }
     }
 
@@ -157,11 +160,11 @@ impl Journal {
 
     /// Writes the file only while `has_room`: otherwise the disk is needed for the log.
     pub fn write_only_while(&self, has_room: impl Fn() -> bool + Send + 'static) {
-        self.tell(ToDisk::Heed(Box::new(has_room)));
+        self.enqueue(ToDisk::SetSpaceCheck(Box::new(has_room)));
     }
 
-    fn tell(&self, order: ToDisk) {
-        // Full or ended: the journal in memory goes on.
+    fn enqueue(&self, order: ToDisk) {
+        // If the queue is full or closed, events are still kept in memory.
         let _ = self.shared.disk.as_ref().is_some_and(|disk| disk.try_send(order).is_ok());
     }
 
@@ -183,7 +186,7 @@ impl Journal {
         })
     }
 
-    /// The same, of what may have happened before it is noted; the record gets its id here.
+    /// Records an event with the caller's timestamp, which may be in the past. Assigns and returns its id.
     pub fn add(&self, record: Record) -> String {
         let id = {
             let mut inner = self.lock();
@@ -194,16 +197,16 @@ impl Journal {
         id
     }
 
-    /// Adds a record; not a second time what a daemon learns again from its log after a restart.
+    /// Adds a record. Skips duplicates that come from replaying the log after a restart.
     pub fn put(&self, record: Record) {
         if record.late && self.lock().records.iter().any(|known| known.is_same(&record)) {
             return;
         }
-        if !self.shared.told {
+        if !self.shared.has_journald {
             let Record { kind, resource, cause, text, .. } = &record;
             tracing::info!(%kind, %resource, %cause, "{text}");
         }
-        self.tell(ToDisk::Write(record.clone()));
+        self.enqueue(ToDisk::Write(record.clone()));
         let mut inner = self.lock();
         if inner.records.len() == KEPT {
             inner.records.pop_front();
@@ -213,7 +216,7 @@ impl Journal {
         let _ = self.shared.follow.send(record);
     }
 
-    /// The last `n` records, oldest first, and what follows them.
+    /// The last `n` records, oldest first, and a subscription to later ones.
     pub fn tail(&self, n: usize) -> (Vec<Record>, broadcast::Receiver<Record>) {
         let inner = self.lock();
         let skip = inner.records.len().saturating_sub(n);
@@ -246,7 +249,7 @@ impl JournalFile {
                         self.write(&record);
                     }
                 }
-                ToDisk::Heed(has_room) => self.has_room = Some(has_room),
+                ToDisk::SetSpaceCheck(has_room) => self.has_room = Some(has_room),
             }
         }
     }
@@ -262,20 +265,20 @@ impl JournalFile {
         match written {
             Some(Ok(meta)) if meta.len() > FILE_MAX => self.rotate(),
             Some(Ok(_)) | None => {}
-            // The journal in memory goes on.
+            // Events are still kept in memory.
             Some(Err(_)) => self.file = None,
         }
     }
 
     fn rotate(&mut self) {
-        // If the rename fails the file only grows on.
+        // If the rename fails, the file keeps growing.
         if std::fs::rename(&self.path, self.path.with_extension("1.jsonl")).is_ok() {
             self.file = append_to(&self.path);
         }
     }
 }
 
-/// The file, at the start of a line: the last run may have died within one.
+/// Opens the file for appending and starts a new line, because the previous run may have died in the middle of one.
 fn append_to(path: &Path) -> Option<File> {
     let mut file = OpenOptions::new().create(true).append(true).open(path).ok()?;
     let torn = file.metadata().is_ok_and(|m| m.len() > 0);
@@ -291,7 +294,7 @@ fn read_back(path: &Path) -> VecDeque<Record> {
     records
 }
 
-/// Wall clock in milliseconds since 1970, for people.
+/// Wall clock in milliseconds since 1970, for display.
 #[must_use]
 pub fn now_ms() -> u64 {
     SystemTime::now()
@@ -319,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_log_tells_again_after_a_restart_is_noted_once() {
+    fn replayed_events_are_recorded_once() {
         let dir = tempfile::tempdir().expect("tempdir");
         let moved = Record { id: "log-7.0".into(), index: 7, text: "moved".into(), ..Record::default() };
         Journal::open(dir.path(), "node1").put(Record { time_unix_ms: 10, ..moved.clone() });

@@ -1,7 +1,7 @@
-//! Events for the system's journal, with fields that `journalctl` finds them by.
+//! Sends events to journald, with fields that `journalctl` can filter by.
 //!
-//! The protocol is a datagram of `NAME=value` lines to a socket (systemd.io/JOURNAL_NATIVE_PROTOCOL), so that no crate
-//! is needed. Nobody waits for journald: what it does not take at once is counted, and the next event says how many.
+//! The protocol is a datagram of `NAME=value` lines (systemd.io/JOURNAL_NATIVE_PROTOCOL), so no crate is needed.
+//! Sending never blocks: dropped events are counted, and the next event reports their number.
 
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,10 @@ use crate::journal::Record;
 
 /// Where journald listens.
 const SOCKET: &str = "/run/systemd/journal/socket";
-/// Longest value: what is longer would not fit a datagram with others.
+/// Values are truncated to this length, so that all fields fit in one datagram.
 const VALUE_MAX: usize = 8 << 10;
 
-/// The way to journald.
+/// A connection to journald.
 #[derive(Debug)]
 pub struct Journald {
     socket: UnixDatagram,
@@ -24,14 +24,15 @@ pub struct Journald {
 }
 
 impl Journald {
-    /// Where systemd runs this daemon and the standard error goes to the journal already; there it need not say events.
+    /// Connects to journald if systemd sends this daemon's standard error there. Events then need not be logged as
+    /// well.
     #[must_use]
     pub fn of_system() -> Option<Self> {
         std::env::var_os("JOURNAL_STREAM")?;
         Self::at(Path::new(SOCKET))
     }
 
-    /// To the socket at this path, if there is one.
+    /// Uses the socket at `path`, if it exists.
     #[must_use]
     pub fn at(path: &Path) -> Option<Self> {
         let socket = path.exists().then(UnixDatagram::unbound)?.ok()?;
@@ -42,7 +43,7 @@ impl Journald {
     /// Sends an event, if journald takes it at once.
     pub fn send(&mut self, record: &Record) {
         let datagram = datagram(record, self.lost);
-        // Addressed anew each time: journald may have been restarted.
+        // Send by path each time, because journald may have been restarted.
         match self.socket.send_to(&datagram, &self.at) {
             Ok(_) => self.lost = 0,
             Err(_) => self.lost += 1,
@@ -65,12 +66,12 @@ fn datagram(record: &Record, lost: u64) -> Vec<u8> {
         ("FARM_CAUSE", record.cause.clone()),
         ("FARM_LOST", number(lost)),
     ];
-    let line = |(name, value): &(&str, String)| format!("{name}={}\n", in_a_line(value)).into_bytes();
+    let line = |(name, value): &(&str, String)| format!("{name}={}\n", single_line(value)).into_bytes();
     fields.iter().filter(|(_, value)| !value.is_empty()).flat_map(line).collect()
 }
 
-/// A line feed would begin another field.
-fn in_a_line(value: &str) -> String {
+/// Truncates `value` and replaces control characters, because a line feed would start another field.
+fn single_line(value: &str) -> String {
     let mut line: String = value.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     line.truncate(line.floor_char_boundary(VALUE_MAX));
     line
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_journald_that_reads_nothing_delays_nobody_and_is_told_how_much_it_missed() {
+    fn a_stalled_journald_does_not_block_and_drops_are_reported() {
         let dir = tempfile::tempdir().expect("tempdir");
         let at = dir.path().join("socket");
         assert!(Journald::at(&at).is_none(), "nobody listens");

@@ -1,5 +1,4 @@
-//! What a node tells of itself: the [`journal`] of events, which also reaches the system's journal, and [`histogram`]s of how
-//! long things take.
+//! A node's telemetry: the [`journal`] of events, which also go to journald, and [`histogram`]s of durations.
 #![forbid(unsafe_code)]
 
 pub mod histogram;

@@ -1,4 +1,4 @@
-//! A store that is a copy, or has gone back in time: it is recognised before it votes, and no leader falls over it.
+//! A copied or reverted store is detected before it votes, and does not crash the leader.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Stops a follower, keeps its store, and lets the group go on with it; the follower is stopped again.
+/// Backs up a follower's store, commits another entry with that follower, and stops it.
 async fn with_an_old_copy(group: &mut Group) -> (NodeId, tempfile::TempDir) {
     let leader = group.leader().await;
     let follower = group.others(leader)[0];
@@ -29,7 +29,7 @@ async fn with_an_old_copy(group: &mut Group) -> (NodeId, tempfile::TempDir) {
     let kept = tempfile::tempdir().expect("a scratch directory");
     copy(group.at(follower).dir(), kept.path());
     group.at_mut(follower).start().await;
-    // Who has never heard of the original cannot tell a copy from it.
+    // A node can detect the copy only if it has seen the original.
     for other in group.others(follower) {
         let gate = group.at(follower).handle().gate().clone();
         let mut link = Link::new(gate, Some(other), group.at(other).endpoint());
@@ -59,7 +59,7 @@ async fn a_store_from_a_backup_is_refused_and_says_so() {
     let told = tokio::time::timeout(PATIENCE, trouble.wait_for(Option::is_some)).await;
     let told = told.expect("it is told").expect("it runs").clone();
     assert_eq!(told, Some(Denied::Copied { node }));
-    // The others go on.
+    // The other nodes keep working.
     let leader = group.leader().await;
     assert_ne!(leader, node);
     group.do_at(leader, weight(8)).await;
@@ -82,9 +82,9 @@ async fn the_original_is_told_from_its_copy_after_a_restart_of_the_others() {
     group.at_mut(node).stop().await;
 }
 
-/// As when a virtual machine is reverted while it runs, and nobody had heard what its store held.
+/// Simulates a running virtual machine that is reverted before any peer knew the extent of its store.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_went_back_ends_no_leader_and_is_told() {
+async fn a_reverted_log_is_rejected_without_crashing_the_leader() {
     let mut group = Group::of(3).await;
     let (node, kept) = with_an_old_copy(&mut group).await;
     put_back(&group, node, kept.path());
@@ -99,7 +99,7 @@ async fn a_log_that_went_back_ends_no_leader_and_is_told() {
     let mut trouble = group.at(node).handle().gate().trouble();
     let told = tokio::time::timeout(PATIENCE, trouble.wait_for(Option::is_some)).await;
     assert_eq!(*told.expect("the leader sees it").expect("it runs"), Some(Denied::Copied { node }));
-    // A leader that fell over it would end the test: see `fatal` of the group.
+    // A crash of the leader would fail the test through the group's `fatal` hook.
     let decided = group.do_at(leader, weight(9)).await;
     assert_eq!(weight_in(&*group.at(leader).applied(decided.entry).await), 9);
     group.at_mut(node).stop().await;

@@ -9,7 +9,7 @@ use farm_core::id::{ClusterId, Generation, Leadership, NodeId};
 use farm_proto::v1;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use raft_support::{CLUSTER, Group, LEVEL, Notes, PATIENCE, PROOF, Told, weight, weight_in};
+use raft_support::{CLUSTER, Group, LEVEL, Notes, Notification, PATIENCE, PROOF, weight, weight_in};
 
 use crate::raft_support;
 
@@ -17,7 +17,7 @@ use crate::raft_support;
 async fn three_members_elect_apply_and_agree() {
     let group = Group::of(3).await;
     let leader = group.leader().await;
-    // Its followers may still be applying how the group came about.
+    // The followers may still be applying the entries that formed the group.
     let before = group.do_at(leader, weight(1)).await;
     group.agree(before.entry).await;
     let mut events = group.at(group.others(leader)[0]).handle().events();
@@ -116,7 +116,7 @@ async fn everything_comes_back_from_disk() {
     for member in group.members.values_mut() {
         member.start().await;
     }
-    // Known before anybody leads: the state, from snapshot and committed log, and the generation.
+    // The generation and the state (from the snapshot and the committed log) are known before any election.
     for member in group.members.values() {
         assert_eq!(member.handle().state().borrow().state, before.state);
         assert_eq!(member.handle().gate().generation(), generation);
@@ -133,11 +133,11 @@ async fn a_restart_tells_the_watch_what_is_in_the_log_before_anything_else() {
     let applied = group.do_at(me, weight(5)).await;
     group.at_mut(me).stop().await;
     group.at_mut(me).start().await;
-    // Not awaited: it was told before the start returned.
-    assert!(group.at(me).notes.now().contains(&Told::Appended(applied.entry)));
+    // No wait is needed, because the watch is notified before `start` returns.
+    assert!(group.at(me).notes.now().contains(&Notification::Appended(applied.entry)));
 }
 
-/// More commands than are kept behind a snapshot: who comes now must be given the snapshot.
+/// Commits more entries than compaction retains, so that a new node needs the snapshot.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_learner_gets_a_snapshot() {
     let mut group = Group::found().await;
@@ -150,10 +150,10 @@ async fn a_late_learner_gets_a_snapshot() {
     let last = group.do_at(leader, weight(1)).await;
     assert_eq!(weight_in(&*group.agree(last.entry).await), 1);
     let told = group.at(late).notes.now();
-    let Some(Told::Installed(at)) = told.first() else {
+    let Some(Notification::Installed(at)) = told.first() else {
         panic!("the log came instead of a snapshot: {:?}", told.first())
     };
-    let appended = |t: &Told| if let Told::Appended(e) = t { Some(e.index) } else { None };
+    let appended = |t: &Notification| if let Notification::Appended(e) = t { Some(e.index) } else { None };
     assert!(
         told.iter().filter_map(appended).all(|index| index > *at),
         "entries that the snapshot holds were sent"
@@ -179,7 +179,7 @@ async fn voters_come_and_go_one_at_a_time() {
     let three = BTreeSet::from([leader, stays, newcomer]);
     handle.set_voters(three.clone()).await.expect("promoted");
     group.at(newcomer).sees("three voters", |r| r.voters == three).await;
-    // With the newcomer's vote, and without that of a dead one, commands go on.
+    // The new voter preserves the quorum when an old one dies.
     group.at_mut(stays).stop().await;
     let leader = group.leader().await;
     let applied = group.do_at(leader, weight(6)).await;
@@ -203,7 +203,7 @@ async fn wrong_changes_of_the_group_are_refused() {
     let not_here = group.at(follower).handle().remove(leader).await;
     assert!(matches!(not_here, Err(MembersError::NotLeader { .. })), "{not_here:?}");
 
-    // A learner that nobody can reach never catches up, and may not vote.
+    // An unreachable learner never catches up, and must not vote.
     let silent = NodeId(5_000);
     handle.add_learner(silent, socketless).await.expect("a learner");
     let voters: BTreeSet<NodeId> = handle.role().borrow().voters.clone();
@@ -212,8 +212,8 @@ async fn wrong_changes_of_the_group_are_refused() {
     group.at_mut(follower).stop().await;
 }
 
-/// Proposes without waiting for results, until the leader refuses because nobody answers it any more. What it appended
-/// last, an election timeout after the others fell silent, is nowhere else.
+/// Proposes without waiting for results, until the leader refuses for lack of a quorum. Its last entry, appended an
+/// election timeout after the followers stopped, is on no other node.
 async fn propose_until_refused(handle: Handle, notes: Arc<Notes>) {
     let mut results = FuturesUnordered::new();
     let mut told = notes.follow();
@@ -227,7 +227,7 @@ async fn propose_until_refused(handle: Handle, notes: Arc<Notes>) {
     }
 }
 
-/// An entry that only a dead leader has is told to its watch, and taken back when the others have decided otherwise.
+/// The watch sees an entry that only the old leader has, and then its truncation by the new leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_truncation_reaches_the_watch() {
     let mut group = Group::of(3).await;
@@ -240,7 +240,7 @@ async fn a_truncation_reaches_the_watch() {
         group.at_mut(id).stop().await;
     }
     lonely.await.expect("no panic");
-    let Some(Told::Appended(orphan)) = group.at(old).notes.now().pop() else {
+    let Some(Notification::Appended(orphan)) = group.at(old).notes.now().pop() else {
         panic!("nothing was appended")
     };
     group.at_mut(old).stop().await;
@@ -252,9 +252,14 @@ async fn a_truncation_reaches_the_watch() {
     let decided = group.do_at(new, weight(2)).await;
 
     group.at_mut(old).start().await;
-    assert!(group.at(old).notes.now().contains(&Told::Appended(orphan)), "the recovered entry was not told");
-    let told = group.at(old).notes.until(|told| told.iter().any(|t| matches!(t, Told::Truncated(_)))).await;
-    let cut = told.iter().find_map(|t| if let Told::Truncated(after) = t { Some(*after) } else { None });
+    assert!(
+        group.at(old).notes.now().contains(&Notification::Appended(orphan)),
+        "the recovered entry was not told"
+    );
+    let told =
+        group.at(old).notes.until(|told| told.iter().any(|t| matches!(t, Notification::Truncated(_)))).await;
+    let cut =
+        told.iter().find_map(|t| if let Notification::Truncated(after) = t { Some(*after) } else { None });
     assert!(
         cut.flatten().is_some_and(|after| after < orphan.index && after >= last.entry.index),
         "cut at {cut:?}"
@@ -298,8 +303,8 @@ async fn strangers_are_refused_with_a_reason() {
     call(gate(CLUSTER, PROOF, ours), founder.endpoint()).await.expect("a member is let in");
 }
 
-/// A node that leaves and joins again is another one at the same address: what was meant for the former one would tell
-/// the leader that its log has gone back in time.
+/// A node that rejoins has a new id at the same address. If it answered for its old id, the leader would conclude that
+/// its log was reverted.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_meant_for_another_node_is_refused() {
     let group = Group::found().await;

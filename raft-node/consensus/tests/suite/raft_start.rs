@@ -10,7 +10,7 @@ use raft_support::{CLUSTER, Group, LEVEL, Notes, PROOF};
 use crate::raft_support;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_is_not_taken_up_as_somebody_else() {
+async fn a_store_cannot_start_under_another_identity() {
     let mut group = Group::found().await;
     let me = NodeId(1);
     group.at_mut(me).stop().await;

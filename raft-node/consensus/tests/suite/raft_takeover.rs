@@ -1,5 +1,4 @@
-//! Going on without the other of two voters: nothing that was acknowledged is lost, and nothing of the other's counts
-//! any more.
+//! Takeover by one of two voters: no acknowledged entry is lost, and the overruled peer is refused.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +24,7 @@ async fn pair() -> (Group, NodeId, NodeId) {
     (group, leader, other)
 }
 
-/// Makes the other one of a pair an elector, in the three steps.
+/// Makes the follower an elector too: joint, seal, final.
 async fn both_grant(group: &Group, leader: NodeId) {
     let all: Vec<NodeId> = group.members.keys().copied().collect();
     let at = |base: Epoch, body: Body| farm_core::command::Command { base: Some(base), ..command(body) };
@@ -48,15 +47,15 @@ fn command(body: Body) -> farm_core::command::Command {
 async fn takes_over(group: &Group, survivor: NodeId, gone: NodeId) {
     let (handle, decision) = (group.at(survivor).handle(), without(survivor, gone, 2));
     handle.record(&decision).await.expect("durable");
-    // One that leads makes way first: only in a later term does it lead alone.
+    // A leader steps down first, so it leads alone only in a later term.
     let before = handle.role().borrow().term;
     handle.act(decision).await.expect("it runs");
-    let anew = |r: &Role| r.leadership.is_some_and(|l| l.leader == survivor && l.term > before);
-    group.at(survivor).sees("itself leading anew", anew).await;
+    let reelected = |r: &Role| r.leadership.is_some_and(|l| l.leader == survivor && l.term > before);
+    group.at(survivor).sees("itself leading anew", reelected).await;
     leads_alone(group, survivor, gone).await;
 }
 
-/// It leads, says so in the log, and lets the other one vote no more.
+/// Waits until `survivor` leads, commits the takeover, and removes the peer from the voters.
 async fn leads_alone(group: &Group, survivor: NodeId, gone: NodeId) {
     let (handle, member) = (group.at(survivor).handle(), group.at(survivor));
     member.sees("itself leading", |r| r.leader == Some(survivor)).await;
@@ -81,7 +80,7 @@ async fn a_follower_goes_on_without_its_leader_and_keeps_what_was_acknowledged()
     takes_over(&group, survivor, leader).await;
     assert_eq!(weight_in(&*group.at(survivor).applied(acknowledged.entry).await), 7);
     let more = group.do_at(survivor, weight(8)).await;
-    // It goes on as it was.
+    // The takeover survives a restart.
     group.at_mut(survivor).stop().await;
     group.at_mut(survivor).start().await;
     assert_eq!(weight_in(&*group.at(survivor).applied(more.entry).await), 8);
@@ -98,7 +97,7 @@ async fn a_leader_goes_on_without_its_follower_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_dies_between_the_record_and_the_first_step_goes_on_from_the_record() {
+async fn a_recorded_takeover_resumes_after_a_crash() {
     let (mut group, leader, survivor) = pair().await;
     group.at_mut(leader).stop().await;
     group.at(survivor).handle().record(&without(survivor, leader, 2)).await.expect("durable");
@@ -109,7 +108,7 @@ async fn who_dies_between_the_record_and_the_first_step_goes_on_from_the_record(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_only_followed_goes_on_alone_when_people_say_so() {
+async fn an_operator_can_make_a_learner_continue_alone() {
     let (mut group, leader, other) = pair().await;
     let follower = group.join().await;
     let kept = group.do_at(leader, weight(7)).await;
@@ -132,7 +131,7 @@ async fn who_only_followed_goes_on_alone_when_people_say_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_taken_back_is_forgotten() {
+async fn a_withdrawn_takeover_has_no_effect() {
     let (mut group, leader, survivor) = pair().await;
     let handle = group.at(survivor).handle();
     let before = handle.gate().generation();
@@ -141,13 +140,13 @@ async fn what_was_taken_back_is_forgotten() {
     group.at_mut(survivor).stop().await;
     group.at_mut(survivor).start().await;
     assert_eq!(group.at(survivor).handle().gate().generation(), before);
-    // They are two as they were.
+    // The pair works as before.
     let written = group.decide(weight(9)).await;
     assert_eq!(weight_in(&*group.agree(written.entry).await), 9);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_was_overruled_is_told_and_gets_nothing_into_the_log() {
+async fn an_overruled_node_is_notified_and_cannot_lead() {
     let (mut group, leader, survivor) = pair().await;
     let before = group.at(leader).handle().gate().generation();
     group.at_mut(leader).stop().await;
@@ -165,7 +164,7 @@ async fn who_was_overruled_is_told_and_gets_nothing_into_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_that_is_hushed_confirms_nothing() {
+async fn a_muted_follower_acknowledges_nothing() {
     let (group, leader, other) = pair().await;
     let before = group.do_at(leader, weight(7)).await;
     group.agree(before.entry).await;
@@ -178,7 +177,7 @@ async fn a_follower_that_is_hushed_confirms_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_one_of_exactly_two_may() {
+async fn a_takeover_needs_exactly_two_voters_and_electors() {
     let (mut group, leader, other) = pair().await;
     let eligible = async |group: &Group| group.at(other).handle().eligible(leader).await;
     assert_eq!(eligible(&group).await, Err(Ineligible::Electors), "the founder alone grants");

@@ -28,18 +28,18 @@ use tonic::Status;
 pub const CLUSTER: ClusterId = ClusterId([0xfa; 16]);
 pub const PROOF: &str = "the proof of this test";
 pub const LEVEL: FeatureLevel = FeatureLevel(1);
-/// Nothing here takes longer, unless it never comes: twenty failovers on a machine that does something else besides.
+/// Only a hanging test reaches this timeout. It allows for twenty failovers on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What the log watch was told, in order.
+/// A notification of the log watch.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum Notification {
     Appended(EntryId),
     Truncated(Option<u64>),
     Installed(u64),
 }
 
-pub struct Notes(watch::Sender<Vec<Told>>);
+pub struct Notes(watch::Sender<Vec<Notification>>);
 
 impl Default for Notes {
     fn default() -> Self {
@@ -48,46 +48,46 @@ impl Default for Notes {
 }
 
 impl Notes {
-    /// Waits until `seen` holds of everything told so far.
-    pub async fn until(&self, seen: impl FnMut(&Vec<Told>) -> bool) -> Vec<Told> {
+    /// Waits until the notifications so far satisfy `seen`.
+    pub async fn until(&self, seen: impl FnMut(&Vec<Notification>) -> bool) -> Vec<Notification> {
         let mut told = self.0.subscribe();
         let found = tokio::time::timeout(PATIENCE, told.wait_for(seen)).await;
         found.expect("told in time").expect("the sender is self").clone()
     }
 
-    /// Everything told from now on, too.
-    pub fn follow(&self) -> watch::Receiver<Vec<Told>> {
+    /// Subscribes to the notifications.
+    pub fn follow(&self) -> watch::Receiver<Vec<Notification>> {
         self.0.subscribe()
     }
 
-    pub fn now(&self) -> Vec<Told> {
+    pub fn now(&self) -> Vec<Notification> {
         self.0.borrow().clone()
     }
 
-    fn add(&self, told: Told) {
+    fn add(&self, told: Notification) {
         self.0.send_modify(|all| all.push(told));
     }
 }
 
 impl LogWatch for Notes {
     fn appended(&self, entry: EntryId, _: &Command) {
-        self.add(Told::Appended(entry));
+        self.add(Notification::Appended(entry));
     }
 
     fn truncated(&self, after: Option<u64>) {
-        self.add(Told::Truncated(after));
+        self.add(Notification::Truncated(after));
     }
 
     fn installed(&self, snapshot: &Snapshot) {
-        self.add(Told::Installed(snapshot.last_applied.index));
+        self.add(Notification::Installed(snapshot.last_applied.index));
     }
 }
 
-/// Answers `Join`, and nothing else, so that a test can tell who came through.
-struct Doorman;
+/// Answers `Join`, so that a test can check which callers pass the gate.
+struct JoinHandler;
 
 #[tonic::async_trait]
-impl PeerHandler for Doorman {
+impl PeerHandler for JoinHandler {
     async fn propose(&self, _: Caller, _: v1::ProposeRequest) -> Result<v1::ProposeResponse, Status> {
         Err(Status::unimplemented("propose"))
     }
@@ -190,7 +190,7 @@ impl Member {
             fatal: Arc::new(|reason| panic!("a member ended: {reason}")),
         };
         let handle = Handle::start(options).await.expect("it starts");
-        handle.serve(vec![listener], Arc::new(Doorman)).await.expect("it listens");
+        handle.serve(vec![listener], Arc::new(JoinHandler)).await.expect("it listens");
         self.handle = Some(handle);
     }
 
@@ -304,8 +304,8 @@ impl Group {
         self.members.keys().copied().filter(|n| *n != id).collect()
     }
 
-    /// Waits until a running member says that it leads. What the others say may be from before it was stopped, and one that
-    /// they refuse hears of no leader.
+    /// Waits until a running member reports itself as leader. Followers may still name a stopped leader, and a refused
+    /// member knows none.
     pub async fn leader(&self) -> NodeId {
         let running = self.members.values().filter(|m| m.runs());
         let leads = running.map(|m| m.sees("itself leading", move |r| r.leader == Some(m.id)));
@@ -319,8 +319,8 @@ impl Group {
         changed(self.at(id).handle().propose(command).await)
     }
 
-    /// As [`Group::do_at`], by way of whoever leads. One that has not heard of a majority for a while refuses until it does,
-    /// or until another one leads. Where the lead is lost with the command under way, that may be applied twice.
+    /// Like [`Group::do_at`], with retries on the current leader, because a leader refuses commands while it lacks a
+    /// quorum. The command may be applied twice if the leader changes.
     pub async fn decide(&self, body: Body) -> Applied {
         let decided = async {
             loop {
@@ -334,7 +334,8 @@ impl Group {
         tokio::time::timeout(PATIENCE, decided).await.expect("they go on")
     }
 
-    /// All running members have applied `entry`, and then say the same of the cluster. Gives what they say.
+    /// Waits until all running members have applied `entry`, asserts that their states are equal, and returns that
+    /// state.
     pub async fn agree(&self, entry: EntryId) -> Arc<Snapshot> {
         let mut said: Vec<Arc<Snapshot>> = Vec::new();
         for member in self.members.values().filter(|m| m.runs()) {
@@ -355,7 +356,7 @@ pub fn web() -> ModuleName {
     ModuleName("web".into())
 }
 
-/// A command that leaves a trace.
+/// A command whose effect [`weight_in`] reads.
 pub fn weight(weight: u16) -> Body {
     Body::WeightSet { module: web(), node: NodeId(1), weight: Weight(weight) }
 }
@@ -364,8 +365,8 @@ pub fn weight_in(snapshot: &Snapshot) -> u16 {
     snapshot.state.modules[&web()].weights[&NodeId(1)].0
 }
 
-/// A loopback address of a member's own, by process and count, with a free port: nobody else takes that before the member
-/// does, or while it is stopped.
+/// A free port on a loopback address that is unique by process id and counter. No other test can take it before the
+/// member starts, or while it is stopped.
 fn free_address() -> SocketAddr {
     static NEXT: AtomicU8 = AtomicU8::new(1);
     let [.., high, low] = std::process::id().to_be_bytes();
