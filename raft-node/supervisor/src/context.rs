@@ -22,7 +22,7 @@ pub struct Context {
     pub settings: Settings,
 }
 
-/// What the daemon configures of this crate.
+/// The settings that the daemon passes to this crate.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The name of this node.

@@ -1,9 +1,9 @@
-//! Where a module lives on this node: its files by revision, what its scripts write, its log, what is remembered of it.
+//! The directory of a module on this node: its files by revision, the data of its scripts, its log and its saved state.
 //!
 //! ```text
-//! DATA/modules/NAME/memory.json                                 what is remembered
-//!                   token                                         shows that a script is one of the module's
-//!                   revision-17/module.toml, bin/start_both, …    what revision 17 says
+//! DATA/modules/NAME/memory.json                                   the saved state
+//!                   token                                         authenticates the module's scripts
+//!                   revision-17/module.toml, bin/start_both, …    the files of revision 17
 //!                   var/                                          for the scripts (FARM_VAR)
 //!                   log/                                          the application log
 //! ```
@@ -18,27 +18,27 @@ use farm_module::Files;
 
 use crate::Token;
 
-/// Files of a revision: readable, and executable where they were.
+/// Modes of the files of a revision. The executable bit is preserved.
 const MODE_FILE: u32 = 0o644;
 const MODE_PROGRAM: u32 = 0o755;
-/// Directories of a revision, and what leads there: applications give up their rights, and find their files all the same.
-const MODE_OPEN: u32 = 0o755;
-const MODE_PASSAGE: u32 = 0o711;
-/// What is nobody else's business.
-const MODE_CLOSED: u32 = 0o700;
+/// Modes of a revision's directories and of their parents. Applications must reach their files after they drop privileges.
+const MODE_PUBLIC: u32 = 0o755;
+const MODE_TRAVERSE: u32 = 0o711;
+/// Mode of directories that only the owner may access.
+const MODE_PRIVATE: u32 = 0o700;
 
 /// The directory of one module.
 #[derive(Clone, Debug)]
 pub struct Home(PathBuf);
 
 impl Home {
-    /// Below the daemon's `data_dir`.
+    /// The directory of module `name` below the daemon's `data_dir`.
     #[must_use]
     pub fn of(data_dir: &Path, name: &ModuleName) -> Self {
         Self(data_dir.join("modules").join(&name.0))
     }
 
-    /// What is remembered.
+    /// The file with the saved state.
     #[must_use]
     pub fn memory(&self) -> PathBuf {
         self.0.join("memory.json")
@@ -50,7 +50,7 @@ impl Home {
         self.0.join("log")
     }
 
-    /// What scripts may write.
+    /// The directory that scripts may write to.
     #[must_use]
     pub fn var(&self) -> PathBuf {
         self.0.join("var")
@@ -62,39 +62,40 @@ impl Home {
         self.0.join(format!("revision-{number}"))
     }
 
-    /// Makes the directories, with their rights.
+    /// Creates the directories and sets their permissions.
     ///
     /// # Errors
-    /// Of the file system.
+    /// If a file system operation fails.
     pub fn make(&self) -> io::Result<()> {
         let all = self.0.parent().unwrap_or(&self.0);
         fs::create_dir_all(all)?;
         if let Some(data) = all.parent() {
-            // What else is in there has rights of its own.
+            // The other files in the data directory are protected by their own permissions.
             let mode = fs::metadata(data)?.permissions().mode();
-            fs::set_permissions(data, Permissions::from_mode(mode | MODE_PASSAGE & 0o011))?;
+            fs::set_permissions(data, Permissions::from_mode(mode | MODE_TRAVERSE & 0o011))?;
         }
         for (directory, mode) in [
-            (all, MODE_PASSAGE),
-            (self.0.as_path(), MODE_PASSAGE),
-            (self.log().as_path(), MODE_CLOSED),
-            (self.var().as_path(), MODE_OPEN),
+            (all, MODE_TRAVERSE),
+            (self.0.as_path(), MODE_TRAVERSE),
+            (self.log().as_path(), MODE_PRIVATE),
+            (self.var().as_path(), MODE_PUBLIC),
         ] {
             make_directory(directory, mode)?;
         }
         Ok(())
     }
 
-    /// What shows that a script is one of the module's: the same for all runs of the daemon, since scripts outlive them.
+    /// Reads or creates the token that authenticates the module's scripts. It is stored, because scripts can outlive the
+    /// daemon.
     ///
     /// # Errors
-    /// Of the file system, or where the machine gives no random numbers.
+    /// If a file system operation fails, or no random numbers are available.
     pub fn token(&self) -> io::Result<Token> {
         let path = self.0.join("token");
         match fs::read(&path).map(Token::try_from) {
             Ok(Ok(token)) => return Ok(token),
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            // Cut short by a power cut: nobody has it.
+            // A power failure truncated the file before any script received the token.
             Ok(Err(_)) => fs::remove_file(&path)?,
             Err(_) => {}
         }
@@ -105,26 +106,26 @@ impl Home {
         Ok(token)
     }
 
-    /// Writes the files of a revision, all or none: a half written directory never has its name.
+    /// Writes the files of a revision atomically: the directory gets its final name only when it is complete.
     ///
     /// # Errors
-    /// Of the file system.
+    /// If a file system operation fails.
     pub fn write(&self, number: u64, files: &Files) -> io::Result<PathBuf> {
         let place = self.revision(number);
-        if is_as_in(&place, files) {
+        if matches_on_disk(&place, files) {
             return Ok(place);
         }
         let fresh = place.with_extension("new");
         remove_directory(&fresh)?;
-        make_directory(&fresh, MODE_OPEN)?;
+        make_directory(&fresh, MODE_PUBLIC)?;
         for (path, file) in &files.0 {
             let at = fresh.join(path);
             let above: Vec<&Path> = at.ancestors().skip(1).take_while(|above| *above != fresh).collect();
-            above.into_iter().rev().try_for_each(|directory| make_directory(directory, MODE_OPEN))?;
+            above.into_iter().rev().try_for_each(|directory| make_directory(directory, MODE_PUBLIC))?;
             let mut written = File::create(&at)?;
             written.write_all(&file.bytes)?;
             written.set_permissions(Permissions::from_mode(mode_of(file)))?;
-            // After a power cut the name may be there and the bytes not.
+            // Without this, the file could exist but be empty after a power failure.
             written.sync_all()?;
         }
         remove_directory(&place)?;
@@ -133,23 +134,23 @@ impl Home {
         Ok(place)
     }
 
-    /// Removes revisions of which nothing runs and that the cluster does not keep any more.
-    pub fn tidy(&self, keep: &[u64]) {
+    /// Removes all revisions except `keep`: the running one, and those that the cluster still stores.
+    pub fn prune_revisions(&self, keep: &[u64]) {
         let Ok(entries) = fs::read_dir(&self.0) else { return };
         let number = |name: &std::ffi::OsStr| name.to_str()?.strip_prefix("revision-")?.parse::<u64>().ok();
         for entry in entries.flatten() {
             if number(&entry.file_name()).is_some_and(|number| !keep.contains(&number)) {
-                // What stays takes room and nothing else.
+                // A failure only wastes disk space.
                 let _ = fs::remove_dir_all(entry.path());
             }
         }
     }
 
-    /// Removes everything but the log: the module is no more.
+    /// Removes everything except the log, after the module was removed.
     pub fn forget(&self) {
         let _ = fs::remove_file(self.memory());
         let _ = fs::remove_file(self.0.join("token"));
-        self.tidy(&[]);
+        self.prune_revisions(&[]);
         let _ = fs::remove_dir_all(self.var());
     }
 }
@@ -158,7 +159,7 @@ fn mode_of(file: &farm_module::File) -> u32 {
     if file.executable { MODE_PROGRAM } else { MODE_FILE }
 }
 
-/// Whatever mask the daemon has.
+/// Creates a directory with exactly `mode`, regardless of the umask.
 fn make_directory(directory: &Path, mode: u32) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     fs::set_permissions(directory, Permissions::from_mode(mode))
@@ -171,8 +172,8 @@ fn remove_directory(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether the files are there, whole: a disk may have lost some of them, a person may have changed one.
-fn is_as_in(place: &Path, files: &Files) -> bool {
+/// Whether all files are intact. The disk may have lost one, or an operator may have edited one.
+fn matches_on_disk(place: &Path, files: &Files) -> bool {
     files.0.iter().all(|(path, file)| {
         let at = place.join(path);
         let mode = fs::metadata(&at).map(|m| m.permissions().mode() & 0o777);
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_is_what_was_applied_whatever_happened_to_its_directory() {
+    fn a_damaged_revision_is_rewritten() {
         let data = tempfile::tempdir().unwrap();
         let home = Home::of(data.path(), &ModuleName("web".into()));
         home.make().unwrap();
@@ -213,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_token_stays_and_nobody_else_reads_it() {
+    fn the_token_is_persistent_and_private() {
         let data = tempfile::tempdir().unwrap();
         let home = Home::of(data.path(), &ModuleName("web".into()));
         home.make().unwrap();

@@ -1,8 +1,8 @@
-//! Applications of modules on this node: one keeper each, which drives its life, runs its scripts and watches its
-//! processes.
+//! Supervises the applications of modules on this node. Each module has a *keeper*, a task that drives its life cycle, runs
+//! its scripts and watches its processes.
 //!
-//! Tasks owned: [`Modules::run`], and below it one keeper per module that has an application. They end with the member.
-//! An application does not end with them: it is found again in its cgroup by the next run of the daemon.
+//! Tasks owned: [`Modules::run`], which spawns one keeper per module that has an application. They end when the node stops
+//! or leaves the cluster. Applications outlive them: the next daemon finds them in their cgroups.
 #![forbid(unsafe_code)]
 
 mod context;
@@ -39,43 +39,43 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 
-/// Calls that may wait for a keeper: it takes them between two steps of at most milliseconds.
+/// Capacity of a keeper's queue. A keeper handles each call within milliseconds.
 const CALLS_MAX: usize = 32;
 
 /// Pause before a keeper that panicked is started again, so that it does not spin.
 const AFTER_PANIC: Duration = Duration::from_secs(1);
 
-/// How long a module that has just been applied may take until it can be asked for something: less than who asks waits.
-const KEPT_WITHIN: Duration = Duration::from_secs(6);
+/// How long a request waits for the keeper of a module that was just applied. It is shorter than the caller's timeout.
+const KEEPER_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// What a keeper is asked. The answer comes when it has taken it up, before it is carried out.
+/// A request to a keeper. The reply is sent when the request is accepted, before it is carried out.
 pub enum Call {
-    /// A person wants something of the module.
+    /// A request from an operator.
     Want(Want, oneshot::Sender<Result<(), Problem>>),
-    /// A script of the module says something.
+    /// A request from one of the module's scripts.
     Script(Verb, oneshot::Sender<v1::ScriptResponse>),
 }
 
-/// What a person may want of a module.
+/// An operator's request for a module.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Want {
-    /// A request for its life cycle; who asked, as far as it matters.
+    /// A life cycle request, and its origin.
     Life(Request, By),
     /// A stop, because the machine goes down.
     ShutDown,
-    /// What a resource says counts for nothing, until then or without end.
+    /// Disables the named check until the given time, or indefinitely.
     Off(String, Option<UnixTime>),
-    /// It counts again.
+    /// Enables the named check again.
     On(String),
-    /// Its processes are to end as if they had failed.
+    /// Kills the processes to simulate a crash.
     Kill,
 }
 
 impl Want {
-    /// From the wire.
+    /// Converts from protobuf.
     ///
     /// # Errors
-    /// `bad_request` for what is no action.
+    /// `bad_request` if the action is unknown.
     fn parse(request: &v1::ControlRequest) -> Result<Self, Problem> {
         let by = if request.no_drain { By::Haste } else { By::Hand };
         let resource = || request.resource.clone();
@@ -97,13 +97,13 @@ impl Want {
     }
 }
 
-/// Lines of a log that are read at once, at most: a log holds more than a person reads.
+/// Limit on the lines of a log that one request returns.
 const LINES_MAX: u64 = 10_000;
 
-/// The last lines of a module's application log on this node, or what follows a place in it.
+/// Reads a module's application log on this node: the last lines, or the lines after a cursor.
 ///
 /// # Errors
-/// `log_unreadable`, with the file system's words.
+/// `log_unreadable`, with the file system's error.
 pub async fn log(data_dir: &Path, request: v1::LogRequest) -> Result<v1::ModuleLogLines, Problem> {
     let v1::LogRequest { module, last, file, offset } = request;
     let directory = Home::of(data_dir, &ModuleName(module)).log();
@@ -120,14 +120,14 @@ pub async fn log(data_dir: &Path, request: v1::LogRequest) -> Result<v1::ModuleL
     Ok(v1::ModuleLogLines { lines, file, offset })
 }
 
-/// A script's proof that it is one of the module's.
+/// The secret that authenticates a module's scripts.
 pub type Token = [u8; 16];
 
-/// The keepers of this node, from outside.
+/// The handle to all keepers of this node.
 #[derive(Default)]
 pub struct Modules {
-    kept: Mutex<BTreeMap<ModuleName, Kept>>,
-    /// How often keepers have come or gone, or have told something new.
+    kept: Mutex<BTreeMap<ModuleName, KeeperHandle>>,
+    /// Incremented when a keeper starts, ends or publishes a new status.
     changes: watch::Sender<u64>,
     /// The control group in which all of them run.
     root: OnceLock<String>,
@@ -135,8 +135,8 @@ pub struct Modules {
     pub runs: Arc<Runs>,
 }
 
-/// Those with an application that this node keeps.
-fn kept(cluster: &Cluster) -> Vec<ModuleName> {
+/// The modules that need a keeper on this node.
+fn managed_modules(cluster: &Cluster) -> Vec<ModuleName> {
     let snapshot = cluster.snapshot();
     // A node that is leaving stops its applications, and starts none.
     let runs = |node: &Node| node.role == Role::Server && node.membership != Membership::Leaving;
@@ -146,13 +146,13 @@ fn kept(cluster: &Cluster) -> Vec<ModuleName> {
     modules.map(|(name, _)| name.clone()).collect()
 }
 
-/// Whether something of it may run, and a check stops it where this node has no lease.
-fn runs_by_lease(life: &v1::ModuleLife) -> bool {
+/// Whether the application may be running, and has a check that stops it when this node loses its lease.
+fn needs_lease(life: &v1::ModuleLife) -> bool {
     let stops = |r: &v1::Resource| {
         let action = [Action::Wait, Action::Stop].iter().any(|action| r.action == action.name());
         r.name.starts_with("cluster.") && action && !r.off
     };
-    // On its way down it is in WAIT before the last of its processes is killed.
+    // A stopping module enters WAIT before its last process is killed.
     match life.place() {
         // No result yet.
         v1::Place::Unspecified => true,
@@ -161,28 +161,28 @@ fn runs_by_lease(life: &v1::ModuleLife) -> bool {
     }
 }
 
-struct Kept {
+struct KeeperHandle {
     calls: mpsc::Sender<Call>,
-    /// `None` until it is known.
+    /// `None` until the module is set up.
     token: Option<Token>,
     life: v1::ModuleLife,
     wanted: Wanted,
 }
 
 impl Modules {
-    /// How the applications on this node are.
+    /// The status of every application on this node.
     #[must_use]
     pub fn lives(&self) -> Vec<v1::ModuleLife> {
         self.lock().values().map(|kept| kept.life.clone()).collect()
     }
 
-    /// Whether clients of a module may come to this node, as it knows by itself; `None` where it has not looked yet.
+    /// The local view of whether a module accepts clients here; `None` until its keeper has determined that.
     #[must_use]
     pub fn readiness(&self, name: &ModuleName) -> Option<Readiness> {
         self.lock().get(name).and_then(|kept| *kept.wanted.borrow())
     }
 
-    /// Where a module is on this node, as people read it, and whether it is there to stay.
+    /// The name of a module's state on this node, and whether the module is ready in that state.
     #[must_use]
     pub fn place(&self, name: &ModuleName) -> Option<(&'static str, bool)> {
         let kept = self.lock();
@@ -195,19 +195,18 @@ impl Modules {
         Some((place, life.status() == v1::LifeStatus::Ready))
     }
 
-    /// Returns when nothing of any module is kept any more: this node has left, and all its applications are stopped.
+    /// Waits until all keepers have ended, that is, this node has left and all its applications are stopped.
     pub async fn wait_stopped(&self) {
         self.until(BTreeMap::is_empty).await;
     }
 
-    /// Returns when nothing runs on this node that must not run without a lease. There is none any more: their checks see to
-    /// it.
+    /// Waits until all applications that need a lease have stopped. The lease must already be gone: their checks stop them.
     pub async fn wait_stopped_without_lease(&self, cluster: &Cluster) {
-        let rests = |kept: Option<&Kept>| kept.is_some_and(|kept| !runs_by_lease(&kept.life));
-        self.until(|keepers| kept(cluster).iter().all(|name| rests(keepers.get(name)))).await;
+        let is_stopped = |kept: Option<&KeeperHandle>| kept.is_some_and(|kept| !needs_lease(&kept.life));
+        self.until(|keepers| managed_modules(cluster).iter().all(|name| is_stopped(keepers.get(name)))).await;
     }
 
-    async fn until(&self, holds: impl Fn(&BTreeMap<ModuleName, Kept>) -> bool) {
+    async fn until(&self, holds: impl Fn(&BTreeMap<ModuleName, KeeperHandle>) -> bool) {
         let mut changes = self.changes.subscribe();
         while !holds(&self.lock()) {
             if changes.changed().await.is_err() {
@@ -216,11 +215,11 @@ impl Modules {
         }
     }
 
-    /// Asks for something, and returns when that is taken up.
+    /// Sends a request to the module's keeper, and returns when it is accepted.
     ///
     /// # Errors
-    /// `no_application` when nothing of that name can be started here, the keeper's own refusal, `module_gone` when it
-    /// ends meanwhile, `bad_request` for what is no action.
+    /// `no_application` if the module has no application here, `module_gone` if the keeper ends in the meantime,
+    /// `bad_request` if the action is unknown, or the keeper's own error.
     pub async fn control(&self, request: &v1::ControlRequest) -> Result<(), Problem> {
         let name = ModuleName(request.module.clone());
         let want = Want::parse(request)?;
@@ -237,7 +236,8 @@ impl Modules {
         answered.await.map_err(|_| gone())?
     }
 
-    /// The way to a keeper; one that has just been applied elsewhere is waited for.
+    /// The channel to a module's keeper. Waits for the keeper, because the module may just have been applied on another
+    /// node.
     async fn calls(&self, name: &ModuleName) -> Option<mpsc::Sender<Call>> {
         let mut changes = self.changes.subscribe();
         let found = async {
@@ -248,13 +248,13 @@ impl Modules {
                 changes.changed().await.ok()?;
             }
         };
-        timeout(KEPT_WITHIN, found).await.ok().flatten()
+        timeout(KEEPER_TIMEOUT, found).await.ok().flatten()
     }
 
-    /// Takes what a script says.
+    /// Passes a script's request to the keeper that issued `token`.
     ///
     /// # Errors
-    /// `bad_token` when no module gave it to a script.
+    /// `bad_token` if the token belongs to no module.
     pub async fn said(&self, token: &[u8], verb: Verb) -> Result<v1::ScriptResponse, Problem> {
         let refused = || {
             let fact = "FARM_TOKEN does not belong to a script that this daemon runs";
@@ -270,7 +270,7 @@ impl Modules {
         answered.await.map_err(|_| refused())
     }
 
-    /// Keeps a module for as long as the state has it, with its application.
+    /// Runs a keeper for every module in the agreed state that has an application.
     pub async fn run(self: Arc<Self>, context: Arc<Context>) {
         if self.root.get().is_none() {
             // It is set only here.
@@ -281,7 +281,7 @@ impl Modules {
         let mut pause = Duration::ZERO;
         loop {
             states.mark_unchanged();
-            for name in kept(&context.cluster) {
+            for name in managed_modules(&context.cluster) {
                 if self.lock().contains_key(&name) {
                     continue;
                 }
@@ -296,7 +296,7 @@ impl Modules {
                 changed = states.changed() => if changed.is_err() { return },
                 Some(ended) = keepers.join_next_with_id() => {
                     let id = ended.as_ref().map_or_else(JoinError::id, |(id, ())| *id);
-                    // One that panicked leaves its application alone, and the next finds it.
+                    // A panic leaves the application running, and the next keeper adopts it.
                     pause = if ended.is_ok() { Duration::ZERO } else { AFTER_PANIC };
                     if let Some(name) = names.remove(&id) {
                         if let Err(error) = ended {
@@ -312,7 +312,7 @@ impl Modules {
         }
     }
 
-    /// What keeps the module.
+    /// Registers a keeper for the module, and returns its future.
     fn keeper(
         self: &Arc<Self>,
         context: &Arc<Context>,
@@ -325,7 +325,7 @@ impl Modules {
             node: context.cluster.me().0,
             ..v1::ModuleLife::default()
         };
-        self.lock().insert(name.clone(), Kept { calls, token: None, life, wanted: wanted.clone() });
+        self.lock().insert(name.clone(), KeeperHandle { calls, token: None, life, wanted: wanted.clone() });
         self.runs.begin(name);
         self.changed();
         Keeper::new(context.clone(), name.clone(), self.clone()).run(called, wanted)
@@ -335,14 +335,14 @@ impl Modules {
         self.changes.send_modify(|changes| *changes += 1);
     }
 
-    /// From now on scripts of the module show this.
-    fn give_token(&self, name: &ModuleName, token: Token) {
+    /// Registers the token that the module's scripts present.
+    fn set_token(&self, name: &ModuleName, token: Token) {
         if let Some(kept) = self.lock().get_mut(name) {
             kept.token = Some(token);
         }
     }
 
-    fn show(&self, name: &ModuleName, life: v1::ModuleLife) {
+    fn publish_status(&self, name: &ModuleName, life: v1::ModuleLife) {
         let new = self.lock().get_mut(name).is_some_and(|kept| {
             let new = kept.life != life;
             kept.life = life;
@@ -353,8 +353,8 @@ impl Modules {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<ModuleName, Kept>> {
-        // Every change of the map is one step: a panic elsewhere leaves it whole.
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<ModuleName, KeeperHandle>> {
+        // Every change of the map is atomic, so a panic cannot leave it inconsistent.
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,5 +1,5 @@
-//! What this node remembers of a module: whether it is to run, and how often it had to be helped. A file of its own,
-//! not the log: it must be there at boot, also without a majority.
+//! The saved state of a module on this node, such as whether it should run and how often it was restarted. It is a local
+//! file and not part of the Raft log, because it is needed at boot, even without a quorum.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,10 +9,10 @@ use farm_core::time::UnixTime;
 use farm_host::file;
 use serde::{Deserialize, Serialize};
 
-/// Where the kernel says which boot this is (Documentation/admin-guide/sysctl/kernel.rst, random/boot_id).
+/// The kernel's ID of the current boot (Documentation/admin-guide/sysctl/kernel.rst, random/boot_id).
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// What is remembered.
+/// The contents of `memory.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Memory {
@@ -23,29 +23,29 @@ pub struct Memory {
     pub asked: bool,
     /// It had come up, and was not being stopped.
     pub up: bool,
-    /// Something of it may run: it is not stopped, or is being stopped.
+    /// Processes may be running, because the module was not completely stopped.
     pub busy: bool,
-    /// It waited for something, and nothing of it ran.
+    /// The module was in WAIT, with no process running.
     pub waits: bool,
-    /// What its scripts are of that run now.
+    /// The revision that the application was started from.
     pub revision: u64,
-    /// Index of the entry that brought the module: of another one of its name nothing is remembered.
+    /// Index of the log entry that created the module. It distinguishes modules that reuse a name.
     pub born: u64,
-    /// Why it was given up, where it was.
+    /// The cause, if the module was stopped because of a failure.
     pub failed: Option<String>,
-    /// What counts for nothing, and until when, Unix time in ms.
+    /// The disabled checks, each with its expiry as Unix time in ms.
     pub off: BTreeMap<String, Option<u64>>,
-    /// The boot in which that was so.
+    /// The boot ID when the state was saved.
     pub boot: String,
-    /// First automatic action that counts, Unix time in ms.
+    /// Time of the first automatic action that counts towards the restart limit, as Unix time in ms.
     pub loops_since: Option<u64>,
-    /// How many there were.
+    /// The number of automatic actions since then.
     pub loops: u32,
 }
 
 impl Memory {
-    /// What the file says; nothing, where there is none or it cannot be read: a module of which nothing is known is not
-    /// started by itself.
+    /// Reads the file. Returns the default if it is missing or unreadable, so that a module in an unknown state is not
+    /// resumed.
     pub fn load(path: &Path) -> Self {
         let read = std::fs::read(path)
             .map_err(|error| (error.kind() != std::io::ErrorKind::NotFound).then_some(error));
@@ -62,7 +62,7 @@ impl Memory {
         }
     }
 
-    /// Writes it so that a power cut leaves the old one or the new one.
+    /// Replaces the file atomically, so that a power failure leaves either the old or the new state.
     pub fn save(&self, path: &Path) -> std::io::Result<()> {
         file::replace(path, &serde_json::to_vec(self)?)
     }
@@ -72,12 +72,12 @@ impl Memory {
         self.boot != this_boot()
     }
 
-    /// The automatic actions as the life counts them.
+    /// The counter of automatic actions.
     pub fn loops(&self) -> Loops {
         Loops::resumed(self.loops_since.map(UnixTime), self.loops)
     }
 
-    /// The same in this boot, with these automatic actions.
+    /// Returns this state with the current boot ID and the given counter.
     pub fn now(self, loops: &Loops) -> Self {
         let (since, count) = loops.noted();
         Self { boot: this_boot(), loops_since: since.map(|t| t.0), loops: count, ..self }
@@ -89,7 +89,7 @@ const fn noted() -> bool {
 }
 
 fn this_boot() -> String {
-    // Without it every start of the daemon counts as one of the machine: nothing is taken for running that is not.
+    // Without a boot ID every daemon restart counts as a reboot, so no application is wrongly assumed to be running.
     std::fs::read_to_string(BOOT_ID)
         .map_or_else(|_| format!("pid {}", std::process::id()), |id| id.trim().to_owned())
 }
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_saved_is_read_again_and_damage_is_nothing() {
+    fn saved_state_is_loaded_and_a_damaged_file_gives_the_default() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("memory.json");
         assert_eq!(Memory::load(&path), Memory::default());

@@ -1,4 +1,4 @@
-//! Tells the cluster whether a module's application serves on this node, and waits for what comes of it.
+//! Reports to the cluster whether an application accepts clients on this node, and waits for the change to take effect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,17 +12,17 @@ use tokio::time::timeout;
 
 use crate::Context;
 
-/// How long a step waits for the cluster to know: without a majority this node has no lease either, and serves nobody.
-const KNOWN_MAX: Duration = Duration::from_secs(5);
-/// Pause after a refusal, or where the log cannot be reached.
-const AGAIN: Duration = Duration::from_millis(200);
+/// How long a step waits for its readiness to take effect. Continuing is safe: without a quorum this node has no lease, and
+/// serves no clients.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause after a proposal was refused or failed.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Whether clients may come here, as the keeper of a module has it; nothing until it has looked. The cluster knows it a moment
-/// later, and without a quorum not at all.
+/// The readiness that the keeper wants; `None` until it has determined one. The agreed state follows shortly after, provided
+/// there is a quorum.
 pub type Wanted = watch::Sender<Option<Readiness>>;
 
-/// Says what `wanted` holds until the cluster has it, again whenever it has something else; nothing while it holds
-/// nothing. Ends with Raft.
+/// Proposes `wanted` whenever it is set and differs from the agreed state. Returns when Raft shuts down.
 pub async fn publish(
     context: Arc<Context>,
     name: ModuleName,
@@ -41,49 +41,50 @@ pub async fn publish(
         };
         let body =
             Body::ModuleReadiness { module: name.clone(), node: context.cluster.me(), readiness: want };
-        // What is wanted by now counts, not what was wanted when a leader was looked for.
-        let said = tokio::select! {
-            said = context.proposer.propose_and_learn(Command::any(body)) => said.is_ok_and(|p| p.refused.is_none()),
+        // A newer value replaces a proposal that is still waiting for a leader.
+        let accepted = tokio::select! {
+            accepted = context.proposer.propose_and_learn(Command::any(body)) => accepted.is_ok_and(|p| p.refused.is_none()),
             changed = wanted.changed() => if changed.is_err() { return } else { true },
         };
-        if !said {
-            tokio::time::sleep(AGAIN).await;
+        if !accepted {
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 }
 
-/// Whether clients are sent to this node, as the cluster has it; `None` where it has no such application.
+/// This node's readiness in the agreed state; `None` if there is no such application.
 fn readiness(snapshot: &Snapshot, name: &ModuleName, me: NodeId) -> Option<Readiness> {
     let module = snapshot.state.modules.get(name)?;
     module.definition.as_ref()?.application.as_ref()?;
     Some(module.readiness(me))
 }
 
-/// The traffic of one module on this node.
+/// Opens and closes one module for clients on this node.
 #[derive(Clone)]
 pub struct Gate {
-    /// Where it is told.
+    /// Provides the agreed state.
     pub context: Arc<Context>,
-    /// Which.
+    /// The module.
     pub name: ModuleName,
-    /// What [`publish`] says.
+    /// The value that [`publish`] proposes.
     pub wanted: Wanted,
 }
 
 impl Gate {
-    /// Lets clients in.
+    /// Starts accepting clients.
     pub async fn open(&self) {
         self.wanted.send_replace(Some(Readiness::Open));
-        self.until(KNOWN_MAX, |_, m| m.readiness(self.context.cluster.me()) == Readiness::Open).await;
+        self.until(PUBLISH_TIMEOUT, |_, m| m.readiness(self.context.cluster.me()) == Readiness::Open).await;
     }
 
-    /// Lets nobody new in; with a drain returns when connections that are open have ended, `drain` is over, or `hurry`.
+    /// Stops accepting clients. With `drain`, first waits until the open connections end, that timeout expires, or `hurry`
+    /// is set.
     pub async fn close(&self, drain: Option<Duration>, mut hurry: watch::Receiver<bool>) {
         if let Some(limit) = drain {
             self.wanted.send_replace(Some(Readiness::Closing));
             tokio::select! {
                 () = self.until(limit, |s, m| !is_party(m, self.context.cluster.me()) || self.is_last(s, m)) => {}
-                // Nothing that clients send comes here any more.
+                // An overruled node receives no client traffic, so there is nothing to drain.
                 _ = self.context.cluster.overruled() => {}
                 _ = hurry.wait_for(|hurried| *hurried) => {}
             }
@@ -93,15 +94,15 @@ impl Gate {
         let closed = |s: &ClusterState, m: &Module| {
             m.readiness(me) == Readiness::Closed && (!owns(m, me) || self.is_last(s, m))
         };
-        self.until(KNOWN_MAX, closed).await;
+        self.until(PUBLISH_TIMEOUT, closed).await;
     }
 
-    /// Lets nobody in, without waiting for what comes of it.
+    /// Stops accepting clients, without waiting for the change to take effect.
     pub fn shut(&self) {
         self.wanted.send_replace(Some(Readiness::Closed));
     }
 
-    /// Nobody else could take its clients: no other node has it open, or those that have are gone.
+    /// Whether no other node can take over the clients, because none is both open and reachable.
     fn is_last(&self, state: &ClusterState, module: &Module) -> bool {
         let context = &self.context;
         let others =
@@ -111,7 +112,7 @@ impl Gate {
         !others.map(|node| node.id).any(serves)
     }
 
-    /// Whether clients of it can go to this node only, if to any.
+    /// Whether this node is the only one that could serve the module.
     pub fn is_alone(&self) -> bool {
         let snapshot = self.context.cluster.snapshot();
         let state = &snapshot.state;

@@ -1,4 +1,4 @@
-//! How long scripts took, and how they ended, since this daemon began.
+//! Durations and results of script runs since the daemon started.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,14 +11,14 @@ use farm_telemetry::histogram::Histogram;
 /// Bounds in seconds: a script that starts a service takes a fraction of one, a migration takes minutes.
 const BOUNDS: [f64; 8] = [0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 100.0, 300.0];
 
-/// Which runs are counted together.
+/// The labels of one histogram.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct RunLabels {
     /// The module.
     pub module: String,
-    /// The script: one of a handful.
+    /// The name of the script, from a small fixed set.
     pub script: &'static str,
-    /// Whether it ended with 0, in time.
+    /// Whether it exited with 0 before its timeout.
     pub ok: bool,
 }
 
@@ -27,29 +27,29 @@ pub struct RunLabels {
 pub struct Runs(Mutex<BTreeMap<RunLabels, Histogram>>);
 
 impl Runs {
-    /// There is such a module. Its counts begin at 0, because an alert on their increase sees no first failure otherwise.
+    /// Registers a module. Its counts start at 0, because an alert on their increase would otherwise miss the first failure.
     pub fn begin(&self, module: &ModuleName) {
         let mut runs = self.lock();
         for (script, ok) in Script::ALL.into_iter().flat_map(|script| [(script, false), (script, true)]) {
-            let of = RunLabels { module: module.0.clone(), script: script.name(), ok };
-            runs.entry(of).or_insert_with(|| Histogram::new(&BOUNDS));
+            let labels = RunLabels { module: module.0.clone(), script: script.name(), ok };
+            runs.entry(labels).or_insert_with(|| Histogram::new(&BOUNDS));
         }
     }
 
-    /// One more.
-    pub fn add(&self, of: RunLabels, took: Duration) {
-        self.lock().entry(of).or_insert_with(|| Histogram::new(&BOUNDS)).add(took);
+    /// Records a run.
+    pub fn add(&self, labels: RunLabels, took: Duration) {
+        self.lock().entry(labels).or_insert_with(|| Histogram::new(&BOUNDS)).add(took);
     }
 
-    /// The module is no more.
+    /// Drops the histograms of a removed module.
     pub fn forget(&self, module: &ModuleName) {
-        self.lock().retain(|of, _| of.module != module.0);
+        self.lock().retain(|labels, _| labels.module != module.0);
     }
 
-    /// All there were.
+    /// Returns a copy of all histograms.
     #[must_use]
     pub fn read(&self) -> Vec<(RunLabels, Histogram)> {
-        self.lock().iter().map(|(of, histogram)| (of.clone(), histogram.clone())).collect()
+        self.lock().iter().map(|(labels, histogram)| (labels.clone(), histogram.clone())).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<RunLabels, Histogram>> {
@@ -69,16 +69,16 @@ mod tests {
         runs.begin(&shop);
         assert_eq!(runs.read().len(), 2 * Script::ALL.len());
         assert!(runs.read().iter().all(|(_, histogram)| histogram.count() == 0));
-        let of = |module: &str, ok| RunLabels { module: module.into(), script: "start_both", ok };
-        runs.add(of("shop", true), Duration::from_secs(2));
-        runs.add(of("shop", true), Duration::from_secs(2));
-        runs.add(of("shop", false), Duration::from_secs(2));
-        runs.add(of("other", true), Duration::ZERO);
+        let labels = |module: &str, ok| RunLabels { module: module.into(), script: "start_both", ok };
+        runs.add(labels("shop", true), Duration::from_secs(2));
+        runs.add(labels("shop", true), Duration::from_secs(2));
+        runs.add(labels("shop", false), Duration::from_secs(2));
+        runs.add(labels("other", true), Duration::ZERO);
         runs.forget(&ModuleName("other".into()));
         runs.begin(&shop);
-        let counts = runs.read().into_iter().map(|(of, histogram)| (of, histogram.count()));
+        let counts = runs.read().into_iter().map(|(labels, histogram)| (labels, histogram.count()));
         let counts: Vec<_> = counts.filter(|(_, count)| *count > 0).collect();
-        assert_eq!(counts, [(of("shop", false), 1), (of("shop", true), 2)]);
+        assert_eq!(counts, [(labels("shop", false), 1), (labels("shop", true), 2)]);
         runs.forget(&shop);
         assert!(runs.read().is_empty());
     }

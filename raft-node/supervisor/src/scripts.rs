@@ -1,4 +1,4 @@
-//! Runs the scripts of a module, and takes what they say.
+//! Runs the scripts of a module, and defines the requests that they can make.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -18,32 +18,32 @@ use farm_proto::v1;
 
 use crate::runs::{RunLabels, Runs};
 
-/// A log line is cut, and a flood thinned, so that a script that goes wild costs neither disk nor processor.
+/// Long lines are truncated and floods are rate-limited, so that a runaway script cannot exhaust the disk or the CPU.
 pub const LOG_LIMITS: applog::Limits =
     applog::Limits { file_bytes: 2 << 20, files: 4, line_bytes: 8 << 10, lines_per_second: 1_000 };
 
-/// Whose lines Farm's own are in the application log.
+/// The label of Farm's own lines in the application log.
 pub const LABEL: &str = "farm";
 
-/// What a script may say.
+/// A request that a script makes with `farmctl script`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verb {
     /// A line for the log of the module.
     Log(String),
-    /// The same, and an event.
+    /// A line for the log that is always recorded as an event too.
     Error(String),
-    /// Asks for something; counts as an automatic action, and is taken up when the running script has ended.
+    /// A life cycle request. It counts as an automatic action, and takes effect when the running script has ended.
     Ask(Request),
     /// Counts one automatic action.
     CountLoop,
-    /// Asks whether one more would be too many.
+    /// Asks whether the restart limit is reached.
     CheckLoop,
-    /// Forgets them.
+    /// Resets the count of automatic actions.
     ResetLoop,
 }
 
 impl Verb {
-    /// From the wire; `None` where it is none.
+    /// Converts from protobuf; `None` if the verb is unknown.
     #[must_use]
     pub fn parse(request: &v1::ScriptRequest) -> Option<Self> {
         let text = || request.text.clone();
@@ -61,35 +61,35 @@ impl Verb {
     }
 }
 
-/// Where and as what scripts run.
+/// Runs the scripts of one revision of a module.
 #[derive(Clone, Debug)]
-pub struct Stage {
+pub struct ScriptRunner {
     /// The module's name.
     pub module: String,
     /// This node's name.
     pub node: String,
     /// The files of its revision.
     pub files: PathBuf,
-    /// What scripts may write.
+    /// The directory that scripts may write to.
     pub var: PathBuf,
     /// The application log.
     pub log: PathBuf,
-    /// Everything that a script starts is in it.
+    /// The cgroup of the scripts and of all processes that they start.
     pub cgroup: PathBuf,
-    /// The processes that write logs: they outlive a force stop, and the daemon.
+    /// The cgroup of the log writers, which must outlive a forced stop and the daemon.
     pub log_cgroup: PathBuf,
-    /// Where `farmctl script` speaks to this daemon.
+    /// The socket through which `farmctl script` calls this daemon.
     pub socket: PathBuf,
-    /// Shows that it is a script of the module.
+    /// Authenticates the module's scripts.
     pub token: String,
-    /// This daemon's program, which also pumps logs.
+    /// The daemon's program, which also runs as the log writer.
     pub program: PathBuf,
-    /// Where it is counted how long they took.
+    /// Records how long the scripts take.
     pub runs: Arc<Runs>,
 }
 
-impl Stage {
-    /// Runs a script to its end. `Err` says what was wrong with it.
+impl ScriptRunner {
+    /// Runs a script to completion. `Err` describes the failure.
     pub async fn run(self, run: Run, definition: &Definition) -> Result<(), String> {
         let name = run.script.name();
         let program = self.files.join("bin").join(name);
@@ -130,8 +130,8 @@ impl Stage {
         Err(taken.map_or_else(|| why.clone(), |holder| format!("{why}; {holder}")))
     }
 
-    /// The write end of a pipe into the log. Its reader is a process of its own: what the script leaves running goes
-    /// on writing when this daemon is no more.
+    /// Returns the write end of a pipe into the log. The reader is a separate process, so that the application can keep
+    /// logging after this daemon exits.
     fn pump(&self, label: &str, definition: &Definition) -> std::io::Result<std::fs::File> {
         let (read, write) = std::io::pipe()?;
         let scripts = &definition.scripts;
@@ -146,12 +146,12 @@ impl Stage {
             .stdout(std::process::Stdio::null())
             .stderr(std::process::Stdio::null());
         let mut child = pump.spawn()?;
-        // It ends with the last writer. Nothing waits for it, but it must be reaped.
+        // The reader exits when the last writer closes the pipe, and must then be reaped.
         std::thread::Builder::new().name("farm-reap".into()).spawn(move || drop(child.wait()))?;
         Ok(std::fs::File::from(std::os::fd::OwnedFd::from(write)))
     }
 
-    /// What scripts, and programs that check, find in their environment.
+    /// The environment of scripts and check programs.
     pub fn environment(&self, definition: &Definition) -> Vec<(OsString, OsString)> {
         let vips: BTreeSet<String> = definition.services.iter().map(|(s, _)| s.vip.ip.to_string()).collect();
         let vips: Vec<String> = vips.into_iter().collect();
@@ -170,7 +170,7 @@ impl Stage {
         own.into_iter().map(|(name, value)| (name.into(), value)).chain(given).collect()
     }
 
-    /// Ends everything that the module left running.
+    /// Kills all remaining processes of the module.
     pub async fn kill(self, limit: Duration) -> Result<(), String> {
         let failed = |error: std::io::Error| {
             format!("the remaining processes of {} cannot be killed: {error}", self.module)
@@ -185,7 +185,7 @@ impl Stage {
         }
     }
 
-    /// Writes one line into the log; `label`: whose.
+    /// Appends one line to the log. `label` names its source.
     pub fn log_line(&self, label: &str, text: &str, definition: &Definition) {
         let scripts = &definition.scripts;
         let limits = applog::Limits { file_bytes: scripts.log_size, files: scripts.log_files, ..LOG_LIMITS };
@@ -195,7 +195,7 @@ impl Stage {
     }
 }
 
-/// How long it may take, and the key of `[scripts]` that says so.
+/// The key in `[scripts]` that sets the script's timeout, and its value.
 pub fn limit(run: &Run, definition: &Definition) -> (&'static str, Duration) {
     let scripts = &definition.scripts;
     match run.script {
@@ -207,11 +207,11 @@ pub fn limit(run: &Run, definition: &Definition) -> (&'static str, Duration) {
     }
 }
 
-/// The program that has one of the ports of its services, and is none of the module.
+/// Finds a process outside the module that uses one of the module's TCP ports.
 pub async fn taken_port(definition: &Definition, group: PathBuf) -> Option<Holder> {
     let services = definition.services.iter().filter(|(service, _)| service.protocol == Protocol::Tcp);
     let ports: Vec<u16> = services.map(|(service, _)| service.port).collect();
-    // It reads all of /proc; without an answer the failure is told without it.
+    // This blocks, because it scans all of /proc. If it finds nothing, the failure is reported without this detail.
     let found = tokio::task::spawn_blocking(move || holder(&ports, &group)).await.ok().flatten();
     found.filter(|holder| !is_watched(definition, holder))
 }

@@ -1,5 +1,5 @@
-//! What systemd does for applications: it leaves them a control group, and stops the units of a module only after its
-//! connections have ended. Where `farmd.toml` names a control group, systemd has no part in it: so it is in labs.
+//! Integration with systemd, which delegates a cgroup for the applications, and stops a module's units only after its
+//! connections have drained. systemd is not used if `farmd.toml` names a cgroup, as it does in the lab.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::{Context, Settings};
 
 /// Where applications run without systemd, and where earlier releases started them.
-const PLAIN: &str = "farm";
+const DEFAULT_ROOT: &str = "farm";
 
 /// The control group for all applications of this node.
 pub(crate) async fn root(settings: &Settings) -> String {
@@ -21,26 +21,26 @@ pub(crate) async fn root(settings: &Settings) -> String {
         return name.clone();
     }
     if !systemd::manages() {
-        return PLAIN.into();
+        return DEFAULT_ROOT.into();
     }
     systemd::delegated().await.unwrap_or_else(|error| {
         tracing::warn!(%error, "systemd provides no control group for applications: Farm creates one outside of systemd's groups");
-        PLAIN.into()
+        DEFAULT_ROOT.into()
     })
 }
 
-/// The control group of a module below `root`; `said` is what `farmd.toml` says. What an earlier release has started stays
-/// where it is.
-pub(crate) fn group(said: Option<&str>, root: &str, name: &ModuleName) -> std::io::Result<Cgroup> {
+/// The cgroup of a module below `root`. `configured` is the setting in `farmd.toml`. An application that an earlier release
+/// started stays in its old cgroup.
+pub(crate) fn group(configured: Option<&str>, root: &str, name: &ModuleName) -> std::io::Result<Cgroup> {
     let at = |root: &str| format!("{root}/modules/{name}");
-    let former = Cgroup::existing(&at(PLAIN)).ok().filter(|_| said.is_none());
+    let former = Cgroup::existing(&at(DEFAULT_ROOT)).ok().filter(|_| configured.is_none());
     match former.filter(|former| former.is_populated().unwrap_or(false)) {
         Some(former) => Ok(former),
         None => Cgroup::open(&at(root)),
     }
 }
 
-/// Holds the units of a module for as long as it `wants` to have clients here. Ends with its keeper.
+/// Delays the shutdown of a module's units while it accepts or drains clients here. Ends with the keeper.
 pub(crate) async fn hold_units(
     context: Arc<Context>,
     name: ModuleName,
@@ -70,7 +70,7 @@ async fn hold(context: &Context, name: &ModuleName, units: &[String]) -> Option<
     .ok()
 }
 
-/// Those that its newest definition watches.
+/// The units that the module's newest definition watches.
 fn units(context: &Context, name: &ModuleName) -> Vec<String> {
     let snapshot = context.cluster.snapshot();
     let definition = snapshot.state.modules.get(name).and_then(|module| module.definition.as_ref());
@@ -91,8 +91,8 @@ mod tests {
     fn what_an_earlier_release_started_stays_in_its_group() {
         let id = std::process::id();
         let (name, root) = (ModuleName(format!("earlier-{id}")), format!("farm-test-root-{id}"));
-        let former = Cgroup::open(&format!("{PLAIN}/modules/{name}")).unwrap();
-        let found = |said| group(said, &root, &name).unwrap();
+        let former = Cgroup::open(&format!("{DEFAULT_ROOT}/modules/{name}")).unwrap();
+        let found = |configured| group(configured, &root, &name).unwrap();
         assert_ne!(found(None), former, "nothing runs there");
         let mut application = std::process::Command::new("sleep").arg("600").spawn().unwrap();
         std::fs::write(former.path().join("cgroup.procs"), application.id().to_string()).unwrap();

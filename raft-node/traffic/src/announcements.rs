@@ -23,37 +23,37 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::ANNOUNCE_AT;
 use crate::view::HostView;
 
-/// Told in one go; then others have their turn on the link.
+/// Frames per burst. The limit leaves room on the link for other traffic.
 const BURST: usize = 32;
-/// Between two goes: 6,400 frames per second at most.
+/// Pause between bursts, for at most 6,400 frames per second.
 const PAUSE: Duration = Duration::from_millis(5);
-/// After the nodes that stand in for a dead one have told all hosts: the node that answers has the last word.
-const AFTER_ALL: Duration = Duration::from_millis(100);
-/// How often the lease thread is looked at until it has published the table.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// It takes a grace period. A node that waits longer has been overtaken or has no filter.
+/// Delay after the broadcasts that follow the failure of a node, so that the responsible node's announcement arrives last.
+const AFTER_BROADCAST: Duration = Duration::from_millis(100);
+/// How often to check whether the lease thread has published the table.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Publishing takes one grace period. If it takes longer, the node has been superseded or has no filter.
 const PUBLISHED_WITHIN: Duration = Duration::from_secs(1);
 
-/// One who is to be told.
+/// A host to notify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Told {
+struct Recipient {
     asker: Asker,
     mac: Mac,
 }
 
-/// What is needed to tell.
-pub struct Means {
-    /// Sends.
+/// Sends the unicast announcements for one change of the table.
+pub struct UnicastAnnouncer {
+    /// The socket.
     pub announcer: Arc<Announcer>,
-    /// The hosts that asked are known.
+    /// Provides the hosts that resolved a virtual IP.
     pub view: Arc<HostView>,
-    /// Knows whether this node may speak.
+    /// Announcements are sent only while the lease is valid.
     pub lease: LeaseHandle,
     /// The links by number.
     pub links: Vec<LinkInfo>,
 }
 
-/// The table that this node works with, and those before it.
+/// Tracks this node's table, and starts announcements when it changes.
 pub struct Announcements {
     table: watch::Sender<Option<Arc<Image>>>,
 }
@@ -65,22 +65,23 @@ impl Default for Announcements {
 }
 
 impl Announcements {
-    /// Changes to `table`. With the first one no host is told, because it only repeats what was so before.
-    pub fn follow(&self, table: Image, means: impl FnOnce() -> Option<Means>) {
+    /// Switches to `table`. The first table causes no announcements, because it only restores the previous state.
+    pub fn follow(&self, table: Image, unicast_announcer: impl FnOnce() -> Option<UnicastAnnouncer>) {
         let table = Arc::new(table);
         let Some(before) = self.table.send_replace(Some(table.clone())) else { return };
-        if !gains(&before, &table) {
+        if !needs_announcement(&before, &table) {
             return;
         }
-        if let Some(means) = means() {
-            tokio::spawn(means.tell(before, table, self.table.subscribe()));
+        if let Some(unicast_announcer) = unicast_announcer() {
+            tokio::spawn(unicast_announcer.run(before, table, self.table.subscribe()));
         }
     }
 }
 
-impl Means {
-    /// Several times, because a frame may be lost. A host that another node answers in the meantime is left to that node.
-    async fn tell(self, before: Arc<Image>, after: Arc<Image>, newest: watch::Receiver<Option<Arc<Image>>>) {
+impl UnicastAnnouncer {
+    /// Notifies each host several times, because a frame may be lost. Skips hosts that have moved to another node in the
+    /// meantime.
+    async fn run(self, before: Arc<Image>, after: Arc<Image>, newest: watch::Receiver<Option<Arc<Image>>>) {
         if timeout(PUBLISHED_WITHIN, self.published(Epoch(after.head.epoch))).await.is_err() {
             return;
         }
@@ -90,12 +91,12 @@ impl Means {
                 return tracing::warn!(%error, "cannot announce the new owner to the hosts that asked for a virtual IP");
             }
         };
-        let told = concerned(askers, &before, &after);
+        let hosts = recipients(askers, &before, &after);
         let start = Instant::now();
         for at in ANNOUNCE_AT {
-            sleep_until(start + at + AFTER_ALL).await;
-            for burst in told.chunks(BURST) {
-                burst.iter().for_each(|told| self.tell_one(told, newest.borrow().as_deref()));
+            sleep_until(start + at + AFTER_BROADCAST).await;
+            for burst in hosts.chunks(BURST) {
+                burst.iter().for_each(|host| self.announce_to(host, newest.borrow().as_deref()));
                 sleep(PAUSE).await;
             }
         }
@@ -103,28 +104,28 @@ impl Means {
 
     async fn published(&self, epoch: Epoch) {
         while self.lease.applied() < epoch {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn tell_one(&self, told: &Told, table: Option<&Image>) {
-        let Some(table) = table.filter(|table| is_mine(table, &told.asker)) else { return };
-        let Some(link) = self.links.get(usize::from(told.asker.link)) else { return };
+    fn announce_to(&self, host: &Recipient, table: Option<&Image>) {
+        let Some(table) = table.filter(|table| is_mine(table, &host.asker)) else { return };
+        let Some(link) = self.links.get(usize::from(host.asker.link)) else { return };
         if !self.lease.is_valid() {
             return;
         }
-        let own = table.node(told.asker.link, me(table)).mac;
-        let (vip, asker) = (ip(told.asker.vip), ip(told.asker.address));
-        let target = Target::Unicast(told.mac, asker);
+        let own = table.node(host.asker.link, me(table)).mac;
+        let (vip, asker) = (ip(host.asker.vip), ip(host.asker.address));
+        let target = Target::Unicast(host.mac, asker);
         if let Err(error) = self.announcer.announce(link.ifindex, own, vip, own, target) {
             tracing::debug!(%error, "announcement not sent");
         }
     }
 }
 
-/// Whether this node answers for buckets for which it did not before, or hosts must be told for another reason.
-fn gains(before: &Image, after: &Image) -> bool {
-    if (0..LINKS as u8).any(|link| abandons(before, after, link)) {
+/// Whether this node answers for new buckets, or the MAC address of a node has disappeared.
+fn needs_announcement(before: &Image, after: &Image) -> bool {
+    if (0..LINKS as u8).any(|link| removes_mac(before, after, link)) {
         return true;
     }
     let owner = |table: &Image, module: usize, bucket: usize| {
@@ -139,20 +140,20 @@ fn gains(before: &Image, after: &Image) -> bool {
         .any(|(module, bucket)| mine(after, module, bucket) && !mine(before, module, bucket))
 }
 
-/// Has no node a MAC any more that one had on this link?
-fn abandons(before: &Image, after: &Image, link: u8) -> bool {
+/// Whether a MAC address that a node had on this link is missing from the new table.
+fn removes_mac(before: &Image, after: &Image, link: u8) -> bool {
     let macs = |table: &Image| table.nodes[usize::from(link)].iter().map(|node| node.mac).collect();
     let [former, now]: [BTreeSet<Mac>; 2] = [macs(before), macs(after)];
     former.difference(&now).any(|mac| *mac != Mac::default())
 }
 
 /// Hosts that this node answers now and did not before, or that may not know the MAC address; the last to ask come first.
-fn concerned(mut askers: Vec<(Asker, Asked)>, before: &Image, after: &Image) -> Vec<Told> {
+fn recipients(mut askers: Vec<(Asker, Asked)>, before: &Image, after: &Image) -> Vec<Recipient> {
     askers.retain(|(asker, _)| {
-        is_mine(after, asker) && (!is_mine(before, asker) || abandons(before, after, asker.link))
+        is_mine(after, asker) && (!is_mine(before, asker) || removes_mac(before, after, asker.link))
     });
     askers.sort_by_key(|(asker, asked)| (std::cmp::Reverse(asked.at), *asker));
-    askers.into_iter().map(|(asker, asked)| Told { asker, mac: asked.mac }).collect()
+    askers.into_iter().map(|(asker, asked)| Recipient { asker, mac: asked.mac }).collect()
 }
 
 fn is_mine(table: &Image, asker: &Asker) -> bool {
@@ -199,58 +200,61 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_answered_from_now_on_is_told_the_latest_first() {
+    fn gained_hosts_are_notified_most_recent_first() {
         let (stable, gained) =
             (table(Mode::Directed, Phase::Stable, 0, 2), table(Mode::Directed, Phase::Activate, 2, 1));
-        assert!(gains(&stable, &gained));
-        let told = concerned(vec![asker(7, 10), asker(8, 20)], &stable, &gained);
-        assert_eq!(told.iter().map(|told| told.mac[0]).collect::<Vec<_>>(), [8, 7]);
-        assert_eq!(ip(told[0].asker.address), IpAddr::V4(Ipv4Addr::new(10, 0, 0, 8)));
+        assert!(needs_announcement(&stable, &gained));
+        let hosts = recipients(vec![asker(7, 10), asker(8, 20)], &stable, &gained);
+        assert_eq!(hosts.iter().map(|host| host.mac[0]).collect::<Vec<_>>(), [8, 7]);
+        assert_eq!(ip(hosts[0].asker.address), IpAddr::V4(Ipv4Addr::new(10, 0, 0, 8)));
     }
 
     #[test]
-    fn before_a_change_takes_effect_and_after_it_nobody_is_told() {
+    fn no_host_is_notified_before_or_after_activation() {
         let tables = [
             table(Mode::Directed, Phase::Stable, 0, 2),
             table(Mode::Directed, Phase::Prepare, 2, 1),
             table(Mode::Directed, Phase::Move, 2, 1),
         ];
-        assert!(tables.windows(2).all(|pair| !gains(&pair[0], &pair[1])));
+        assert!(tables.windows(2).all(|pair| !needs_announcement(&pair[0], &pair[1])));
         let (activated, settled) =
             (table(Mode::Directed, Phase::Activate, 2, 1), table(Mode::Directed, Phase::Stable, 0, 1));
-        assert!(!gains(&activated, &settled));
-        assert!(concerned(vec![asker(7, 10)], &activated, &settled).is_empty());
+        assert!(!needs_announcement(&activated, &settled));
+        assert!(recipients(vec![asker(7, 10)], &activated, &settled).is_empty());
     }
 
     #[test]
-    fn who_gives_up_a_bucket_tells_nobody() {
+    fn losing_a_bucket_notifies_no_host() {
         let (mine, lost) =
             (table(Mode::Directed, Phase::Stable, 0, 1), table(Mode::Directed, Phase::Activate, 1, 2));
-        assert!(!gains(&mine, &lost) && concerned(vec![asker(7, 10)], &mine, &lost).is_empty());
+        assert!(!needs_announcement(&mine, &lost) && recipients(vec![asker(7, 10)], &mine, &lost).is_empty());
     }
 
     #[test]
-    fn whoever_is_answered_here_is_told_when_a_node_has_another_mac() {
+    fn a_changed_mac_notifies_the_hosts_of_this_node() {
         let with = |mac| {
             let mut table = table(Mode::Directed, Phase::Stable, 0, 1);
             table.nodes[0][2].mac = [2, 0, 0, 0, 0, mac];
             table
         };
-        assert!(gains(&with(7), &with(8)));
-        assert_eq!(concerned(vec![asker(7, 10)], &with(7), &with(8)).len(), 1);
-        assert!(!gains(&with(7), &with(7)) && concerned(vec![asker(7, 10)], &with(7), &with(7)).is_empty());
-        assert!(!gains(&table(Mode::Directed, Phase::Stable, 0, 1), &with(7)), "a node more");
+        assert!(needs_announcement(&with(7), &with(8)));
+        assert_eq!(recipients(vec![asker(7, 10)], &with(7), &with(8)).len(), 1);
+        assert!(
+            !needs_announcement(&with(7), &with(7))
+                && recipients(vec![asker(7, 10)], &with(7), &with(7)).is_empty()
+        );
+        assert!(!needs_announcement(&table(Mode::Directed, Phase::Stable, 0, 1), &with(7)), "a node more");
         let others = [with(7), with(8)].map(|mut table| {
             table.entries[0].fill(Entry { current: 2, ..Entry::default() });
             table
         });
-        assert!(concerned(vec![asker(7, 10)], &others[0], &others[1]).is_empty(), "that one's business");
+        assert!(recipients(vec![asker(7, 10)], &others[0], &others[1]).is_empty(), "that one's business");
     }
 
     #[test]
-    fn in_flood_mode_the_answer_is_the_same_whoever_gives_it() {
+    fn flood_mode_needs_no_announcement() {
         let (before, after) =
             (table(Mode::Flood, Phase::Stable, 0, 2), table(Mode::Flood, Phase::Stable, 0, 1));
-        assert!(concerned(vec![asker(7, 10)], &before, &after).is_empty());
+        assert!(recipients(vec![asker(7, 10)], &before, &after).is_empty());
     }
 }

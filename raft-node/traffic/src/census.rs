@@ -14,8 +14,8 @@ use farm_host::sockets::{SockDiag, Socket};
 
 type Services = BTreeMap<(IpAddr, u16), BTreeSet<Criterion>>;
 
-/// The services of `module` over this transport, as local socket addresses. A socket does not say which VLAN it is of:
-/// with the same address in two of them it counts by the criteria of both.
+/// The services of `module` over this transport, as local socket addresses. A socket does not show its VLAN, so if two VLANs
+/// use the same address, it is counted under the criteria of both.
 fn services(module: &Module, transport: Protocol) -> Services {
     let mut services = Services::new();
     for ((vip, protocol, port), settings) in &module.services {
@@ -40,7 +40,7 @@ pub(crate) async fn tcp(
     Ok(in_buckets(state, &services, sockets).collect())
 }
 
-/// The same of UDP.
+/// Like [`tcp`], for connected UDP sockets.
 ///
 /// # Errors
 /// As [`tcp`].
@@ -54,7 +54,7 @@ pub(crate) async fn udp(
     Ok(in_buckets(state, &services, sockets).collect())
 }
 
-/// Of the remembered flows those to `module`: whether it is one of datagrams, how far it is, its bucket.
+/// The remembered flows of `module`, each as (is UDP, stage, bucket).
 pub(crate) fn remembered(
     flows: &BTreeSet<Remembered>,
     state: &ClusterState,

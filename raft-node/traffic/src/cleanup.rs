@@ -1,4 +1,4 @@
-//! `farmd cleanup`: removes what a daemon that was killed has left in the kernel. One that stops in order leaves nothing.
+//! `farmd cleanup`: removes what a killed daemon has left in the kernel. A clean shutdown leaves nothing.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,10 +11,10 @@ use farm_host::{Netlink, address};
 use crate::HostError;
 use crate::sysctls::Sysctls;
 
-/// Removes filter, virtual IPs and guard, and puts the kernel's settings back.
+/// Removes the filter, the virtual IPs and the guard, and restores the sysctls.
 ///
 /// # Errors
-/// What could not be removed. The virtual IPs are then still closed.
+/// If something cannot be removed. The virtual IPs then remain blocked.
 pub async fn cleanup(pin_dir: &Path, table: &str, socket: &Path) -> Result<(), Problem> {
     let failed = |fact: String, cure| {
         Problem::new("cleanup_failed", format!("not everything was removed: {fact}"), cure)

@@ -10,7 +10,7 @@ use crate::HostView;
 /// Every counter of this node's filter; `None` without one.
 ///
 /// # Errors
-/// Where the kernel refuses to read the map.
+/// If the map cannot be read.
 pub fn counters(host: &HostView) -> std::io::Result<Option<Vec<v1::Counter>>> {
     let counter = |reason: &Reason, read: &BTreeMap<&str, u64>| v1::Counter {
         verdict: verdict(*reason).into(),

@@ -1,4 +1,4 @@
-//! What a state asks of this host: which virtual IPs on which interface, in which mode. Pure.
+//! Derives this host's configuration from the agreed state: the virtual IPs, with their interfaces and modes. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -63,7 +63,7 @@ pub fn is_local(node: &Node, module: &Module) -> bool {
     willing || module.assignment.iter().any(|b| b.current == Some(me) || b.previous == Some(me))
 }
 
-/// Nodes that are about to go and own no bucket any more.
+/// Departing nodes that no longer own a bucket.
 #[must_use]
 pub fn handed_over(state: &ClusterState) -> BTreeSet<NodeId> {
     let owners = owners(state);
@@ -71,7 +71,7 @@ pub fn handed_over(state: &ClusterState) -> BTreeSet<NodeId> {
     state.nodes.values().filter(goes).map(|n| n.id).collect()
 }
 
-/// Who announces itself in the place of a node that goes: the first that stays and serves.
+/// The node that announces itself in place of a departing node: the first remaining one that owns buckets.
 #[must_use]
 pub fn stand_in(state: &ClusterState) -> Option<NodeId> {
     let owners = owners(state);
@@ -83,7 +83,7 @@ fn owners(state: &ClusterState) -> BTreeSet<NodeId> {
     state.modules.values().flat_map(|m| &m.assignment).filter_map(|b| b.current).collect()
 }
 
-/// Where every member's lease port is.
+/// The lease addresses of all members.
 #[must_use]
 pub fn routes(state: &ClusterState) -> Routes {
     let of = |n: &Node| {

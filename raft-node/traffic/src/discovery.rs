@@ -13,7 +13,7 @@ use farm_host::multicast::Membership;
 
 use crate::desired::Carried;
 
-/// What this node does to be found.
+/// This node's announcement socket and multicast memberships.
 #[derive(Default)]
 pub struct Discovery {
     announcer: Option<Arc<Announcer>>,
@@ -22,8 +22,8 @@ pub struct Discovery {
 }
 
 impl Discovery {
-    /// Lets solicitations for `vip` in from `link`; nothing happens if they already come in, or for IPv4, whose
-    /// requests are broadcast.
+    /// Joins the multicast group for neighbour solicitations for `vip` on `link`. Does nothing if it is already joined, or
+    /// for IPv4, whose requests are broadcast.
     ///
     /// # Errors
     /// When the link is gone or has no IPv6.
@@ -58,7 +58,7 @@ impl Discovery {
             .collect()
     }
 
-    /// The socket for announcements; `None` where there is none, which is said once more each time.
+    /// The socket for announcements, opened on first use. Logs a warning and returns `None` each time opening fails.
     pub fn announcer(&mut self) -> Option<Arc<Announcer>> {
         if self.announcer.is_none() {
             self.announcer = Announcer::open()
@@ -79,7 +79,7 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// Sends it to everybody on the link.
+    /// Broadcasts the frame on its link.
     ///
     /// # Errors
     /// When the link is down or its queue is full.
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_link_that_came_back_with_another_index_it_is_joined_anew() {
+    fn the_group_is_rejoined_when_the_link_index_changes() {
         let mut discovery = Discovery::default();
         discovery.groups.insert(VIP, (u32::MAX, Membership::join(loopback().ifindex, IP).unwrap()));
         discovery.join(&loopback(), VIP).unwrap();

@@ -1,4 +1,4 @@
-//! Which sockets of moved buckets are left on this node; told to the leader while a change is open.
+//! Counts the sockets that remain on this node in moved buckets. The leader gets the result while a change is in progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -18,24 +18,24 @@ use crate::census;
 pub struct Drains(Mutex<BTreeMap<ModuleName, u64>>);
 
 impl Drains {
-    /// Takes the result of a survey.
+    /// Stores the result of a survey.
     pub fn put(&self, module: &ModuleName, state: &DrainState) {
         self.lock().insert(module.clone(), state.sockets);
     }
 
-    /// Forgets modules in which nothing is to leave any more.
+    /// Forgets all modules except those that are still draining.
     pub fn keep(&self, modules: &[ModuleName]) {
         self.lock().retain(|name, _| modules.contains(name));
     }
 
-    /// How many are left, by module.
+    /// The number of remaining sockets, by module.
     #[must_use]
     pub fn left(&self) -> BTreeMap<ModuleName, u64> {
         self.lock().clone()
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<ModuleName, u64>> {
-        // Inserting and removing are one step each: a panic elsewhere leaves the map whole.
+        // Every change of the map is atomic, so a panic cannot leave it inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -47,35 +47,35 @@ pub fn draining(state: &ClusterState, me: NodeId) -> Vec<&ModuleName> {
     state.modules.iter().filter(|(_, m)| drains(m)).map(|(name, _)| name).collect()
 }
 
-/// Whether `me` still holds connections of a bucket that is another's.
+/// Whether the bucket has moved away from `me`, which may still hold its connections.
 #[must_use]
 pub fn leaves(bucket: &BucketState, me: NodeId) -> bool {
     let moved = matches!(bucket.phase, Phase::Move | Phase::MoveClosed | Phase::Activate);
     moved && bucket.previous == Some(me)
 }
 
-/// What the survey goes by, besides the sockets.
+/// The inputs of a survey, besides the sockets.
 #[derive(Clone, Copy, Debug)]
-pub struct Here<'a> {
+pub struct SurveyContext<'a> {
     /// This node.
     pub me: NodeId,
-    /// In force in its filter before anything is counted.
+    /// The epoch that the filter had applied before the survey began.
     pub epoch: Epoch,
     /// Flows that the filter remembers in place of sockets.
     pub flows: &'a BTreeSet<Remembered>,
 }
 
-/// Counts the sockets, and what stands in for them, in the buckets of `name` that leave this node.
+/// Counts the sockets and remembered flows in the buckets of `name` that are leaving this node.
 ///
 /// # Errors
 /// When the kernel cannot list its sockets.
 pub async fn survey(
     diag: &mut SockDiag,
-    here: &Here<'_>,
+    context: &SurveyContext<'_>,
     state: &ClusterState,
     name: &ModuleName,
 ) -> Result<DrainState, farm_host::Error> {
-    let Here { me, epoch, flows } = *here;
+    let SurveyContext { me, epoch, flows } = *context;
     let at = farm_lease::now();
     let none = BucketSet::empty(BUCKETS);
     let mut left = DrainState {
@@ -115,7 +115,7 @@ pub async fn survey(
     Ok(left)
 }
 
-/// Of the remembered flows those that this node still holds: whether it is one of datagrams, how far it is, its bucket.
+/// The remembered flows that are draining from this node, each as (is UDP, stage, bucket).
 fn remembered(
     flows: &BTreeSet<Remembered>,
     me: NodeId,
@@ -129,7 +129,7 @@ fn remembered(
     census::remembered(flows, state, module).into_iter().filter(held).collect()
 }
 
-/// Do datagrams of a bucket still reach its previous owner?
+/// Whether the datagrams of a bucket still reach its previous owner.
 fn reaches(bucket: &BucketState) -> bool {
     matches!(bucket.phase, Phase::Move | Phase::MoveClosed)
 }
@@ -145,7 +145,7 @@ async fn tcp(
     Ok(sockets)
 }
 
-/// Buckets of the connected sockets that still get their datagrams: up to Activate.
+/// The buckets of connected UDP sockets that still receive datagrams, which they do until Activate.
 async fn udp(
     diag: &mut SockDiag,
     me: NodeId,

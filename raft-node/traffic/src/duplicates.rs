@@ -1,7 +1,8 @@
-//! Hosts that have a virtual IP as well and are no members: clients that learn from them are lost to the farm.
+//! Detects hosts outside the cluster that use a virtual IP. Clients that resolve the address to such a host do not reach the
+//! farm.
 //!
-//! A host that announces the address is heard by every node. One that only answers is heard only by the host that asked, so
-//! each node asks now and then, and any of them can find a duplicate. The farm's own answers come from known addresses.
+//! Every node sees an announcement, but a reply reaches only the host that asked. So each node probes periodically, and any
+//! of them can find a duplicate. The farm's own replies are recognized by their MAC addresses.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,36 +21,36 @@ use tokio::time::{Instant, interval_at};
 
 use crate::view::HostView;
 
-/// Between two questions of a node: one broadcast for each virtual IP.
-const ASK_EVERY: Duration = Duration::from_secs(10);
-/// A claim holds for so long, unless it is repeated: three questions.
-const HOLDS_FOR: Duration = Duration::from_secs(30);
-/// Pause after a link could not be listened on.
+/// Interval between a node's probes. Each sends one broadcast per virtual IP.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+/// A claim expires after three probes, unless it is repeated.
+const CLAIM_LIFETIME: Duration = Duration::from_secs(30);
+/// Pause before retrying after listening on a link failed.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// What was heard lately.
+/// Recent claims of virtual IPs by other hosts.
 #[derive(Default)]
 pub struct Duplicates {
-    heard: Mutex<BTreeMap<(VirtualIp, Mac), Instant>>,
+    last_claims: Mutex<BTreeMap<(VirtualIp, Mac), Instant>>,
 }
 
 impl Duplicates {
-    /// Which host had which virtual IP too at `now`.
+    /// The claims that have not expired at `now`.
     #[must_use]
     pub fn at(&self, now: Instant) -> Vec<(VirtualIp, Mac)> {
-        self.heard().iter().filter(|(_, at)| now - **at < HOLDS_FOR).map(|(key, _)| *key).collect()
+        self.last_claims().iter().filter(|(_, at)| now - **at < CLAIM_LIFETIME).map(|(key, _)| *key).collect()
     }
 
-    /// Whether this is news.
-    fn hear(&self, vip: VirtualIp, mac: Mac, now: Instant) -> bool {
-        let mut heard = self.heard();
-        heard.retain(|_, at| now - *at < HOLDS_FOR);
-        heard.insert((vip, mac), now).is_none()
+    /// Records a claim, and returns whether it is new.
+    fn record_claim(&self, vip: VirtualIp, mac: Mac, now: Instant) -> bool {
+        let mut last_claims = self.last_claims();
+        last_claims.retain(|_, at| now - *at < CLAIM_LIFETIME);
+        last_claims.insert((vip, mac), now).is_none()
     }
 
-    fn heard(&self) -> std::sync::MutexGuard<'_, BTreeMap<(VirtualIp, Mac), Instant>> {
-        // It is whole at every step.
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_claims(&self) -> std::sync::MutexGuard<'_, BTreeMap<(VirtualIp, Mac), Instant>> {
+        // Every change of the map is atomic, so a panic cannot leave it inconsistent.
+        self.last_claims.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -61,9 +62,9 @@ pub struct Watcher {
     pub vlan: Vlan,
     /// The host.
     pub host: Arc<HostView>,
-    /// What the cluster agreed on.
+    /// The agreed state.
     pub state: watch::Receiver<Arc<Snapshot>>,
-    /// Where it is told.
+    /// Records new duplicates.
     pub journal: Journal,
 }
 
@@ -82,10 +83,10 @@ impl Watcher {
         let links = self.host.service_links().await?;
         let Some(link) = links.get(self.link) else { return Ok(()) };
         let claims = Claims::open(link.ifindex)?;
-        let mut ticks = interval_at(Instant::now() + ASK_EVERY, ASK_EVERY);
+        let mut ticks = interval_at(Instant::now() + PROBE_INTERVAL, PROBE_INTERVAL);
         loop {
             tokio::select! {
-                claim = claims.next() => self.hear(link, &claim?),
+                claim = claims.next() => self.record_claim(link, &claim?),
                 _ = ticks.tick() => self.ask(link, &claims)?,
             }
         }
@@ -99,10 +100,10 @@ impl Watcher {
         here.try_for_each(|ip| claims.ask(link.mac, ip))
     }
 
-    fn hear(&self, link: &LinkInfo, claim: &Claim) {
+    fn record_claim(&self, link: &LinkInfo, claim: &Claim) {
         let vip = VirtualIp { ip: claim.ip, vlan: self.vlan };
         let foreign = is_foreign(&self.state.borrow().state, vip, claim.mac);
-        if foreign && self.host.duplicates.hear(vip, claim.mac, Instant::now()) {
+        if foreign && self.host.duplicates.record_claim(vip, claim.mac, Instant::now()) {
             let mac = format_mac(&claim.mac);
             let text = format!(
                 "the host {mac} on {} has {vip} too: clients may reach that host instead of the farm",
@@ -113,7 +114,7 @@ impl Watcher {
     }
 }
 
-/// Whether it is a virtual IP that no member claims. An overruled node is not a member any more.
+/// Whether `vip` is a virtual IP and `mac` does not belong to the cluster. An overruled node no longer counts as a member.
 fn is_foreign(state: &ClusterState, vip: VirtualIp, mac: Mac) -> bool {
     let is_vip = state.module_of(vip).is_some();
     let members = state.nodes.values().filter(|n| n.membership != Membership::Overruled);
@@ -128,15 +129,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_is_news_once_and_forgotten_when_it_is_not_repeated() {
+    fn a_claim_is_reported_once_and_expires_unless_repeated() {
         let duplicates = Duplicates::default();
         let (vip, mac) = (VirtualIp::from(IpAddr::from([192, 0, 2, 1])), [2; 6]);
         let start = Instant::now();
-        assert!(duplicates.hear(vip, mac, start));
-        let repeated = start + HOLDS_FOR / 2;
-        assert!(!duplicates.hear(vip, mac, repeated), "it goes on");
-        assert_eq!(duplicates.at(repeated + HOLDS_FOR - Duration::from_millis(1)), [(vip, mac)]);
-        assert!(duplicates.at(repeated + HOLDS_FOR).is_empty());
-        assert!(duplicates.hear(vip, mac, repeated + HOLDS_FOR), "it is back");
+        assert!(duplicates.record_claim(vip, mac, start));
+        let repeated = start + CLAIM_LIFETIME / 2;
+        assert!(!duplicates.record_claim(vip, mac, repeated), "it goes on");
+        assert_eq!(duplicates.at(repeated + CLAIM_LIFETIME - Duration::from_millis(1)), [(vip, mac)]);
+        assert!(duplicates.at(repeated + CLAIM_LIFETIME).is_empty());
+        assert!(duplicates.record_claim(vip, mac, repeated + CLAIM_LIFETIME), "it is back");
     }
 }

@@ -1,4 +1,4 @@
-//! Why the host is not as it should be, and what to do about it.
+//! Errors in configuring the host, and the commands that fix them.
 
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ pub enum HostError {
     /// The filter.
     #[error(transparent)]
     Attach(#[from] farm_dataplane::attach::AttachError),
-    /// The state cannot be made a table.
+    /// The table cannot be rendered from the state.
     #[error("cannot render the filter's table: {0}")]
     Table(#[from] farm_core::table::RenderError),
     /// Links and addresses.
@@ -22,13 +22,13 @@ pub enum HostError {
     /// Sysctls of the interface that the virtual IP needs.
     #[error(transparent)]
     Sysctl(farm_host::Error),
-    /// The last try to attach the filter failed for this reason, and it is too early for another one.
+    /// The last attempt to attach the filter failed for this reason, and the next one is not due yet.
     #[error("{0}")]
     Paused(String),
-    /// A link is not what the configuration says.
+    /// A link does not match the configuration.
     #[error("{0}; see: {cure}", cure = .0.cure())]
     Link(LinkMismatch),
-    /// Somebody else configured a virtual IP on this node.
+    /// A virtual IP was configured on this node outside of Farm.
     #[error("{vip} is configured on {device}; remove it there: ip address del {vip} dev {device}")]
     HeldElsewhere {
         /// The virtual IP.
@@ -39,7 +39,7 @@ pub enum HostError {
 }
 
 impl HostError {
-    /// Whether it was found before the filter's program was loaded.
+    /// Whether a retry is cheap, because the error occurred before the filter's program was loaded.
     pub(crate) fn is_cheap(&self) -> bool {
         match self {
             Self::Attach(error) => error.is_cheap(),
@@ -50,7 +50,7 @@ impl HostError {
         }
     }
 
-    /// The command that fixes it, or says more.
+    /// The command that fixes or diagnoses the error.
     pub(crate) fn cure(&self) -> String {
         match self {
             Self::Attach(error) => error.cure(),

@@ -1,4 +1,4 @@
-//! The host around the filter: guard → filter with deadline 0 → sysctls → virtual IP; in reverse to stop.
+//! Sets the host up in this order: guard → filter with deadline 0 → sysctls → virtual IP. Teardown is in reverse.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ use farm_lease::{LeaseHandle, Order};
 use tokio::time::Instant;
 
 use crate::Settings;
-use crate::announcements::Means;
+use crate::announcements::UnicastAnnouncer;
 use crate::desired::Carried;
 use crate::discovery::{Announcement, Discovery};
 use crate::error::HostError;
@@ -31,23 +31,23 @@ pub struct FilterHost {
     view: Arc<HostView>,
     role: Role,
     options: Options,
-    /// Loaded to see whether the kernel takes it, until there is something to serve.
+    /// The program that the self-test loaded. It is kept until there is a virtual IP to serve.
     loaded: Option<Loaded>,
     table: String,
     guard: Option<Guard>,
-    /// What the guard protects, or will as soon as it is ours.
+    /// The addresses that the guard protects, or will protect once this daemon has adopted it.
     vips: BTreeSet<IpAddr>,
     sysctls: Sysctls,
     discovery: Discovery,
     links: Vec<LinkInfo>,
-    /// Whether there was a filter: then one that is not there is lost.
+    /// Whether a filter was ever attached. If so, a missing filter is a fault.
     attached_once: bool,
-    /// Epoch of the table that was found when the filter was taken up.
+    /// Epoch of the table that was found when the filter was adopted.
     pinned: Epoch,
 }
 
 impl FilterHost {
-    /// Nothing is touched yet.
+    /// Does not change the host yet.
     ///
     /// # Errors
     /// When netlink cannot be opened.
@@ -69,7 +69,7 @@ impl FilterHost {
         })
     }
 
-    /// What others may see.
+    /// The view that other tasks read.
     #[must_use]
     pub fn view(&self) -> Arc<HostView> {
         self.view.clone()
@@ -81,44 +81,44 @@ impl FilterHost {
         self.view.attached()
     }
 
-    /// Whether guard or filter were lost, and have not been mended.
+    /// Whether the guard or the filter was lost and has not been repaired.
     #[must_use]
     pub fn lost(&self) -> bool {
         self.view.lost()
     }
 
-    /// Finds out whether the filter could be attached, unless one is in force here that waits to be taken up.
+    /// Tests whether the filter can be attached, unless a previous daemon left one that is still to be adopted.
     pub async fn trial_load(&mut self) {
         if self.role == Role::Server && bpffs::left_behind(&self.options.pin_dir).is_ok_and(|found| !found) {
             let tried = self.try_out().await;
-            self.remember(tried.as_ref().err());
+            self.record_attach_error(tried.as_ref().err());
         }
     }
 
-    /// Takes over what a daemon that died left here, wanted or not, before any epoch counts as applied: its table may still
-    /// hold a lease, and only the owner of the filter can answer for that. Virtual IPs that are no longer wanted are removed
-    /// with the next [`FilterHost::after`].
+    /// Adopts the filter and the guard of a previous daemon, even if they are no longer needed. This must happen before any
+    /// epoch counts as applied, because the old table may still hold a lease, and only the filter's owner controls it. The
+    /// next [`FilterHost::apply_addresses`] removes obsolete virtual IPs.
     ///
-    /// Returns the epoch of the table that was found: a state before it knows less than the table.
+    /// Returns the epoch of the table that was found. A state with an older epoch is stale.
     ///
     /// # Errors
-    /// [`HostError`]; try again before anything else is done here.
+    /// [`HostError`]. The caller must retry before it makes any other change.
     pub async fn inherit(&mut self, lease: &LeaseHandle) -> Result<Epoch, HostError> {
         let inherited = self.take_over(lease).await;
-        // Where there was nothing to take up, what `look_ahead` found still holds.
+        // If there was nothing to adopt, the result of the self-test still holds.
         if inherited.is_err() || self.attached() {
-            self.remember(inherited.as_ref().err());
+            self.record_attach_error(inherited.as_ref().err());
         }
         inherited
     }
 
     async fn take_over(&mut self, lease: &LeaseHandle) -> Result<Epoch, HostError> {
-        // A witness may ask neither nft nor the kernel, and there is nothing.
+        // A witness installs nothing, and lacks the privileges to query nft or the kernel.
         if self.role == Role::Witness {
             return Ok(self.pinned);
         }
         if Guard::left_behind(&self.table)?.is_some() {
-            self.guard_also(BTreeSet::new())?;
+            self.extend_guard(BTreeSet::new())?;
         }
         let pins = &self.options.pin_dir;
         let unread = |error| AttachError::Pin { pin: pins.display().to_string(), error };
@@ -146,12 +146,12 @@ impl FilterHost {
         Ok(restored)
     }
 
-    /// Makes guard and filter ready for `wanted`, before a table opens any of it. Where nothing is wanted yet, only finds out
-    /// whether the filter could be attached: a node that cannot must get no clients.
+    /// Prepares the guard and the filter for `wanted`, before a table opens these addresses. If `wanted` is empty, only
+    /// tests whether the filter can be attached, because a node without a filter must get no clients.
     ///
     /// # Errors
-    /// [`HostError`]; nothing is open that was not before.
-    pub async fn before(
+    /// [`HostError`]. A failure never opens an address.
+    pub async fn prepare(
         &mut self,
         wanted: &BTreeMap<VirtualIp, Carried>,
         lease: &LeaseHandle,
@@ -160,7 +160,7 @@ impl FilterHost {
             return Ok(());
         }
         let ready = self.make_ready(wanted, lease).await;
-        self.remember(ready.as_ref().err());
+        self.record_attach_error(ready.as_ref().err());
         ready
     }
 
@@ -177,7 +177,7 @@ impl FilterHost {
                 return Err(HostError::HeldElsewhere { vip, device });
             }
         }
-        self.guard_also(addresses(wanted))?;
+        self.extend_guard(addresses(wanted))?;
         if !self.attached() {
             self.attach(lease).await?;
         }
@@ -188,7 +188,7 @@ impl FilterHost {
     ///
     /// # Errors
     /// [`HostError`] of the first step that failed.
-    pub async fn after(
+    pub async fn apply_addresses(
         &mut self,
         old: &BTreeMap<VirtualIp, Carried>,
         new: &BTreeMap<VirtualIp, Carried>,
@@ -210,10 +210,10 @@ impl FilterHost {
         }
         *self.view.carried.lock().unwrap_or_else(PoisonError::into_inner) =
             new.iter().map(|(vip, c)| (*vip, c.link)).collect();
-        self.guard_exactly(wanted)
+        self.set_guarded(wanted)
     }
 
-    /// Where it is carried already nothing happens.
+    /// Configures a virtual IP on this host. Idempotent.
     async fn carry(&mut self, vip: VirtualIp, carried: &Carried) -> Result<(), HostError> {
         if carried.mode == Mode::Flood {
             fdb::add_unicast(&self.view.netlink, &carried.interface, carried.vmac).await?;
@@ -228,7 +228,7 @@ impl FilterHost {
         Ok(())
     }
 
-    /// The address stays on `lo` where another VLAN's virtual IP has it too.
+    /// Removes the configuration that a virtual IP no longer needs. The address stays on `lo` if another VLAN uses it too.
     async fn withdraw(
         &mut self,
         vip: VirtualIp,
@@ -249,19 +249,19 @@ impl FilterHost {
         Ok(())
     }
 
-    /// Takes the host back to where it was: addresses, filter, sysctls, guard.
+    /// Undoes all changes to the host, in this order: addresses, filter, sysctls, guard.
     pub async fn take_down(mut self, carried: &BTreeMap<VirtualIp, Carried>) {
         let mut gone = true;
         for (vip, carried) in carried {
-            gone &= done("virtual IP", self.withdraw(*vip, carried, &BTreeMap::new()).await);
+            gone &= removed("virtual IP", self.withdraw(*vip, carried, &BTreeMap::new()).await);
         }
         for inherited in self.vips.difference(&addresses(carried)) {
-            gone &= done("virtual IP", address::remove_virtual(&self.view.netlink, *inherited).await);
+            gone &= removed("virtual IP", address::remove_virtual(&self.view.netlink, *inherited).await);
         }
-        gone &= match self.view.exchange(None) {
-            Some(filter) => done("filter", filter.detach_and_unpin()),
+        gone &= match self.view.replace_filter(None) {
+            Some(filter) => removed("filter", filter.detach_and_unpin()),
             None if self.role == Role::Witness => true,
-            None => done("filter", attach::remove(&self.options.pin_dir)),
+            None => removed("filter", attach::remove(&self.options.pin_dir)),
         };
         if !gone {
             tracing::error!(
@@ -269,27 +269,28 @@ impl FilterHost {
             );
             return;
         }
-        done("sysctls", self.sysctls.restore());
+        removed("sysctls", self.sysctls.restore());
         if let Some(guard) = self.guard.take() {
-            done("guard", guard.remove());
+            removed("guard", guard.remove());
         }
     }
 
-    /// The guard as it should be; asking about it and putting it back may take long, and is for others.
+    /// The expected guard. Checking and reinstalling it can be slow, so the caller does that in the background.
     #[must_use]
     pub fn guard(&self) -> Option<Guard> {
         self.guard.clone()
     }
 
-    /// What is wrong with the guard, in words, given its own listing `asked`. A guard that was replaced in the meantime says
-    /// nothing. If the state is unknown, Farm relies on the filter alone: the virtual IPs are open only if both are lost.
+    /// Describes what is wrong with the guard, given the `state` that was found for `asked`. The result is ignored if the
+    /// guard was replaced in the meantime. If the state is unknown, Farm relies on the filter alone: the virtual IPs are
+    /// open only if both are lost.
     #[must_use]
-    pub fn judge_guard(&self, asked: &Guard, state: Result<GuardState, GuardError>) -> Option<String> {
+    pub fn evaluate_guard(&self, asked: &Guard, state: Result<GuardState, GuardError>) -> Option<String> {
         if self.guard.as_ref().is_none_or(|guard| guard.rules() != asked.rules()) {
             return None;
         }
         let trouble = state.as_ref().err().map(ToString::to_string);
-        *self.view.unasked.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+        *self.view.guard_error.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
         let found = match state {
             Ok(GuardState::Intact { .. }) | Err(_) => return None,
             Ok(GuardState::Missing) => "the guard's nftables table is gone".to_owned(),
@@ -300,7 +301,7 @@ impl FilterHost {
         Some(found)
     }
 
-    /// What else is not as it should be, in words; asked of the kernel, and only about what raised the alarm.
+    /// Describes what is wrong with the filter and the links. The filter is skipped if the alarm concerns only nftables.
     pub async fn inspect(&self, alarm: Alarm) -> Vec<String> {
         let mut found = Vec::new();
         match self.view.filter().as_ref() {
@@ -309,7 +310,7 @@ impl FilterHost {
             None if self.attached_once => found.push("the filter is not attached".into()),
             None => {}
         }
-        // An interface that cannot be asked is the filter's finding.
+        // Verifying the filter already reports an interface that cannot be queried.
         let mismatches =
             if self.attached_once { self.view.mismatches().await.unwrap_or_default() } else { Vec::new() };
         found.extend(mismatches.iter().map(ToString::to_string));
@@ -320,7 +321,7 @@ impl FilterHost {
         found
     }
 
-    /// Puts the filter back, and what goes with it, after the guard.
+    /// Restores the filter and the addresses. The guard must be restored first.
     ///
     /// # Errors
     /// [`HostError`]; the lease stays closed.
@@ -329,14 +330,14 @@ impl FilterHost {
         carried: &BTreeMap<VirtualIp, Carried>,
         lease: &LeaseHandle,
     ) -> Result<(), HostError> {
-        let repaired = self.put_back(carried, lease).await;
+        let repaired = self.reinstall(carried, lease).await;
         if let Err(error) = &repaired {
-            self.remember(Some(error));
+            self.record_attach_error(Some(error));
         }
         repaired
     }
 
-    async fn put_back(
+    async fn reinstall(
         &mut self,
         carried: &BTreeMap<VirtualIp, Carried>,
         lease: &LeaseHandle,
@@ -346,10 +347,10 @@ impl FilterHost {
         }
         let sound = self.view.filter().as_ref().is_some_and(|f| f.verify().is_empty());
         if self.attached_once && !sound {
-            drop(self.view.exchange(None));
+            drop(self.view.replace_filter(None));
             self.attach(lease).await?;
         }
-        self.guard_exactly(addresses(carried))?;
+        self.set_guarded(addresses(carried))?;
         // A link that was created again has lost its settings.
         for (vip, carried) in carried {
             self.carry(*vip, carried).await?;
@@ -358,8 +359,8 @@ impl FilterHost {
         Ok(())
     }
 
-    /// Without a filter, `error` is why.
-    fn remember(&self, error: Option<&HostError>) {
+    /// Records `error` as the reason why no filter is attached, or clears the reason.
+    fn record_attach_error(&self, error: Option<&HostError>) {
         let refused = match error.filter(|_| !self.attached()) {
             Some(HostError::Paused(_)) => return,
             Some(error) => Some(Unattached::after(self.view.unattached().as_ref(), error, Instant::now())),
@@ -368,9 +369,10 @@ impl FilterHost {
         self.view.set_unattached(refused);
     }
 
-    /// Finds the interfaces, unless it is too early for another try.
+    /// Resolves the interfaces. Fails while backing off from a failed attempt.
     async fn find_ports(&mut self) -> Result<(), HostError> {
-        if let Some(refused) = self.view.unattached().filter(|refused| refused.pauses(Instant::now())) {
+        if let Some(refused) = self.view.unattached().filter(|refused| refused.is_backing_off(Instant::now()))
+        {
             return Err(HostError::Paused(refused.cause));
         }
         if let Some(wrong) = self.view.mismatches().await?.into_iter().next() {
@@ -394,18 +396,18 @@ impl FilterHost {
             self.sysctls.prepare(&link.name).map_err(HostError::Sysctl)?;
         }
         let writer = filter.writer().expect("a filter that was just taken up still has its writer");
-        self.view.exchange(Some(filter));
+        self.view.replace_filter(Some(filter));
         self.attached_once = true;
         self.view.set_unattached(None);
         lease.give(Order::Filter(Box::new(writer)));
-        // From here on the guard lets through what carries the proof.
+        // From here on the guard accepts packets that carry the proof of passage.
         self.sync_guard()
     }
 
-    fn guard_also(&mut self, vips: BTreeSet<IpAddr>) -> Result<(), HostError> {
+    fn extend_guard(&mut self, vips: BTreeSet<IpAddr>) -> Result<(), HostError> {
         self.vips.extend(vips);
         if self.guard.is_none() {
-            // A predecessor that died left its guard: its proofs hold until the filter is taken up.
+            // A previous daemon may have left its guard. Its proofs stay valid until the filter is adopted.
             let guard = Guard::take_up(&self.table, self.vips.clone())?;
             self.vips.clone_from(&guard.rules().vips);
             self.guard = Some(guard);
@@ -415,7 +417,7 @@ impl FilterHost {
         Ok(())
     }
 
-    fn guard_exactly(&mut self, vips: BTreeSet<IpAddr>) -> Result<(), HostError> {
+    fn set_guarded(&mut self, vips: BTreeSet<IpAddr>) -> Result<(), HostError> {
         self.vips = vips;
         self.sync_guard()
     }
@@ -431,10 +433,15 @@ impl FilterHost {
         Ok(())
     }
 
-    /// What is needed to tell the hosts that asked; `None` if nothing can be sent.
-    pub fn means(&mut self, lease: &LeaseHandle) -> Option<Means> {
+    /// A sender of unicast announcements; `None` if the socket cannot be opened.
+    pub fn unicast_announcer(&mut self, lease: &LeaseHandle) -> Option<UnicastAnnouncer> {
         let announcer = self.discovery.announcer()?;
-        Some(Means { announcer, view: self.view(), lease: lease.clone(), links: self.links.clone() })
+        Some(UnicastAnnouncer {
+            announcer,
+            view: self.view(),
+            lease: lease.clone(),
+            links: self.links.clone(),
+        })
     }
 
     /// The announcements of all directed virtual IPs, naming this node.
@@ -443,11 +450,12 @@ impl FilterHost {
     }
 }
 
-/// What stands on `lo` and in the guard: there the VLAN does not matter.
+/// The addresses without their VLANs, as `lo` and the guard need them.
 fn addresses(carried: &BTreeMap<VirtualIp, Carried>) -> BTreeSet<IpAddr> {
     carried.keys().map(|vip| vip.ip).collect()
 }
 
-fn done<E: std::fmt::Display>(what: &str, result: Result<(), E>) -> bool {
+/// Logs a failed removal, and returns whether it succeeded.
+fn removed<E: std::fmt::Display>(what: &str, result: Result<(), E>) -> bool {
     result.inspect_err(|error| tracing::warn!(%error, "{what}: not removed")).is_ok()
 }

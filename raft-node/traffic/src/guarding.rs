@@ -1,61 +1,61 @@
-//! nft apart from the follower: it is another process, other rulesets may hold it up, and who serves whom must not wait
-//! for it. One job at a time; the guard's own time-out ends what hangs.
+//! Runs nft in the background, because other rulesets can delay it, and the assignment of clients must not wait. One job
+//! runs at a time. The guard's own timeout ends a job that hangs.
 
 use std::io;
 
 use farm_dataplane::guard::{Guard, GuardError, GuardState};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-/// What came of a job.
+/// The result of a job.
 #[derive(Debug)]
-pub enum Done {
-    /// What the kernel has, compared with this guard.
-    Looked(Guard, Result<GuardState, GuardError>),
-    /// Whether this guard is in force again.
-    PutBack(Guard, Result<(), GuardError>),
-    /// The job itself ended badly.
+pub enum JobResult {
+    /// The state of the kernel's table, compared with this guard.
+    Checked(Guard, Result<GuardState, GuardError>),
+    /// The result of reinstalling this guard.
+    Reinstall(Guard, Result<(), GuardError>),
+    /// The job panicked or was cancelled.
     Failed(GuardError),
 }
 
 #[derive(Debug)]
 enum Job {
-    Look(Guard),
-    PutBack(Guard),
+    Check(Guard),
+    Reinstall(Guard),
 }
 
 impl Job {
-    fn run(self) -> Done {
+    fn run(self) -> JobResult {
         match self {
-            Self::Look(guard) => {
+            Self::Check(guard) => {
                 let state = guard.present();
-                Done::Looked(guard, state)
+                JobResult::Checked(guard, state)
             }
-            Self::PutBack(guard) => {
+            Self::Reinstall(guard) => {
                 let put = guard.reinstall();
-                Done::PutBack(guard, put)
+                JobResult::Reinstall(guard, put)
             }
         }
     }
 }
 
-/// The job that is under way, and the one after it.
+/// The running job, and at most one queued job.
 #[derive(Debug, Default)]
-pub struct Guarding {
-    job: Option<JoinHandle<Done>>,
+pub struct GuardWorker {
+    job: Option<JoinHandle<JobResult>>,
     next: Option<Job>,
 }
 
-impl Guarding {
-    /// Asks about `guard`. What happens while something is under way is looked at after it.
-    pub fn look(&mut self, guard: Option<Guard>) {
+impl GuardWorker {
+    /// Checks `guard` after the running job, unless another job is already queued.
+    pub fn check(&mut self, guard: Option<Guard>) {
         if let Some(guard) = guard.filter(|_| self.next.is_none()) {
-            self.begin(Job::Look(guard));
+            self.begin(Job::Check(guard));
         }
     }
 
-    /// Puts `guard` back, which matters more than to ask.
-    pub fn put_back(&mut self, guard: Guard) {
-        self.begin(Job::PutBack(guard));
+    /// Reinstalls `guard`. This replaces a queued check.
+    pub fn reinstall(&mut self, guard: Guard) {
+        self.begin(Job::Reinstall(guard));
     }
 
     fn begin(&mut self, job: Job) {
@@ -66,14 +66,14 @@ impl Guarding {
         }
     }
 
-    /// What came of the job, once it has ended; never where there is none. Nothing is lost with a cancelled await.
-    pub async fn done(&mut self) -> Done {
+    /// Waits for the result of the running job. Never returns if there is none. Cancel-safe.
+    pub async fn done(&mut self) -> JobResult {
         let Some(job) = &mut self.job else { return std::future::pending().await };
         let ended = job.await;
         self.job = None;
         if let Some(next) = self.next.take() {
             self.begin(next);
         }
-        ended.unwrap_or_else(|error| Done::Failed(GuardError::Run(io::Error::other(error))))
+        ended.unwrap_or_else(|error| JobResult::Failed(GuardError::Run(io::Error::other(error))))
     }
 }

@@ -1,5 +1,5 @@
-//! Modules whose application runs on this node, or is about to: it finds their virtual IPs on `lo` before any client comes,
-//! so that it can listen on them alone, and be checked there.
+//! Tracks the modules whose application is running or starting on this node. Their virtual IPs are added to `lo` before any
+//! client arrives, so that the application can bind to them and be checked there.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use farm_core::model::ModuleName;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How long a start waits for the addresses. It takes an instant; without them most applications start as well.
-const THERE_WITHIN: Duration = Duration::from_secs(5);
+/// How long a start waits for the addresses. Adding them is fast, and most applications also start without them.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What applications need, and what was done about it.
+/// The modules that need their addresses, and those that the follower has processed.
 #[derive(Default)]
 pub struct Hosted {
     wanted: watch::Sender<BTreeSet<ModuleName>>,
@@ -19,31 +19,31 @@ pub struct Hosted {
 }
 
 impl Hosted {
-    /// The application of `module` runs.
+    /// Registers the running application of `module`.
     pub fn add(&self, module: &ModuleName) {
         self.wanted.send_if_modified(|wanted| wanted.insert(module.clone()));
     }
 
-    /// The application of `module` is about to start: returns when it can have its addresses.
+    /// Registers an application that is about to start, and waits for its addresses.
     pub async fn prepare(&self, module: &ModuleName) {
         self.add(module);
         let mut followed = self.followed.subscribe();
-        if timeout(THERE_WITHIN, followed.wait_for(|there| there.contains(module))).await.is_err() {
+        if timeout(ADDRESS_TIMEOUT, followed.wait_for(|there| there.contains(module))).await.is_err() {
             tracing::warn!(%module, "it starts without its virtual IPs");
         }
     }
 
-    /// Nothing of it runs any more.
+    /// Unregisters a stopped application.
     pub fn remove(&self, module: &ModuleName) {
         self.wanted.send_if_modified(|wanted| wanted.remove(module));
     }
 
-    /// What is wanted, now and whenever that changes.
+    /// Subscribes to the set of modules that need their addresses.
     pub(crate) fn wanted(&self) -> watch::Receiver<BTreeSet<ModuleName>> {
         self.wanted.subscribe()
     }
 
-    /// The addresses of these are there, as far as they can be had.
+    /// Reports that the addresses of these modules were added, as far as possible.
     pub(crate) fn follow(&self, modules: BTreeSet<ModuleName>) {
         self.followed.send_replace(modules);
     }

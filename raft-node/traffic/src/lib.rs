@@ -1,7 +1,7 @@
-//! This node's part of the state, made real: table, guard, virtual IPs, drains.
+//! Applies the agreed state to this node's kernel: table, guard, virtual IPs and drains.
 //!
-//! Tasks owned: [`Follower::run`] (state → filter and host), [`report_drains`] and [`Spreads::run`]. All are
-//! level-triggered and cancel-safe: what is lost with a cancelled await is done again from the next state.
+//! Tasks owned: [`Follower::run`] (state → filter and host), [`report_drains`] and [`Spreads::run`]. All are level-triggered
+//! and cancel-safe: interrupted work is repeated with the next state.
 #![forbid(unsafe_code)]
 
 mod announcements;
@@ -34,7 +34,7 @@ use announcements::Announcements;
 pub use cleanup::cleanup;
 pub use counters::counters;
 pub use desired::{Carried, carried, handed_over, is_local, lease_state, routes, stand_in};
-pub use drains::{Drains, Here, draining, leaves, survey};
+pub use drains::{Drains, SurveyContext, draining, leaves, survey};
 pub use duplicates::{Duplicates, Watcher as DuplicatesWatcher};
 pub use error::HostError;
 use farm_core::id::{ClusterId, Epoch, NodeId};
@@ -44,7 +44,7 @@ use farm_host::sockets::SockDiag;
 use farm_lease::{LeaseHandle, Order};
 use farm_telemetry::journal::Journal;
 pub use filter::FilterHost;
-use guarding::{Done, Guarding};
+use guarding::{GuardWorker, JobResult};
 pub use link_changes::LinkChanges;
 pub use network::{LinkMismatch, check_links};
 pub use settings::{LinkConfig, Settings};
@@ -57,46 +57,46 @@ pub use watch::{Alarm, watch as watch_host};
 
 /// Shortest pause between two surveys of the sockets of an open change.
 const SURVEY_EVERY: Duration = Duration::from_millis(50);
-/// Longest pause: so much later than the last connection a change may end.
+/// Longest pause, and so the longest delay between the end of the last connection and the end of the change.
 const SURVEY_SLOWEST: Duration = Duration::from_secs(1);
-/// The pause is one part in so many of the time for which there has been something to drain.
+/// The pause is the age of the drain divided by this.
 const SURVEY_AGE: u32 = 20;
-/// A survey takes at most one part in so many of a core: the kernel walks all sockets, also those in TIME_WAIT.
+/// Surveys use at most 1/N of a core. They are costly, because the kernel walks all sockets, including those in TIME_WAIT.
 const SURVEY_SHARE: u32 = 10;
-/// Repetitions of an announcement after a death (a single frame may be lost, and switches learn late).
+/// When announcements are sent after a failover. They are repeated, because a frame may be lost and switches learn late.
 const ANNOUNCE_AT: [Duration; 3] = [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(3)];
 
-/// Follows the applied state.
+/// Keeps the filter and the host in line with the agreed state.
 pub struct Follower {
     me: NodeId,
     lease: LeaseHandle,
     host: FilterHost,
     journal: Journal,
-    /// Whether the lease machines have started: they need a founded state.
+    /// Whether the lease state machines have started. They need the state of an existing cluster.
     begun: bool,
-    /// Epoch of the table that a predecessor left on this host, once it was taken up; before that no epoch counts as
-    /// applied, and a state before it is only the log being read again.
+    /// Epoch of the previous daemon's table, once it is adopted. Until then no epoch counts as applied. States with an older
+    /// epoch come from replaying the log.
     inherited: Option<Epoch>,
-    /// The state has come to that epoch: from then on this run is the holder of the lease that the filter goes by.
+    /// The state has reached the inherited epoch, so this daemon now holds the lease that the filter enforces.
     resumed: bool,
-    /// The last trouble, told once and not with every new try.
-    trouble: Option<String>,
-    /// Nodes that are about to go, and own nothing any more.
+    /// The last reported error, so that retries do not report it again.
+    last_error: Option<String>,
+    /// Departing nodes that no longer own a bucket.
     gone: BTreeSet<NodeId>,
-    /// Closed because guard or filter are not in place; the event that said so.
+    /// The ID of the `filter_lost` event, while the node accepts no clients for lack of the guard or the filter.
     shut: Option<String>,
-    /// No filter can be attached; the event that said so.
+    /// The ID of the `no_filter` event, while no filter can be attached.
     refused: Option<String>,
     published: Epoch,
     carried: BTreeMap<VirtualIp, Carried>,
-    /// Asks about the guard, and puts it back.
-    guarding: Guarding,
-    /// Who is to be told that this node answers them.
-    news: Announcements,
+    /// Checks and reinstalls the guard.
+    guarding: GuardWorker,
+    /// Notifies the hosts that this node becomes responsible for.
+    announcements: Announcements,
 }
 
 impl Follower {
-    /// For `me`; `host` is the filter and the host around it.
+    /// Creates the follower of node `me`.
     #[must_use]
     pub fn new(me: NodeId, lease: LeaseHandle, host: FilterHost, journal: Journal) -> Self {
         Self {
@@ -108,17 +108,17 @@ impl Follower {
             inherited: None,
             resumed: false,
             gone: BTreeSet::new(),
-            trouble: None,
+            last_error: None,
             shut: None,
             refused: None,
             published: Epoch(0),
             carried: BTreeMap::new(),
-            guarding: Guarding::default(),
-            news: Announcements::default(),
+            guarding: GuardWorker::default(),
+            announcements: Announcements::default(),
         }
     }
 
-    /// Runs until the state's sender is gone or `stop` says so; then takes the host back to where it was.
+    /// Runs until the state's sender is dropped or `stop` is set. Then undoes all changes to the host.
     pub async fn run(
         mut self,
         mut state: tokio_watch::Receiver<Arc<Snapshot>>,
@@ -129,7 +129,8 @@ impl Follower {
         let view = self.host.view();
         let mut hosted = view.hosted.wanted();
         loop {
-            // Before the state: the modules read it from there.
+            // Read this before the state: the supervisor learns of modules from the state, so the snapshot is at least as
+            // new.
             let hosts = hosted.borrow_and_update().clone();
             let snapshot = state.borrow_and_update().clone();
             self.follow(&snapshot, &hosts).await;
@@ -138,19 +139,19 @@ impl Follower {
             }
             tokio::select! {
                 biased;
-                // First: however much there is to do, a node that stops does none of it any more.
+                // Stopping takes priority over all pending work.
                 () = stopped(&mut stop) => break,
                 // The assignment of clients comes before everything else.
                 changed = state.changed() => if changed.is_err() { break },
-                // Its sender is in `view`.
+                // This cannot fail, because `view` owns the sender.
                 _ = hosted.changed() => {}
                 Some(alarm) = alarms.recv() => {
-                    // A burst (a firewall that is reloaded, containers that come and go) is looked at once.
+                    // Coalesce a burst of alarms, such as from a firewall reload or from containers that start and stop.
                     let also: Vec<Alarm> = std::iter::from_fn(|| alarms.try_recv().ok()).collect();
                     let alarm = if also.iter().all(|a| *a == alarm) { alarm } else { Alarm::Routine };
-                    self.alarm(alarm).await;
+                    self.on_alarm(alarm).await;
                 }
-                done = self.guarding.done() => self.guarded(done).await,
+                done = self.guarding.done() => self.on_guard_job(done).await,
                 Some(()) = announce.recv() => self.announce(),
             }
         }
@@ -170,17 +171,17 @@ impl Follower {
             self.begun = true;
             self.lease.give(Order::Begin(leases));
         }
-        let done = self.carry_out(state, hosted).await;
+        let done = self.reconcile(state, hosted).await;
         self.follow_attachment(state);
         match done {
-            Ok(()) => self.trouble = None,
-            // That has been told.
+            Ok(()) => self.last_error = None,
+            // Already reported as `no_filter`.
             Err(_) if self.refused.is_some() => {}
-            Err(error) => self.tell("host_refused", &error),
+            Err(error) => self.report_error("host_refused", &error),
         }
     }
 
-    /// A node without a filter says that it cannot serve clients, to the others and to people.
+    /// Reports to the other nodes and to the journal when the filter cannot be attached, and when it is attached again.
     fn follow_attachment(&mut self, state: &ClusterState) {
         let (me, refused) = (state.name_of(self.me), self.host.view().unattached());
         let (able, (kind, text), cause) = match (self.refused.take(), refused) {
@@ -198,8 +199,8 @@ impl Follower {
         self.refused = (!able).then_some(event);
     }
 
-    /// Done again with the next state or alarm where it fails.
-    async fn carry_out(
+    /// Applies `state` to the host. After a failure, the next state or alarm retries.
+    async fn reconcile(
         &mut self,
         state: &ClusterState,
         hosted: &BTreeSet<ModuleName>,
@@ -226,14 +227,14 @@ impl Follower {
         if let Some(error) = refused {
             return Err(error);
         }
-        self.host.after(&self.carried, &wanted).await?;
+        self.host.apply_addresses(&self.carried, &wanted).await?;
         self.carried = wanted;
         self.stand_in(state);
         Ok(())
     }
 
-    /// Returns why no filter is attached, where that is so: then nothing is accepted here, and the node follows the epochs
-    /// all the same, for the others to go on.
+    /// Prepares the guard and the filter. Returns `Ok(Some(cause))` if no filter is attached. The node then accepts no
+    /// clients, but still follows the epochs so that it does not block the others.
     async fn make_ready(
         &mut self,
         state: &ClusterState,
@@ -243,11 +244,11 @@ impl Follower {
         if attached && *wanted == self.carried {
             return Ok(None);
         }
-        let ready = self.host.before(wanted, &self.lease).await;
-        // Before the node says anything of itself.
+        let ready = self.host.prepare(wanted, &self.lease).await;
+        // This must happen before the node reports its state to the others.
         self.follow_attachment(state);
         if !attached && self.host.attached() {
-            // Its table is empty, also where a later step failed.
+            // A newly attached filter has an empty table, even if a later step failed.
             self.published = Epoch(0);
         }
         match ready {
@@ -265,7 +266,8 @@ impl Follower {
         self.gone = gone;
     }
 
-    /// A table that cannot be rendered leaves the older one in force, and its epoch unreported: the next fence closes it.
+    /// Publishes the table for `state`. If rendering fails, the old table stays active and the new epoch is not reported, so
+    /// the next fence closes the old table.
     fn publish(&mut self, state: &ClusterState) -> Result<(), HostError> {
         if !self.host.attached() {
             self.lease.give(Order::Idle(state.epoch));
@@ -273,58 +275,61 @@ impl Follower {
         }
         let table = farm_core::table::render(state, self.me)?;
         self.lease.give(Order::Publish(table.clone()));
-        let Self { news, host, lease, .. } = self;
-        news.follow(table, || host.means(lease));
+        let Self { announcements, host, lease, .. } = self;
+        announcements.follow(table, || host.unicast_announcer(lease));
         Ok(())
     }
 
-    async fn alarm(&mut self, alarm: Alarm) {
+    async fn on_alarm(&mut self, alarm: Alarm) {
         self.restore_addresses().await;
         let findings = self.host.inspect(alarm).await;
         self.shut_for(&findings);
-        // To put the guard back raises an alarm too: where the filter cannot be put back there would be no end to it.
+        // Reinstalling the guard raises an alarm too, which would loop forever if the filter cannot be restored.
         let own = alarm == Alarm::Ruleset && self.refused.is_some();
         if self.shut.is_some() && !own {
-            // What could not be mended at the last alarm is tried again, also when nothing new is found.
-            self.mend().await;
+            // Retry a failed repair even if nothing new was found.
+            self.start_repair().await;
         } else if alarm != Alarm::Link {
-            self.guarding.look(self.host.guard());
+            self.guarding.check(self.host.guard());
         }
     }
 
-    /// Guard before filter. The guard needs nft, which may take long; the assignment of clients is not delayed by it.
-    async fn mend(&mut self) {
+    /// Repairs the guard, then the filter. nft can be slow, so it runs in the background and does not delay the assignment
+    /// of clients.
+    async fn start_repair(&mut self) {
         match self.host.guard() {
-            Some(guard) => self.guarding.put_back(guard),
+            Some(guard) => self.guarding.reinstall(guard),
             None => self.repair().await,
         }
     }
 
-    async fn guarded(&mut self, done: Done) {
+    async fn on_guard_job(&mut self, done: JobResult) {
         match done {
-            Done::Looked(guard, state) => {
+            JobResult::Checked(guard, state) => {
                 let former = self.host.view().guard_trouble();
-                let found = self.host.judge_guard(&guard, state);
-                self.tell_guard(former);
+                let found = self.host.evaluate_guard(&guard, state);
+                self.report_guard_error(former);
                 if let Some(found) = found {
                     self.shut_for(&[found]);
-                    self.mend().await;
+                    self.start_repair().await;
                 }
             }
-            // It was replaced meanwhile, and may have come after its successor.
-            Done::PutBack(guard, Ok(())) if self.host.guard().is_some_and(|g| g.rules() != guard.rules()) => {
-                self.mend().await;
+            // The rules changed in the meantime, and this job may have overwritten the newer ones.
+            JobResult::Reinstall(guard, Ok(()))
+                if self.host.guard().is_some_and(|g| g.rules() != guard.rules()) =>
+            {
+                self.start_repair().await;
             }
-            Done::PutBack(_, Ok(())) => self.repair().await,
-            Done::PutBack(_, Err(error)) | Done::Failed(error) => {
-                self.tell("filter_not_restored", &error.into());
+            JobResult::Reinstall(_, Ok(())) => self.repair().await,
+            JobResult::Reinstall(_, Err(error)) | JobResult::Failed(error) => {
+                self.report_error("filter_not_restored", &error.into());
             }
         }
     }
 
-    fn tell_guard(&self, former: Option<String>) {
+    fn report_guard_error(&self, former: Option<String>) {
         let (kind, text) = match (former, self.host.view().guard_trouble()) {
-            (None, Some(trouble)) => ("guard_unknown", trouble),
+            (None, Some(last_error)) => ("guard_unknown", last_error),
             (Some(_), None) => ("guard_known", "nft answers again".into()),
             (None, None) | (Some(_), Some(_)) => return,
         };
@@ -345,7 +350,7 @@ impl Follower {
         match self.host.repair(&self.carried, &self.lease).await {
             // The table is published again before the node opens, because a restored filter starts empty.
             Ok(()) => self.published = Epoch(0),
-            Err(error) => self.tell("filter_not_restored", &error),
+            Err(error) => self.report_error("filter_not_restored", &error),
         }
     }
 
@@ -357,11 +362,11 @@ impl Follower {
                     self.journal.note_about("address_restored", &vip.to_string(), text, "");
                 }
             }
-            Err(error) => self.tell("address_not_restored", &error),
+            Err(error) => self.report_error("address_not_restored", &error),
         }
     }
 
-    /// Once guard and filter are in place again, and the table with them.
+    /// Accepts clients again once the guard, the filter and the table are restored.
     fn reopen(&mut self) {
         let Some(cause) = self.shut.take_if(|_| !self.host.lost()) else { return };
         self.lease.give(Order::Shut(false));
@@ -387,33 +392,33 @@ impl Follower {
         });
     }
 
-    fn tell(&mut self, kind: &str, error: &HostError) {
+    fn report_error(&mut self, kind: &str, error: &HostError) {
         let text = error.to_string();
-        if self.trouble.as_ref() != Some(&text) {
+        if self.last_error.as_ref() != Some(&text) {
             self.journal.note_about(kind, "filter", text.clone(), "");
-            self.trouble = Some(text);
+            self.last_error = Some(text);
         }
     }
 }
 
-/// Returns when it is told to stop, or the sender is gone.
+/// Returns when `stop` is set or its sender is dropped.
 async fn stopped(stop: &mut tokio_watch::Receiver<bool>) {
     let _ = stop.wait_for(|s| *s).await;
 }
 
-/// A change that has been open for minutes ends no sooner by being looked at twenty times a second.
+/// The pause between surveys. It grows with `age`, because frequent surveys gain little in a drain that takes minutes.
 fn pause(age: Duration) -> Duration {
     (age / SURVEY_AGE).clamp(SURVEY_EVERY, SURVEY_SLOWEST)
 }
 
-/// Surveys the sockets of open changes and hands each report to `tell`.
+/// Surveys the sockets of open changes and hands each report to `send_report`.
 pub async fn report_drains<F, R>(
     me: NodeId,
     lease: LeaseHandle,
     mut state: tokio_watch::Receiver<Arc<Snapshot>>,
     drains: Arc<Drains>,
     socketless: Arc<SocketlessServices>,
-    mut tell: F,
+    mut send_report: F,
 ) where
     F: FnMut(farm_core::model::ModuleName, farm_core::controller::DrainState) -> R,
     R: Future<Output = ()>,
@@ -441,11 +446,11 @@ pub async fn report_drains<F, R>(
             BTreeSet::new()
         });
         for name in names {
-            let here = Here { me, epoch: lease.applied(), flows: &flows };
-            match survey(&mut diag, &here, &snapshot.state, &name).await {
+            let context = SurveyContext { me, epoch: lease.applied(), flows: &flows };
+            match survey(&mut diag, &context, &snapshot.state, &name).await {
                 Ok(report) => {
                     drains.put(&name, &report);
-                    tell(name, report).await;
+                    send_report(name, report).await;
                 }
                 Err(error) => tracing::warn!(%error, "cannot list sockets"),
             }

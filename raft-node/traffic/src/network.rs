@@ -1,5 +1,4 @@
-//! Whether the links are what the configuration says: which VLAN the kernel's interface is of, and whether the filter
-//! sees the tags.
+//! Checks the links against the configuration: the VLAN of each interface, and whether the filter sees the tags.
 
 use farm_core::Problem;
 use farm_core::model::Vlan;
@@ -8,42 +7,42 @@ use farm_host::{Netlink, links};
 
 use crate::LinkConfig;
 
-/// What keeps a link from being what the configuration says.
+/// A difference between a link and its configuration.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkMismatch {
-    /// The kernel's interface is of another VLAN.
-    #[error("{device} belongs to VLAN {is}, but [[link]] says {said}")]
+    /// The interface belongs to another VLAN.
+    #[error("{device} belongs to VLAN {is}, but [[link]] says {configured}")]
     OtherVlan {
         /// The interface.
         device: String,
-        /// What the kernel says.
+        /// The VLAN in the kernel.
         is: Vlan,
-        /// What the configuration says.
-        said: Vlan,
+        /// The VLAN in the configuration.
+        configured: Vlan,
     },
-    /// The kernel's interface is made on another one.
+    /// The filter is configured on an interface that is not the base of this VLAN interface.
     #[error("{device} is a VLAN of {below}, but [[link]] has the filter on {filter}")]
     OtherFilter {
         /// The interface.
         device: String,
         /// The lowest interface below it.
         below: String,
-        /// Where the filter is wanted.
+        /// The interface that is configured for the filter.
         filter: String,
     },
-    /// The network card takes the tags off: the filter would take all VLANs for one.
+    /// The network card strips the tags, so the filter cannot tell VLANs apart.
     #[error("{0} removes VLAN tags before the filter sees them")]
     TagsTakenOff(String),
-    /// The kernel takes the tags off before it gives the frames of its ports to a bond, a team or a bridge.
+    /// The kernel strips the tags before it passes frames from a port to its bond, team or bridge.
     #[error(
         "{filter} ({driver}) gets its packets without VLAN tags; remove filter = \"{filter}\" from the [[link]] of {device}"
     )]
     NeverTagged {
         /// The interface.
         device: String,
-        /// Where the filter is wanted.
+        /// The interface that is configured for the filter.
         filter: String,
-        /// What that is.
+        /// The driver of that interface.
         driver: String,
     },
     /// A port of a bond, a team or a bridge, which gets all its frames.
@@ -51,17 +50,17 @@ pub enum LinkMismatch {
     Port {
         /// The interface.
         device: String,
-        /// What it is a port of.
+        /// The bond, team or bridge.
         master: String,
     },
 }
 
 /// Drivers of interfaces whose frames come from other interfaces, by way of the stack: `__netif_receive_skb_core` moves the
 /// tag out of the frame first.
-const ASSEMBLED: [&str; 5] = ["bonding", "team", "bridge", "openvswitch", "macvlan"];
+const STACKED_DRIVERS: [&str; 5] = ["bonding", "team", "bridge", "openvswitch", "macvlan"];
 
 impl LinkMismatch {
-    /// The command that helps.
+    /// The command that fixes or diagnoses the mismatch.
     #[must_use]
     pub fn cure(&self) -> String {
         match self {
@@ -87,10 +86,10 @@ impl LinkMismatch {
     }
 }
 
-/// Refuses to start on links that are not what the configuration says. One that is not there yet is no mistake.
+/// Checks at startup that the links match the configuration. A link that does not exist yet is accepted.
 ///
 /// # Errors
-/// The first that is wrong, and the command that helps.
+/// The first mismatch, with its fix.
 pub async fn check_links(configured: &[LinkConfig]) -> Result<(), Problem> {
     let unknown = |e: farm_host::Error| Problem::new("unknown_interface", e.to_string(), "ip -brief link");
     let netlink = Netlink::open().map_err(unknown)?;
@@ -103,7 +102,7 @@ pub async fn check_links(configured: &[LinkConfig]) -> Result<(), Problem> {
     Ok(())
 }
 
-/// What is wrong with a link, `all` being the interfaces there are.
+/// Compares a link with `all` interfaces of the host.
 ///
 /// # Errors
 /// When the kernel cannot be asked.
@@ -116,32 +115,36 @@ pub fn mismatch(link: &LinkConfig, all: &[LinkInfo]) -> Result<Option<LinkMismat
     Ok(taken_off.then(|| LinkMismatch::TagsTakenOff(link.filter.clone())))
 }
 
-/// Only interfaces that the kernel itself makes of a VLAN say which one they are of.
+/// Checks the VLAN and the base interface. Only the kernel's own VLAN interfaces report them.
 fn misplaced(link: &LinkConfig, all: &[LinkInfo]) -> Option<LinkMismatch> {
     let (below, is) = vlan_of(&link.device, all)?;
     let device = link.device.clone();
     if is != link.vlan && !link.vlan.is_none() {
-        return Some(LinkMismatch::OtherVlan { device, is, said: link.vlan });
+        return Some(LinkMismatch::OtherVlan { device, is, configured: link.vlan });
     }
-    let socketless = link.filter != link.device && link.filter != below;
-    socketless.then(|| LinkMismatch::OtherFilter { device, below: below.into(), filter: link.filter.clone() })
+    let wrong_filter = link.filter != link.device && link.filter != below;
+    wrong_filter.then(|| LinkMismatch::OtherFilter {
+        device,
+        below: below.into(),
+        filter: link.filter.clone(),
+    })
 }
 
 fn never_tagged(link: &LinkConfig, all: &[LinkInfo]) -> Option<LinkMismatch> {
     let below = all.iter().find(|info| info.name == link.filter && !link.tags().is_none())?;
     let (device, filter, driver) = (link.device.clone(), link.filter.clone(), below.driver.clone());
-    ASSEMBLED.contains(&driver.as_str()).then_some(LinkMismatch::NeverTagged { device, filter, driver })
+    STACKED_DRIVERS.contains(&driver.as_str()).then_some(LinkMismatch::NeverTagged { device, filter, driver })
 }
 
-/// A VRF leaves its ports their frames.
+/// Checks whether the link is a port of another interface. A VRF is accepted, because its ports keep their frames.
 fn port(link: &LinkConfig, all: &[LinkInfo]) -> Option<LinkMismatch> {
     let index = all.iter().find(|info| info.name == link.device)?.master?;
     let master =
-        all.iter().find(|info| info.ifindex == index && ASSEMBLED.contains(&info.driver.as_str()))?;
+        all.iter().find(|info| info.ifindex == index && STACKED_DRIVERS.contains(&info.driver.as_str()))?;
     Some(LinkMismatch::Port { device: link.device.clone(), master: master.name.clone() })
 }
 
-/// The lowest interface below `device`, and the VLAN there; `None` where the kernel knows of no VLAN.
+/// The lowest interface below `device`, and the VLAN there; `None` if it is not a VLAN interface.
 fn vlan_of<'a>(device: &str, all: &'a [LinkInfo]) -> Option<(&'a str, Vlan)> {
     let mut at = all.iter().find(|link| link.name == device)?;
     let mut ids = Vec::new();
@@ -181,12 +184,12 @@ mod tests {
         }
     }
 
-    fn said(device: &str, vlan: &str, filter: &str) -> LinkConfig {
+    fn configured(device: &str, vlan: &str, filter: &str) -> LinkConfig {
         LinkConfig { device: device.into(), vlan: vlan.parse().unwrap(), filter: filter.into() }
     }
 
     #[test]
-    fn what_the_kernel_knows_of_a_vlan_must_agree() {
+    fn the_configured_vlan_must_match_the_kernel() {
         let tag = |below, id| Some(Tag { below, id });
         let all = [
             link(2, "eth0", None),
@@ -194,14 +197,16 @@ mod tests {
             link(4, "q", tag(3, 30)),
             link(5, "ovs", None),
         ];
-        for right in [said("s", "100", "eth0"), said("s", "100", "s"), said("q", "100.30", "eth0")] {
+        for right in
+            [configured("s", "100", "eth0"), configured("s", "100", "s"), configured("q", "100.30", "eth0")]
+        {
             assert_eq!(misplaced(&right, &all), None, "{right:?}");
         }
-        assert_eq!(misplaced(&said("ovs", "7", "eth0"), &all), None, "the kernel knows nothing of it");
-        assert_eq!(misplaced(&said("gone", "7", "eth0"), &all), None);
-        let wrong = misplaced(&said("q", "30", "eth0"), &all).unwrap();
+        assert_eq!(misplaced(&configured("ovs", "7", "eth0"), &all), None, "the kernel knows nothing of it");
+        assert_eq!(misplaced(&configured("gone", "7", "eth0"), &all), None);
+        let wrong = misplaced(&configured("q", "30", "eth0"), &all).unwrap();
         assert_eq!(wrong.to_string(), "q belongs to VLAN 100.30, but [[link]] says 30");
-        let wrong = misplaced(&said("q", "100.30", "s"), &all).unwrap();
+        let wrong = misplaced(&configured("q", "100.30", "s"), &all).unwrap();
         assert_eq!(wrong.to_string(), "q is a VLAN of eth0, but [[link]] has the filter on s");
     }
 
@@ -211,11 +216,11 @@ mod tests {
             let below = LinkInfo { driver: driver.into(), ..link(2, "under", None) };
             let all = [below, link(3, "under.30", Some(Tag { below: 2, id: 30 }))];
             assert_eq!(
-                never_tagged(&said("under.30", "30", "under.30"), &all),
+                never_tagged(&configured("under.30", "30", "under.30"), &all),
                 None,
                 "on the VLAN's own interface"
             );
-            let wrong = never_tagged(&said("under.30", "30", "under"), &all).unwrap().problem();
+            let wrong = never_tagged(&configured("under.30", "30", "under"), &all).unwrap().problem();
             assert_eq!(wrong.code, "vlan_tags_taken_off");
             let fix = "remove filter = \"under\" from the [[link]] of under.30";
             assert!(
@@ -229,16 +234,17 @@ mod tests {
     fn a_port_of_a_bridge_is_refused_and_one_of_a_vrf_is_not() {
         let above = |driver: &str| LinkInfo { driver: driver.into(), ..link(2, "above", None) };
         let eth0 = LinkInfo { master: Some(2), ..link(3, "eth0", None) };
-        let wrong = port(&said("eth0", "30", "eth0"), &[above("bridge"), eth0.clone()]).unwrap().problem();
+        let wrong =
+            port(&configured("eth0", "30", "eth0"), &[above("bridge"), eth0.clone()]).unwrap().problem();
         assert_eq!(
             wrong.fact,
             "eth0 is a port of above, which gets its packets; use above in farmd.toml instead"
         );
-        assert_eq!(port(&said("eth0", "30", "eth0"), &[above("vrf"), eth0]), None);
+        assert_eq!(port(&configured("eth0", "30", "eth0"), &[above("vrf"), eth0]), None);
     }
 
     #[test]
-    fn each_mistake_has_its_cure() {
+    fn tag_stripping_is_reported_with_its_fix() {
         let problem = LinkMismatch::TagsTakenOff("eth0".into()).problem();
         assert_eq!(problem.fact, "eth0 removes VLAN tags before the filter sees them");
         assert_eq!(problem.cure, "ethtool -K eth0 rxvlan off");

@@ -1,4 +1,4 @@
-//! What the daemon configures of this crate.
+//! The settings that the daemon passes to this crate.
 
 use std::path::PathBuf;
 
@@ -25,7 +25,7 @@ pub struct Settings {
 /// An interface that may carry virtual IPs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinkConfig {
-    /// Where the kernel gets the frames, and where the node has its addresses in that network.
+    /// The interface that receives the frames and has the node's addresses in that network.
     pub device: String,
     /// The VLAN of the network.
     pub vlan: Vlan,

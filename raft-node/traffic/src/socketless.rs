@@ -25,10 +25,10 @@ use tokio::sync::watch;
 
 use crate::desired::carried;
 
-/// Pause between two looks: applications start and end at any time, and a flow is known from its next frame on.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Interval between scans. Applications start and stop at any time, and the filter learns a flow from its next frame.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Why nothing is known of such services.
+/// Why a scan failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketlessError {
     /// The sockets cannot be listed.
@@ -39,66 +39,66 @@ pub enum SocketlessError {
     Memory(#[from] std::io::Error),
 }
 
-/// What was seen last, for others.
+/// The result of the last scan, shared with other tasks.
 #[derive(Debug)]
 pub struct SocketlessServices {
     pins: PathBuf,
-    seen: Mutex<Seen>,
+    last_scan: Mutex<LastScan>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct LastScan {
     services: BTreeSet<Service>,
     trouble: Option<String>,
 }
 
 impl SocketlessServices {
-    /// Nothing was seen yet; the filter with these pins keeps what it remembers.
+    /// Starts empty. The filter that is pinned at `pins` keeps the flows that it remembers.
     #[must_use]
     pub fn new(pins: PathBuf) -> Self {
-        Self { pins, seen: Mutex::default() }
+        Self { pins, last_scan: Mutex::default() }
     }
 
     /// Whether no socket of this node serves it.
     #[must_use]
     pub fn has(&self, service: &Service) -> bool {
-        self.seen().services.contains(service)
+        self.last_scan().services.contains(service)
     }
 
-    /// Whether there is a filter, which is made when the first virtual IP comes.
+    /// Whether a filter exists. It is created with the first virtual IP.
     fn has_filter(&self) -> bool {
         self.pins.join(MAP_IDENTITY).exists()
     }
 
-    /// Why such services are not known, so that their flows end when their bucket moves.
+    /// The error of the last scan. While scans fail, the flows of such services end when their bucket moves.
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
-        self.seen().trouble.clone()
+        self.last_scan().trouble.clone()
     }
 
     /// The flows that the filter remembers for them.
     ///
     /// # Errors
-    /// Where the kernel refuses to read its maps.
+    /// If the maps cannot be read.
     pub fn flows(&self) -> std::io::Result<BTreeSet<Remembered>> {
-        if self.seen().services.is_empty() {
+        if self.last_scan().services.is_empty() {
             return Ok(BTreeSet::new());
         }
         Memory::open(&self.pins)?.flows()
     }
 
-    /// Looks which of `served` have no socket here, and lets the filter remember the flows of those. What changed: those
-    /// that have none any more, and those that have one again.
-    async fn look(&self, served: &BTreeSet<Service>) -> Result<[BTreeSet<Service>; 2], SocketlessError> {
+    /// Finds the services in `served` that have no socket here, and makes the filter remember their flows. Returns the
+    /// services that lost their sockets, and those that regained one.
+    async fn scan(&self, served: &BTreeSet<Service>) -> Result<[BTreeSet<Service>; 2], SocketlessError> {
         let now = without_socket(served).await?;
         Memory::open(&self.pins)?.remember(&now)?;
-        let before = std::mem::replace(&mut self.seen().services, now.clone());
+        let before = std::mem::replace(&mut self.last_scan().services, now.clone());
         Ok([&now - &before, &(&before - &now) & served])
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        // Each change is one assignment.
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_scan(&self) -> MutexGuard<'_, LastScan> {
+        // Each change is one assignment, so a panic cannot leave the value inconsistent.
+        self.last_scan.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -114,30 +114,30 @@ pub async fn watch_sockets(
         let snapshot = state.borrow_and_update().clone();
         let (state_now, applied) = (&snapshot.state, lease.applied());
         let served = served(state_now, me);
-        // A state from before the table in force knows less than the filter does.
+        // A state that is older than the active table is stale.
         let known = applied.0 > 0 && state_now.epoch >= applied;
         if known && !served.is_empty() && socketless.has_filter() {
-            let looked = socketless.look(&served).await;
-            tell(&journal, &socketless, looked);
+            let scanned = socketless.scan(&served).await;
+            report_scan(&journal, &socketless, scanned);
         }
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             changed = state.changed() => if changed.is_err() { return },
         }
     }
 }
 
-fn tell(
+fn report_scan(
     journal: &Journal,
     socketless: &SocketlessServices,
-    looked: Result<[BTreeSet<Service>; 2], SocketlessError>,
+    scanned: Result<[BTreeSet<Service>; 2], SocketlessError>,
 ) {
-    let trouble = looked.as_ref().err().map(ToString::to_string);
-    let former = std::mem::replace(&mut socketless.seen().trouble, trouble.clone());
+    let trouble = scanned.as_ref().err().map(ToString::to_string);
+    let former = std::mem::replace(&mut socketless.last_scan().trouble, trouble.clone());
     if let Some(text) = trouble.filter(|text| former.as_ref() != Some(text)) {
         journal.note_about("sockets_unknown", "filter", text, "");
     }
-    let [gone, here] = looked.unwrap_or_default();
+    let [gone, here] = scanned.unwrap_or_default();
     let note = |kind, services: BTreeSet<Service>, text: &str| {
         services.iter().for_each(|service| drop(journal.note_about(kind, &service.to_string(), text, "")));
     };
@@ -162,7 +162,8 @@ async fn without_socket(served: &BTreeSet<Service>) -> Result<BTreeSet<Service>,
     without_connection(&mut diag, idle).await
 }
 
-/// Those of `idle` without a listener that have no connection here either. The kernel walks all its sockets for it.
+/// Of the `idle` services, which have no listener, returns those without a connection. This makes the kernel walk all
+/// sockets.
 async fn without_connection(
     diag: &mut SockDiag,
     mut idle: BTreeSet<Service>,
@@ -175,8 +176,8 @@ async fn without_connection(
     Ok(idle)
 }
 
-/// A socket that is bound to no address serves all of its family; one of IPv6 those of IPv4 too, unless it was told not
-/// to, which the kernel does not show here.
+/// Whether a socket at `bound` serves `service`. A wildcard address covers its whole family. The IPv6 wildcard also covers
+/// IPv4 unless `IPV6_V6ONLY` is set, which is not visible here.
 fn covers(bound: SocketAddr, service: SocketAddr) -> bool {
     let any = bound.ip().is_unspecified() && (bound.is_ipv6() || service.is_ipv4());
     bound.port() == service.port() && (any || bound.ip() == service.ip())
@@ -194,7 +195,7 @@ fn served(state: &ClusterState, me: NodeId) -> BTreeSet<Service> {
     here.map(|(vip, transport, port)| service(SocketAddr::new(vip.ip, *port), *transport)).collect()
 }
 
-/// As the filter names it.
+/// Converts an address and a protocol to the filter's key for a service.
 #[must_use]
 pub fn service(at: SocketAddr, transport: Protocol) -> Service {
     let protocol = match transport {
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_covers_what_it_gets() {
+    fn a_listener_covers_matching_addresses() {
         assert!(covers("10.0.0.1:80", "10.0.0.1:80"));
         assert!(covers("0.0.0.0:80", "10.0.0.1:80"));
         assert!(covers("[::]:80", "10.0.0.1:80"));

@@ -1,5 +1,5 @@
-//! How evenly clients lie over the buckets of this node: balancing goes by buckets, and one that many clients share
-//! cannot be divided.
+//! Measures how evenly connections are spread over this node's buckets. Balancing moves whole buckets, so it cannot split
+//! one that many clients share.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,17 +13,17 @@ use tokio::sync::watch;
 
 use crate::{SocketlessServices, census};
 
-/// Shortest pause between two counts: monitoring asks no more often.
+/// Shortest pause between two counts. Monitoring does not scrape more often.
 const COUNT_EVERY: Duration = Duration::from_secs(15);
-/// Counting takes at most one part in so many of a core: the kernel walks all sockets.
+/// Counting uses at most 1/N of a core. It is costly, because the kernel walks all sockets.
 const COUNT_SHARE: u32 = 100;
 
 /// Connections of one module in the buckets that this node owns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Spread {
-    /// All of them.
+    /// The total.
     pub connections: u64,
-    /// Those in the bucket that has most.
+    /// The number in the fullest bucket.
     pub fullest: u64,
 }
 
@@ -32,14 +32,14 @@ pub struct Spread {
 pub struct Spreads(Mutex<BTreeMap<ModuleName, Spread>>);
 
 impl Spreads {
-    /// That of one module; none before it was counted.
+    /// The spread of one module; `None` before the first count.
     #[must_use]
     pub fn of(&self, module: &ModuleName) -> Option<Spread> {
         self.lock().get(module).copied()
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<ModuleName, Spread>> {
-        // The map is replaced as a whole: a panic elsewhere leaves it whole.
+        // The map is replaced atomically, so a panic cannot leave it inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -87,7 +87,7 @@ async fn count(
     Ok(counted)
 }
 
-/// Of connections in `buckets`, one element each.
+/// Computes the spread. `buckets` has one element per connection.
 fn spread(module: &Module, me: NodeId, buckets: &[usize]) -> Spread {
     let mut counts = vec![0; BUCKETS];
     for bucket in buckets.iter().filter(|b| module.assignment[**b].current == Some(me)) {
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_own_buckets_count_and_the_fullest_is_told() {
+    fn only_owned_buckets_are_counted() {
         let me = NodeId(1);
         let mut module = Module::new(ModuleKind::Farm, 0, BUCKETS);
         for bucket in [3, 4] {

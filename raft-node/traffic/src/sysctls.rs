@@ -1,5 +1,5 @@
-//! Kernel settings that farmd has changed. They are noted in a file, because another run may be the one that stops: after a
-//! planned restart, or after a crash.
+//! The sysctls that farmd has changed. The original values are saved in a file, because a later daemon may have to restore
+//! them after a planned restart or a crash.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use farm_host::Error;
 use farm_host::sysctl::{self, Change, Restore};
 
-/// The file, which ends with the boot as the settings do.
+/// The path of the file. Like the sysctls, it does not survive a reboot.
 #[derive(Debug)]
 pub struct Sysctls(PathBuf);
 
 impl Sysctls {
-    /// Beside the daemon's socket.
+    /// Places the file beside the daemon's socket.
     pub fn beside(socket: &Path) -> Self {
         Self(socket.with_extension("sysctls"))
     }
@@ -22,7 +22,7 @@ impl Sysctls {
     /// Makes an interface ready for virtual IPs.
     ///
     /// # Errors
-    /// The kernel's.
+    /// If a sysctl cannot be read or set.
     pub fn prepare(&self, interface: &str) -> Result<(), Error> {
         let new = sysctl::prepare(interface)?;
         if new.changes.is_empty() {
@@ -38,10 +38,10 @@ impl Sysctls {
         Ok(())
     }
 
-    /// Puts back what was changed since the machine was started.
+    /// Restores all sysctls that farmd has changed since boot.
     ///
     /// # Errors
-    /// The kernel's, or that of the file.
+    /// If a sysctl cannot be set, or the file cannot be read or removed.
     pub fn restore(&self) -> io::Result<()> {
         self.read()?.restore().map_err(io::Error::other)?;
         match fs::remove_file(&self.0) {

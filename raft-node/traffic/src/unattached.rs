@@ -8,26 +8,26 @@ use tokio::time::Instant;
 
 use crate::HostError;
 
-/// Pause before the next try: the first, and the longest. What failed before the program was loaded costs a question to
-/// the kernel and is asked again after the first; a load takes up to seconds of a core, so its pauses double.
+/// The shortest and the longest pause before a retry. An error before the program is loaded costs only a kernel query, and
+/// is retried after the shortest pause. A load can take seconds of CPU time, so its pause doubles.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// Why the filter is not attached.
 #[derive(Clone, Debug)]
 pub struct Unattached {
-    /// In a sentence.
+    /// The error message.
     pub cause: String,
-    /// The command that fixes it, or says more.
+    /// The command that fixes or diagnoses the error.
     pub cure: String,
     /// Since when, as Unix time.
     pub since_ms: u64,
-    /// Loads that failed.
+    /// The number of failed loads.
     loads: u32,
     due: Instant,
 }
 
 impl Unattached {
-    /// After a try that ended at `now` with `error`; `before`: after the last one.
+    /// The state after an attempt failed at `now` with `error`. `before` is the state after the previous attempt.
     pub(crate) fn after(before: Option<&Self>, error: &HostError, now: Instant) -> Self {
         let loads = before.map_or(0, |before| before.loads).saturating_add(u32::from(!error.is_cheap()));
         let pause = if error.is_cheap() { PAUSES.0 } else { pause(loads) };
@@ -40,19 +40,19 @@ impl Unattached {
         }
     }
 
-    /// For the others to show.
+    /// Converts to protobuf, for the status on other nodes.
     #[must_use]
     pub fn to_wire(&self) -> v1::NoFilter {
         v1::NoFilter { cause: self.cause.clone(), next: self.cure.clone(), since_ms: self.since_ms }
     }
 
     /// Whether it is too early for another try.
-    pub(crate) fn pauses(&self, now: Instant) -> bool {
+    pub(crate) fn is_backing_off(&self, now: Instant) -> bool {
         now < self.due
     }
 }
 
-/// What `cause` means for `node`, in a sentence.
+/// The message that `node` has no filter because of `cause`.
 #[must_use]
 pub fn no_filter(node: &str, cause: &str) -> String {
     format!("{node} accepts no clients, because its filter cannot be attached: {cause}")
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_is_refused_is_loaded_less_and_less_often() {
+    fn a_refused_program_is_retried_with_backoff() {
         let (now, mut last) = (Instant::now(), None);
         let mut pauses = Vec::new();
         for _ in 0..9 {
@@ -93,13 +93,13 @@ mod tests {
     }
 
     #[test]
-    fn somebody_elses_program_is_looked_for_every_second() {
+    fn a_foreign_program_is_rechecked_every_second() {
         let now = Instant::now();
         let mut last = Unattached::after(None, &refused(), now);
         for _ in 0..9 {
             last = Unattached::after(Some(&last), &foreign(), now);
         }
-        assert!(last.pauses(now) && !last.pauses(now + PAUSES.0));
+        assert!(last.is_backing_off(now) && !last.is_backing_off(now + PAUSES.0));
         assert_eq!(last.cure, "ip link set dev eth0 xdp off");
         let next = Unattached::after(Some(&last), &refused(), now);
         assert_eq!(next.due - now, PAUSES.0 * 2, "loads that failed before count");

@@ -1,4 +1,4 @@
-//! What others may see of the filter and the host around it: status, explain, probes.
+//! The shared view of the filter and the host, for status, explain and probes.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,12 +17,12 @@ use crate::network::{LinkMismatch, mismatch};
 use crate::unattached::Unattached;
 use crate::{Drains, Duplicates, LinkConfig, Settings, SocketlessServices, Spreads};
 
-/// Shared with everybody who asks; [`super::FilterHost`] writes it.
+/// The state of the host, which any task may read. [`super::FilterHost`] writes it.
 pub struct HostView {
     pub(crate) netlink: Netlink,
     config: Vec<LinkConfig>,
     pub(crate) sound: AtomicBool,
-    /// Who only looks shares it: loading the probe of `explain` takes long.
+    /// An `RwLock`, because `explain` holds it for a long time while it loads its probe.
     filter: RwLock<Option<Filter>>,
     /// Services without a socket on this node.
     pub socketless: Arc<SocketlessServices>,
@@ -36,14 +36,14 @@ pub struct HostView {
     pub duplicates: Duplicates,
     /// Link of each virtual IP.
     pub(crate) carried: Mutex<BTreeMap<VirtualIp, usize>>,
-    /// Why it is not known whether the guard is in place.
-    pub(crate) unasked: Mutex<Option<String>>,
+    /// Why the last check of the guard failed.
+    pub(crate) guard_error: Mutex<Option<String>>,
     /// Why no filter is attached although there should be one.
     unattached: Mutex<Option<Unattached>>,
 }
 
 impl HostView {
-    /// Of a host without a filter.
+    /// The view of a host that has no filter yet.
     pub(crate) fn new(settings: &Settings) -> Result<Self, farm_host::Error> {
         Ok(Self {
             netlink: Netlink::open()?,
@@ -56,12 +56,12 @@ impl HostView {
             spreads: Arc::default(),
             duplicates: Duplicates::default(),
             carried: Mutex::default(),
-            unasked: Mutex::default(),
+            guard_error: Mutex::default(),
             unattached: Mutex::default(),
         })
     }
 
-    /// Whether guard and filter were in place when last looked at, or are not needed.
+    /// Whether the guard and the filter were in place at the last check, or are not needed.
     #[must_use]
     pub fn sound(&self) -> bool {
         !self.lost() && self.unattached().is_none()
@@ -83,10 +83,10 @@ impl HostView {
         *self.unattached.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }
 
-    /// Why it is not known whether the guard is in place; the filter was when last looked at.
+    /// Why the state of the guard is unknown. The filter was in place at the last check.
     #[must_use]
     pub fn guard_trouble(&self) -> Option<String> {
-        self.unasked.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.guard_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Whether a filter is attached.
@@ -98,7 +98,7 @@ impl HostView {
     /// What the loaded program decides about `frame` on `link`; `None` without a filter.
     ///
     /// # Errors
-    /// Where the kernel refuses the run.
+    /// If the kernel refuses to run the program.
     pub fn explain(&self, link: u8, frame: &[u8]) -> std::io::Result<Option<Explained>> {
         self.filter().as_ref().map(|f| f.explain(link, frame)).transpose()
     }
@@ -113,23 +113,23 @@ impl HostView {
     /// Frames by reason since the filter was attached; `None` without a filter.
     ///
     /// # Errors
-    /// Where the kernel refuses to read the map.
+    /// If the map cannot be read.
     pub fn counters(&self) -> std::io::Result<Option<BTreeMap<&'static str, u64>>> {
         self.filter().as_ref().map(Filter::counters).transpose()
     }
 
-    /// Who has asked for a virtual IP; nobody without a filter.
+    /// The hosts that resolved a virtual IP; empty without a filter.
     ///
     /// # Errors
-    /// Where the kernel refuses to read the map.
+    /// If the map cannot be read.
     pub fn askers(&self) -> std::io::Result<Vec<(layout::Asker, layout::Asked)>> {
         self.filter().as_ref().map_or_else(|| Ok(Vec::new()), Filter::askers)
     }
 
-    /// Who else has `vip`: a device of this node or a host on the link; `None` when it is free.
+    /// Describes the local device or the host on the link that already uses `vip`; `None` if it is free.
     ///
     /// # Errors
-    /// When the question cannot be asked.
+    /// If the kernel cannot be queried, or the probe cannot be sent.
     pub async fn holder_of(
         &self,
         vip: VirtualIp,
@@ -169,7 +169,7 @@ impl HostView {
         Ok(self.config.iter().map(of).collect())
     }
 
-    /// The links as the filter wants them; `links` are the interfaces, in the order of the configuration.
+    /// The filter's port configuration for `links`, which are in the order of the configuration.
     pub(crate) async fn ports(&self, links: &[LinkInfo]) -> Result<Vec<PortConfig>, farm_host::Error> {
         let mut found = Vec::new();
         for ((config, link), index) in self.config.iter().zip(links).zip(0u8..) {
@@ -181,7 +181,7 @@ impl HostView {
         Ok(found)
     }
 
-    /// What of the links is not as configured.
+    /// The differences between the links and their configuration.
     pub(crate) async fn mismatches(&self) -> Result<Vec<LinkMismatch>, farm_host::Error> {
         if self.config.iter().all(|link| link.vlan.is_none()) {
             return Ok(Vec::new());
@@ -192,12 +192,12 @@ impl HostView {
     }
 
     pub(crate) fn filter(&self) -> RwLockReadGuard<'_, Option<Filter>> {
-        // A panic while asking the filter leaves it as it was.
+        // A panic during a query leaves the filter unchanged.
         self.filter.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts another filter, or none, in its place and gives the former one back.
-    pub(crate) fn exchange(&self, filter: Option<Filter>) -> Option<Filter> {
+    /// Replaces the filter, and returns the previous one.
+    pub(crate) fn replace_filter(&self, filter: Option<Filter>) -> Option<Filter> {
         std::mem::replace(&mut *self.filter.write().unwrap_or_else(PoisonError::into_inner), filter)
     }
 }

@@ -1,5 +1,5 @@
-//! Watches what keeps the virtual IP closed: the guard's table and the interfaces. Any event, and every few
-//! seconds none, raises an alarm; what is really wrong is then asked of the kernel.
+//! Watches the guard's table and the interfaces, which keep the virtual IPs closed. Every notification raises an alarm, and
+//! so does a periodic timer. The receiver then queries the kernel to find out whether anything is wrong.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
@@ -9,8 +9,8 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 
-/// Belt and braces: a missed event is found after this.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// Interval of the periodic alarm, which covers missed notifications.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// `NFNLGRP_NFTABLES` (linux/netfilter/nfnetlink.h) as a bit of the group mask.
 const NFTABLES_GROUP: u32 = 1 << (7 - 1);
 /// Largest notification that is read; the content does not matter, only that there was one.
@@ -23,7 +23,7 @@ pub enum Alarm {
     Ruleset,
     /// An interface changed.
     Link,
-    /// Time to look.
+    /// The periodic check is due.
     Routine,
 }
 
@@ -32,7 +32,7 @@ pub async fn watch(alarms: mpsc::Sender<Alarm>) {
     let ruleset = tokio::spawn(watch_ruleset(alarms.clone()));
     let links = tokio::spawn(watch_links(alarms.clone()));
     while alarms.send(Alarm::Routine).await.is_ok() {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     ruleset.abort();
     links.abort();
@@ -59,7 +59,7 @@ async fn watch_ruleset(alarms: mpsc::Sender<Alarm>) {
     };
     loop {
         let Ok(mut ready) = socket.readable().await else { return };
-        // All that is queued makes one alarm.
+        // Coalesce all queued notifications into one alarm.
         while drain(socket.get_ref()) {}
         ready.clear_ready();
         if alarms.send(Alarm::Ruleset).await.is_err() {
@@ -77,7 +77,7 @@ fn ruleset_events() -> std::io::Result<AsyncFd<OwnedFd>> {
     AsyncFd::new(fd)
 }
 
-/// Whether there was something; an overrun (ENOBUFS) counts: events were lost, so there were some.
+/// Reads one notification, and returns whether there was one. An overrun (ENOBUFS) counts, because notifications were lost.
 fn drain(fd: &OwnedFd) -> bool {
     let mut buffer = [0; NOTIFICATION_MAX];
     match socket::recv(fd.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT) {

@@ -9,20 +9,20 @@ use tokio::sync::Mutex;
 #[derive(Debug)]
 pub struct Cached<T: ?Sized> {
     last: Mutex<Option<(Instant, Arc<T>)>>,
-    fresh: Duration,
+    max_age: Duration,
 }
 
 impl<T: ?Sized> Cached<T> {
     /// An empty cache.
-    pub const fn new(fresh: Duration) -> Self {
-        Self { last: Mutex::const_new(None), fresh }
+    pub const fn new(max_age: Duration) -> Self {
+        Self { last: Mutex::const_new(None), max_age }
     }
 
     /// The last answer; `make` computes a new one if it is too old. Requests that arrive in the meantime wait for it.
     pub async fn get(&self, make: impl Future<Output = Arc<T>>) -> Arc<T> {
         let mut last = self.last.lock().await;
         if let Some((at, answer)) = &*last
-            && at.elapsed() < self.fresh
+            && at.elapsed() < self.max_age
         {
             return answer.clone();
         }
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_is_made_once_for_all_who_ask_in_time() {
+    async fn the_answer_is_reused_until_it_expires() {
         let recent = Cached::new(Duration::from_secs(60));
         let first = recent.get(async { Arc::new(1) }).await;
         assert!(Arc::ptr_eq(&first, &recent.get(async { Arc::new(2) }).await), "it was not made again");

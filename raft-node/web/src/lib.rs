@@ -27,7 +27,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 /// Pause before retrying an address. There is no notification when another program releases a port.
-const AGAIN: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Connections that may wait to be accepted: a load balancer and some browsers at the same time.
 const BACKLOG: i32 = 64;
 /// A connection is closed if the other end acknowledges nothing for this time (TCP_USER_TIMEOUT, tcp(7)).
@@ -83,7 +83,7 @@ async fn listen(at: SocketAddr, server: Server, listening: Arc<Listening>) {
             Err(error) if at.ip().is_unspecified() && is(&error, Errno::EAFNOSUPPORT) => return,
             Err(error) => listening.failed(at, &error),
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -110,13 +110,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_port_that_somebody_has_is_told_and_taken_when_it_is_free() {
+    async fn a_busy_port_is_reported_and_bound_once_free() {
         let other = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let at = other.local_addr().expect("its address");
         let listening = Arc::<Listening>::default();
         listening.failed(at, &bind(at).expect_err("it is taken"));
-        let told = listening.refused();
-        assert!(told.len() == 1 && told[0].0 == at && told[0].1.contains("in use"), "{told:?}");
+        let refused = listening.refused();
+        assert!(refused.len() == 1 && refused[0].0 == at && refused[0].1.contains("in use"), "{refused:?}");
         drop(other);
         bind(at).expect("it is free");
         listening.bound(at);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn both_protocols_have_the_port_at_once() {
+    async fn ipv4_and_ipv6_bind_the_same_port() {
         let four = bind("0.0.0.0:0".parse().expect("address")).expect("IPv4");
         let port = four.local_addr().expect("its address").port();
         match bind(SocketAddr::new(std::net::Ipv6Addr::UNSPECIFIED.into(), port)) {

@@ -19,11 +19,11 @@ use crate::cached::Cached;
 /// Limit on pages that are open at the same time on one node: enough for a team and its screens.
 pub(crate) const WATCHERS_MAX: usize = 64;
 /// Interval at which a page gets the state. It also shows that the node still responds.
-const TELL_EVERY: Duration = Duration::from_millis(500);
+const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum age of a state: less than the interval, so that each message has a new one.
-const FRESH: Duration = Duration::from_millis(400);
+const MAX_AGE: Duration = Duration::from_millis(400);
 /// Past events that a new page gets.
-const BEGIN_WITH: usize = 50;
+const INITIAL_EVENTS: usize = 50;
 
 /// The last status, shared by all requests.
 pub(crate) struct LiveStatus<F> {
@@ -35,10 +35,10 @@ pub(crate) struct LiveStatus<F> {
 
 impl<F: Farm> LiveStatus<F> {
     pub(crate) fn new(api: F, journal: Journal) -> Self {
-        Self { api, journal, status: Cached::new(FRESH), watchers: Arc::new(Semaphore::new(WATCHERS_MAX)) }
+        Self { api, journal, status: Cached::new(MAX_AGE), watchers: Arc::new(Semaphore::new(WATCHERS_MAX)) }
     }
 
-    /// At most [`FRESH`] old.
+    /// At most [`MAX_AGE`] old.
     async fn status(&self) -> Arc<tonic::Result<v1::StatusResponse>> {
         let request = tonic::Request::new(v1::StatusRequest::default());
         let ask = async { Arc::new(self.api.status(request).await.map(tonic::Response::into_inner)) };
@@ -54,13 +54,13 @@ impl<F: Farm> LiveStatus<F> {
     }
 
     /// A permit for one more page; `None` if the limit is reached.
-    pub(crate) fn place(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
         self.watchers.clone().try_acquire_owned().ok()
     }
 }
 
 /// The last events, the oldest first, one per line, as `farmctl events --json` prints them.
-pub(crate) fn past(journal: &Journal, last: usize) -> String {
+pub(crate) fn recent_events(journal: &Journal, last: usize) -> String {
     let (tail, _) = journal.tail(last);
     tail.into_iter().map(|record| event(record) + "\n").collect()
 }
@@ -68,29 +68,29 @@ pub(crate) fn past(journal: &Journal, last: usize) -> String {
 /// The status twice a second, and events as they happen, until the browser closes the connection. In the meantime the
 /// node may create, join or leave a cluster.
 pub(crate) fn stream<F: Farm>(
-    lately: Arc<LiveStatus<F>>,
-    place: OwnedSemaphorePermit,
+    shared: Arc<LiveStatus<F>>,
+    permit: OwnedSemaphorePermit,
 ) -> Sse<impl Stream<Item = Result<Event, Infallible>> + use<F>> {
-    let journal = lately.journal.clone();
-    let ticks = IntervalStream::new(tokio::time::interval(TELL_EVERY));
+    let journal = shared.journal.clone();
+    let ticks = IntervalStream::new(tokio::time::interval(STATUS_INTERVAL));
     let states = ticks.filter_map(move |_| {
-        let lately = lately.clone();
+        let shared = shared.clone();
         async move {
-            let status = lately.status().await;
+            let status = shared.status().await;
             Some(Event::default().event("status").data(json(&Live::from((*status).as_ref().ok()?))))
         }
     });
-    let all = stream::select(states, happened(&journal)).map(move |event| {
+    let all = stream::select(states, event_stream(&journal)).map(move |event| {
         // The permit is released when the stream ends.
-        let _ = &place;
+        let _ = &permit;
         Ok(event)
     });
     Sse::new(all)
 }
 
 /// The last events and new ones. A slow browser misses some, and gets them when it reconnects.
-fn happened(journal: &Journal) -> impl Stream<Item = Event> + use<> {
-    let (tail, follow) = journal.tail(BEGIN_WITH);
+fn event_stream(journal: &Journal) -> impl Stream<Item = Event> + use<> {
+    let (tail, follow) = journal.tail(INITIAL_EVENTS);
     let live = BroadcastStream::new(follow).filter_map(|record| async { record.ok() });
     stream::iter(tail).chain(live).map(|record| Event::default().event("event").data(event(record)))
 }

@@ -13,44 +13,44 @@ const PROXY_V1: &[u8] = b"PROXY ";
 
 /// Reads until the first line of the request is complete, at most `limit` bytes. Returns the bytes as HTTP/1.x.
 pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin), limit: usize) -> io::Result<Vec<u8>> {
-    let mut said = Vec::new();
+    let mut received = Vec::new();
     loop {
-        if let Some(request) = request(&said) {
+        if let Some(request) = request(&received) {
             return Ok(request);
         }
-        if said.len() >= limit || stream.read_buf(&mut said).await? == 0 {
-            return Ok(said);
+        if received.len() >= limit || stream.read_buf(&mut received).await? == 0 {
+            return Ok(received);
         }
     }
 }
 
-/// The request at the start of `said`; `None` until its first line is complete.
+/// The request at the start of `received`; `None` until its first line is complete.
 ///
 /// A header of the PROXY protocol is skipped: balancers that send it to the application send it with their health checks, too.
 /// `GET /path` without a version (HTTP/0.9) is a complete request. Its answer has a status line too, because health checks
 /// look for it.
-fn request(said: &[u8]) -> Option<Vec<u8>> {
-    let said = behind_proxy_header(said)?;
-    let end = said.iter().position(|byte| *byte == b'\n')?;
-    let line = said[..end].trim_ascii_end();
+fn request(received: &[u8]) -> Option<Vec<u8>> {
+    let received = skip_proxy_header(received)?;
+    let end = received.iter().position(|byte| *byte == b'\n')?;
+    let line = received[..end].trim_ascii_end();
     let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
     Some(match words[..] {
         [b"GET", path] if path.starts_with(b"/") => [b"GET ", path, b" HTTP/1.0\r\n\r\n"].concat(),
-        _ => said.to_vec(),
+        _ => received.to_vec(),
     })
 }
 
-fn behind_proxy_header(said: &[u8]) -> Option<&[u8]> {
-    if said.starts_with(PROXY_V1) {
-        let end = said.iter().position(|byte| *byte == b'\n')?;
-        return Some(&said[end + 1..]);
+fn skip_proxy_header(received: &[u8]) -> Option<&[u8]> {
+    if received.starts_with(PROXY_V1) {
+        let end = received.iter().position(|byte| *byte == b'\n')?;
+        return Some(&received[end + 1..]);
     }
-    if !said.starts_with(PROXY_V2) {
+    if !received.starts_with(PROXY_V2) {
         // An incomplete header is not the start of a request.
-        return (!PROXY_V2.starts_with(said)).then_some(said);
+        return (!PROXY_V2.starts_with(received)).then_some(received);
     }
-    let length = said.get(PROXY_V2_FIXED - 2..PROXY_V2_FIXED)?;
-    said.get(PROXY_V2_FIXED + usize::from(u16::from_be_bytes([length[0], length[1]]))..)
+    let length = received.get(PROXY_V2_FIXED - 2..PROXY_V2_FIXED)?;
+    received.get(PROXY_V2_FIXED + usize::from(u16::from_be_bytes([length[0], length[1]]))..)
 }
 
 #[cfg(test)]
@@ -69,9 +69,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whatever_a_balancer_begins_with_is_a_request() {
+    async fn proxy_headers_and_versionless_requests_are_accepted() {
         let one = b"PROXY TCP4 192.0.2.1 192.0.2.11 40000 9010\r\n".as_slice();
-        for (said, wanted) in [
+        for (received, wanted) in [
             (OLD.to_vec(), READ),
             ([OLD, b"\r\n\r\n"].concat(), READ),
             (NEW.to_vec(), NEW),
@@ -80,14 +80,14 @@ mod tests {
             (proxied(b"", NEW), NEW),
             (proxied(&[b'\n'; 300], OLD), READ),
         ] {
-            assert_eq!(read(&mut said.as_slice(), 1024).await.unwrap(), wanted, "{said:?}");
+            assert_eq!(read(&mut received.as_slice(), 1024).await.unwrap(), wanted, "{received:?}");
             // Also byte by byte: an incomplete request must not be accepted.
             let (mut balancer, mut node) = tokio::io::duplex(1);
             // Nothing reads the bytes after the first line here.
-            let sent = said.clone();
+            let sent = received.clone();
             tokio::spawn(async move { balancer.write_all(&sent).await });
             let read = read(&mut node, 1024).await.unwrap();
-            assert!(wanted.starts_with(&read) && read.ends_with(b"\n"), "{said:?}: {read:?}");
+            assert!(wanted.starts_with(&read) && read.ends_with(b"\n"), "{received:?}: {read:?}");
         }
     }
 }

@@ -6,7 +6,7 @@ use axum::response::{Html, IntoResponse, Response};
 
 const PAGE: &str = include_str!("page.html");
 /// Placeholder in the page for the nonce of its script and style.
-const PLACE: &str = "NONCE";
+const PLACEHOLDER: &str = "NONCE";
 
 /// The page, with a policy that allows only its own script and style.
 pub(crate) fn page() -> Response {
@@ -15,7 +15,7 @@ pub(crate) fn page() -> Response {
     };
     let nonce = farm_view::hex(&random);
     let headers = [(CONTENT_SECURITY_POLICY, policy(&nonce)), (REFERRER_POLICY, "no-referrer".to_owned())];
-    (headers, Html(PAGE.replace(PLACE, &nonce))).into_response()
+    (headers, Html(PAGE.replace(PLACEHOLDER, &nonce))).into_response()
 }
 
 /// Content Security Policy Level 3: allows only this script, this style, and requests to this node.
@@ -31,23 +31,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_brings_all_it_needs_and_writes_no_markup() {
-        for socketless in ["http://", "https://", "src=", "href=", "@import", "url("] {
-            assert!(!PAGE.contains(socketless), "{socketless}");
+    fn the_page_is_self_contained_and_writes_no_markup() {
+        for external in ["http://", "https://", "src=", "href=", "@import", "url("] {
+            assert!(!PAGE.contains(external), "{external}");
         }
         for markup in ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", " style=\""]
         {
             assert!(!PAGE.contains(markup), "{markup}: names and sentences are text");
         }
-        assert_eq!(PAGE.matches("nonce=\"NONCE\"").count(), PAGE.matches(PLACE).count());
+        assert_eq!(PAGE.matches("nonce=\"NONCE\"").count(), PAGE.matches(PLACEHOLDER).count());
         assert_eq!(
             PAGE.matches("<script").count() + PAGE.matches("<style").count(),
-            PAGE.matches(PLACE).count()
+            PAGE.matches(PLACEHOLDER).count()
         );
     }
 
     #[test]
-    fn each_answer_has_a_number_of_its_own() {
+    fn each_response_has_a_new_nonce() {
         let policy =
             |answer: Response| answer.headers()[CONTENT_SECURITY_POLICY].to_str().unwrap().to_owned();
         let (one, two) = (policy(page()), policy(page()));

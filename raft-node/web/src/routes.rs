@@ -51,8 +51,8 @@ async fn bounded(request: Request, next: Next) -> Response {
 }
 
 /// The cluster, as this node knows it.
-async fn status<F: Farm>(State(lately): State<Arc<LiveStatus<F>>>) -> Response {
-    match lately.json().await {
+async fn status<F: Farm>(State(shared): State<Arc<LiveStatus<F>>>) -> Response {
+    match shared.json().await {
         Ok(text) => ([(CONTENT_TYPE, JSON)], text).into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why).into_response(),
     }
@@ -64,16 +64,16 @@ struct Last {
     last: Option<usize>,
 }
 
-async fn events<F: Farm>(State(lately): State<Arc<LiveStatus<F>>>, Query(asked): Query<Last>) -> Response {
+async fn events<F: Farm>(State(shared): State<Arc<LiveStatus<F>>>, Query(asked): Query<Last>) -> Response {
     let last = asked.last.unwrap_or(EVENTS);
-    let text = live::past(&lately.journal, last);
+    let text = live::recent_events(&shared.journal, last);
     ([(CONTENT_TYPE, LINES)], text).into_response()
 }
 
 /// The live data, until the browser closes the connection.
-async fn follow<F: Farm>(State(lately): State<Arc<LiveStatus<F>>>) -> Response {
-    match lately.place() {
-        Some(place) => live::stream(lately, place).into_response(),
+async fn follow<F: Farm>(State(shared): State<Arc<LiveStatus<F>>>) -> Response {
+    match shared.try_acquire() {
+        Some(permit) => live::stream(shared, permit).into_response(),
         None => (StatusCode::SERVICE_UNAVAILABLE, "too many open connections to /api/live\n").into_response(),
     }
 }

@@ -33,12 +33,12 @@ const AFTER_ERROR: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(crate) struct Server {
     router: Router,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Server {
     pub(crate) fn new(router: Router) -> Self {
-        Self { router, places: Arc::new(Semaphore::new(CONNECTIONS_MAX)) }
+        Self { router, permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)) }
     }
 
     /// Accepts connections until this future is dropped, which closes them.
@@ -61,13 +61,13 @@ impl Server {
 
     /// A connection above the limit is closed immediately. Its client can retry, and the others do not wait.
     fn take(&self, stream: TcpStream, connections: &mut JoinSet<()>) {
-        if let Ok(place) = self.places.clone().try_acquire_owned() {
-            connections.spawn(answer(stream, self.router.clone(), place));
+        if let Ok(permit) = self.permits.clone().try_acquire_owned() {
+            connections.spawn(answer(stream, self.router.clone(), permit));
         }
     }
 }
 
-async fn answer(mut stream: TcpStream, router: Router, _place: OwnedSemaphorePermit) {
+async fn answer(mut stream: TcpStream, router: Router, _permit: OwnedSemaphorePermit) {
     let Ok(Ok(begun)) = timeout(HEADER_WITHIN, opening::read(&mut stream, REQUEST_BYTES)).await else {
         return;
     };

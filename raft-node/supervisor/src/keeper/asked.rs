@@ -1,4 +1,4 @@
-//! What people, rules and scripts ask of a module.
+//! Handles requests from operators and scripts.
 
 use farm_core::Problem;
 use farm_core::life::{By, Input, Request};
@@ -7,26 +7,26 @@ use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use tokio::sync::oneshot;
 
-use super::{Kept, limit, sentence};
+use super::{ActiveKeeper, event_text, limit};
 use crate::scripts::Verb;
 use crate::{Call, Want};
 
-impl Kept {
-    pub(super) fn take(&mut self, call: Call) {
+impl ActiveKeeper {
+    pub(super) fn on_call(&mut self, call: Call) {
         match call {
             Call::Want(want, answer) => {
-                let taken = self.want(want);
-                // Who asks looks at once, and is to see it on its way.
+                let taken = self.on_request(want);
+                // The caller reads the status right after the reply, so the status must already reflect the request.
                 let _ = self.settle();
-                self.show();
+                self.publish_status();
                 // The client may be gone.
                 let _ = answer.send(taken);
             }
-            Call::Script(verb, answer) => self.said(verb, answer),
+            Call::Script(verb, answer) => self.on_script_call(verb, answer),
         }
     }
 
-    fn want(&mut self, want: Want) -> Result<(), Problem> {
+    fn on_request(&mut self, want: Want) -> Result<(), Problem> {
         match want {
             Want::Life(request, by) => {
                 (self.shut, self.asked) = (false, true);
@@ -34,25 +34,25 @@ impl Kept {
                 Ok(())
             }
             Want::ShutDown => {
-                // Said twice, it is on its way down the second time.
+                // A repeated request finds the module already stopping, and must not clear the flag.
                 self.shut |= self.life.is_wanted();
                 self.handle(Input::Ask(Request::Stop, By::Hand));
                 Ok(())
             }
             Want::Off(resource, until) => {
                 let known = self.supervision.switch_off(&resource, until);
-                self.switched(&resource, known, "check_off", "the check was disabled")
+                self.record_check_switch(&resource, known, "check_off", "the check was disabled")
             }
             Want::On(resource) => {
                 let known = self.supervision.switch_on(&resource);
-                self.switched(&resource, known, "check_on", "the check was enabled")
+                self.record_check_switch(&resource, known, "check_on", "the check was enabled")
             }
-            Want::Kill => self.kill_as_a_failure_would(),
+            Want::Kill => self.kill_for_drill(),
         }
     }
 
-    /// A drill: the checks of the processes find them gone.
-    fn kill_as_a_failure_would(&self) -> Result<(), Problem> {
+    /// Simulates a crash: kills the processes, and leaves it to the process checks to notice.
+    fn kill_for_drill(&self) -> Result<(), Problem> {
         let name = &self.keeper.name;
         let refused =
             |fact: String| Problem::new("nothing_to_kill", fact, format!("farmctl module show {name}"));
@@ -67,7 +67,13 @@ impl Kept {
         self.group.kill().map_err(failed)
     }
 
-    fn switched(&self, resource: &str, known: bool, kind: &str, text: &str) -> Result<(), Problem> {
+    fn record_check_switch(
+        &self,
+        resource: &str,
+        known: bool,
+        kind: &str,
+        text: &str,
+    ) -> Result<(), Problem> {
         if known {
             self.keeper.note(kind, &format!("{resource}: {text}"));
             return Ok(());
@@ -79,17 +85,17 @@ impl Kept {
         Err(Problem::new("unknown_resource", fact, format!("farmctl module show {name}")))
     }
 
-    fn said(&mut self, verb: Verb, answer: oneshot::Sender<v1::ScriptResponse>) {
+    fn on_script_call(&mut self, verb: Verb, answer: oneshot::Sender<v1::ScriptResponse>) {
         match verb {
             Verb::Log(text) => {
-                self.stage().log_line("farmctl", &text, &self.running.definition);
-                if self.chatter.allows(UnixTime(now_ms())) {
-                    self.keeper.note("script_log", &sentence(&text));
+                self.runner().log_line("farmctl", &text, &self.running.definition);
+                if self.event_limiter.allows(UnixTime(now_ms())) {
+                    self.keeper.note("script_log", &event_text(&text));
                 }
             }
             Verb::Error(text) => {
-                self.stage().log_line("farmctl", &text, &self.running.definition);
-                self.keeper.note("script_error", &sentence(&text));
+                self.runner().log_line("farmctl", &text, &self.running.definition);
+                self.keeper.note("script_error", &event_text(&text));
             }
             Verb::Ask(request) => {
                 self.why = format!("a script of {} asked for it", self.keeper.name);

@@ -6,22 +6,23 @@ use farm_core::time::UnixTime;
 use farm_telemetry::journal::now_ms;
 use humantime::format_duration;
 
-use super::{Kept, drain};
+use super::{ActiveKeeper, drain};
 use crate::memory::Memory;
 use crate::scripts::{LABEL, limit};
 
-/// A step that takes longer, in ms, is written down once, because an operator may look for the reason by then.
+/// A step that takes longer than this, in ms, is logged once, because an operator may be looking for the reason by then.
 const SLOW: u64 = 5_000;
 
-impl Kept {
-    /// Writes a line, of a bounded number each minute: what flaps must not push out what the application writes.
+impl ActiveKeeper {
+    /// Writes a line. It is rate-limited, so that a flapping check does not push the application's own output out of the
+    /// log.
     pub(super) fn log(&mut self, text: &str) {
-        if self.logged.allows(UnixTime(now_ms())) {
-            self.stage().log_line(LABEL, text, &self.running.definition);
+        if self.log_limiter.allows(UnixTime(now_ms())) {
+            self.runner().log_line(LABEL, text, &self.running.definition);
         }
     }
 
-    /// What is being done, or waited for; empty where it is at rest.
+    /// Describes the current step; empty if there is none.
     pub(super) fn doing(&self) -> String {
         let Some(step) = self.life.step() else { return String::new() };
         match step {
@@ -42,12 +43,12 @@ impl Kept {
             Step::Kill => "its processes are being killed".into(),
             Step::Pause => "it will be started again in a second".into(),
             Step::Open => "it is about to accept clients".into(),
-            // The life does these by itself.
+            // `Life` performs these steps internally.
             Step::Gate | Step::Enter(_) => String::new(),
         }
     }
 
-    /// Writes down a step that takes long; until when there is time for that.
+    /// Logs the current step if it is slow. Returns when to check again, if it is not slow yet.
     pub(super) fn log_slow(&mut self) -> Option<UnixTime> {
         let due = UnixTime(self.step_begun?.0 + SLOW);
         if self.life.step().is_some() && now_ms() < due.0 {
@@ -61,7 +62,7 @@ impl Kept {
         None
     }
 
-    /// Writes down that it is given up, or how often it was helped.
+    /// Logs a new automatic restart, or that the module was stopped after a failure.
     pub(super) fn log_failures(&mut self, now: &Memory) {
         if let Some(why) = now.failed.as_ref().filter(|_| self.remembered.failed.is_none()) {
             let (module, node) = (&self.keeper.name, &self.keeper.context.settings.name);

@@ -1,4 +1,5 @@
-//! Keeps one module on this node: does the steps of its life, one after the other, and tells it what happens.
+//! The keeper manages one module on this node. It executes the steps of the [`Life`] state machine one at a time, and feeds
+//! results and requests back into it.
 
 mod asked;
 mod chatter;
@@ -12,7 +13,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chatter::{Chatter, sentence};
+use chatter::{RateLimiter, event_text};
 use farm_core::Problem;
 use farm_core::life::{By, Cause, Ended, Input, Life, Limit, Place, Request, Run, Script, State, Step};
 use farm_core::model::{Membership, ModuleName, Readiness};
@@ -30,27 +31,27 @@ use tokio::time::{sleep, timeout};
 use super::home::Home;
 use super::memory::Memory;
 use super::readiness::{self, Gate, Wanted};
-use super::scripts::{LABEL, LOG_LIMITS, Stage};
-use super::supervision::{Judged, Means, Supervision};
+use super::scripts::{LABEL, LOG_LIMITS, ScriptRunner};
+use super::supervision::{Observation, Supervision, WatchContext};
 use super::{Call, Context, Modules, Token, systemd};
 
-/// How long a drain may take where the definition says nothing: as long as the planner lets connections stay.
+/// Drain timeout if the definition sets none. It equals the planner's default.
 const DRAIN: Duration = Duration::from_secs(5 * 60);
-/// More than the planner's own limit, which ends the drain of its buckets.
+/// Added to the drain timeout, so that the planner's own timeout ends the drain first.
 const DRAIN_SLACK: Duration = Duration::from_secs(5);
-/// What an application gets of a processor that others want too; 100 is what everybody has.
+/// CPU weight of an application's cgroup. The kernel's default is 100.
 const WEIGHT: u16 = 50;
-/// How long killed processes may take to be gone: the kernel frees their memory first.
+/// Timeout for killed processes to exit. The kernel has to free their memory first.
 const KILLED_WITHIN: Duration = Duration::from_secs(10);
-/// How often one that was given up looks whether others still serve, in ms.
-const LOOK_EVERY: u64 = 1_000;
+/// How often a failed module checks whether other nodes still serve it.
+const PEER_POLL_MS: u64 = 1_000;
 /// Pause before the next try if a start fails immediately, so that the retries do not use up the processor.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A step that is being done; what went wrong with it, in words.
+/// A step in progress. The error is a message for the operator.
 type Work = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
-/// See the module.
+/// The task that manages one module.
 pub struct Keeper {
     context: Arc<Context>,
     modules: Arc<Modules>,
@@ -58,7 +59,7 @@ pub struct Keeper {
     home: Home,
 }
 
-/// What a keeper works with once its module can be had.
+/// The resources of a module that was set up successfully.
 struct Ready {
     program: Program,
     group: Cgroup,
@@ -68,13 +69,13 @@ struct Ready {
     born: u64,
 }
 
-/// A keeper that knows what its module is.
-struct Kept {
+/// A keeper whose module is set up, with its runtime state.
+struct ActiveKeeper {
     keeper: Keeper,
     life: Life,
-    /// What runs, or ran last, was started from.
+    /// The revision that is running, or that ran last.
     running: Program,
-    /// What the next start is from.
+    /// The revision for the next start.
     newest: Program,
     group: Cgroup,
     log_group: Cgroup,
@@ -83,29 +84,29 @@ struct Kept {
     born: u64,
     gate: Gate,
     supervision: Supervision,
-    /// `start_both` has ended, and nothing was stopped since: what belongs to the application is watched.
+    /// `start_both` has finished and no stop has begun since, so the application's processes and checks are watched.
     runs: bool,
-    /// The wait for the checks has ended.
-    well: watch::Sender<bool>,
-    /// The wait for connections to end is over.
+    /// Ends the wait for the checks, or the pause before a restart.
+    wait_over: watch::Sender<bool>,
+    /// Ends a drain early.
     hurried: watch::Sender<bool>,
     remembered: Memory,
-    chatter: Chatter,
-    /// What Farm has written into the application log lately.
-    logged: Chatter,
-    /// When the step that is being done began; `None` once it was written down that it takes long.
+    event_limiter: RateLimiter,
+    /// Limits Farm's own lines in the application log.
+    log_limiter: RateLimiter,
+    /// When the current step began; `None` once it was logged as slow.
     step_begun: Option<UnixTime>,
-    /// It was given up while no other node serves it: Farm retries.
+    /// When to retry a failed module that no other node serves.
     retry_at: Option<UnixTime>,
     /// An operator has started or stopped it here.
     asked: bool,
     shown: (State, Option<Cause>),
     since_ms: u64,
-    /// What the last failure was, in words.
+    /// Describes the last failure.
     why: String,
-    /// It has nothing to do on this node any more.
+    /// The module was removed, or this node is leaving.
     gone: bool,
-    /// It was to run when the machine began to go down.
+    /// The module was supposed to run when the machine began to shut down.
     shut: bool,
 }
 
@@ -115,37 +116,38 @@ impl Keeper {
         Self { context, modules, name, home }
     }
 
-    /// Manages the module until it has no part on this node any more, or Raft ends. Its processes keep running then.
+    /// Manages the module until it is removed from this node, or Raft shuts down. In the latter case its processes keep
+    /// running.
     pub async fn run(self, mut calls: mpsc::Receiver<Call>, wanted: Wanted) {
         let mut states = self.context.cluster.states();
         let gate = Gate { context: self.context.clone(), name: self.name.clone(), wanted };
         let publishing = readiness::publish(gate.context.clone(), gate.name.clone(), gate.wanted.subscribe());
-        let _publisher = Publisher(tokio::spawn(publishing).abort_handle());
+        let _publisher = AbortOnDrop(tokio::spawn(publishing).abort_handle());
         let holding = systemd::hold_units(gate.context.clone(), gate.name.clone(), gate.wanted.subscribe());
-        let _holder = Publisher(tokio::spawn(holding).abort_handle());
+        let _holder = AbortOnDrop(tokio::spawn(holding).abort_handle());
         let Some(ready) = self.prepare(&gate, &mut states, &mut calls).await else { return };
-        let (mut kept, mut verdicts) = Kept::begin(self, gate, ready);
+        let (mut kept, mut verdicts) = ActiveKeeper::begin(self, gate, ready);
         let mut work: Option<Work> = None;
         loop {
             let due = kept.settle();
             if work.is_none() {
                 work = kept.life.step().map(|step| kept.start(step));
             }
-            kept.tell();
-            if kept.is_over() {
+            kept.report();
+            if kept.clean_up_if_removed() {
                 break;
             }
             let due = [due, kept.log_slow()].into_iter().flatten().min();
             tokio::select! {
                 call = calls.recv() => match call {
-                    Some(call) => kept.take(call),
+                    Some(call) => kept.on_call(call),
                     None => break,
                 },
                 ended = finished(&mut work) => {
                     work = None;
-                    kept.done(ended);
+                    kept.on_step_done(ended);
                 }
-                Some(judged) = verdicts.recv() => kept.judged(judged),
+                Some(observation) = verdicts.recv() => kept.on_observation(observation),
                 () = until(due) => {}
                 changed = states.changed() => {
                     if changed.is_err() {
@@ -158,7 +160,7 @@ impl Keeper {
         }
     }
 
-    /// Returns what the module is, once it is usable; `None` if this node has no part in it. Until then it gets no clients
+    /// Retries until the module is set up; returns `None` if it does not belong on this node. Until then it gets no clients
     /// here, and requests are refused with the reason.
     async fn prepare(
         &self,
@@ -166,27 +168,28 @@ impl Keeper {
         states: &mut watch::Receiver<Arc<Snapshot>>,
         calls: &mut mpsc::Receiver<Call>,
     ) -> Option<Ready> {
-        let mut told = String::new();
+        let mut last_error = String::new();
         loop {
             let snapshot = states.borrow_and_update().clone();
-            if !self.has_part(&snapshot) {
+            if !self.runs_here(&snapshot) {
                 return None;
             }
-            let why = match self.provide(&snapshot) {
+            let why = match self.set_up(&snapshot) {
                 Ok(ready) => return Some(ready),
                 Err(why) => why,
             };
             gate.shut();
-            self.modules.show(&self.name, shown::unusable(&self.name, self.context.cluster.me(), &why));
-            if why != told {
+            self.modules
+                .publish_status(&self.name, shown::unusable(&self.name, self.context.cluster.me(), &why));
+            if why != last_error {
                 self.note("module_unusable", &why);
-                // What keeps it from being written is mostly the reason itself: a disk that is full.
+                // If this write fails, the cause is usually the one being reported: a full disk.
                 let _ = applog::append(&self.home.log(), LABEL, &why, &LOG_LIMITS);
             }
-            told = why;
+            last_error = why;
             tokio::select! {
                 changed = states.changed() => changed.ok()?,
-                call = calls.recv() => self.refuse(call?, &told),
+                call = calls.recv() => self.refuse(call?, &last_error),
                 // A disk that was full may have room by now.
                 () = sleep(PAUSE) => {}
             }
@@ -200,8 +203,8 @@ impl Keeper {
         }
     }
 
-    /// Whether this node has anything to do with the module.
-    fn has_part(&self, snapshot: &Snapshot) -> bool {
+    /// Whether the module has an application, and this node is a member that is not leaving.
+    fn runs_here(&self, snapshot: &Snapshot) -> bool {
         let has =
             snapshot.state.modules.get(&self.name).is_some_and(farm_core::model::Module::has_application);
         let me = snapshot.state.nodes.get(&self.context.cluster.me());
@@ -213,16 +216,16 @@ impl Keeper {
     }
 }
 
-/// Ends with the keeper, also when that panics.
-struct Publisher(AbortHandle);
+/// Aborts a task when the keeper returns or panics.
+struct AbortOnDrop(AbortHandle);
 
-impl Drop for Publisher {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-/// What a step comes to; never, while none is being done.
+/// Waits for the result of the current step. Never returns if there is none.
 async fn finished(work: &mut Option<Work>) -> Result<(), String> {
     match work {
         Some(work) => work.await,
@@ -237,29 +240,29 @@ async fn until(due: Option<UnixTime>) {
     }
 }
 
-impl Kept {
+impl ActiveKeeper {
     fn start(&mut self, step: Step) -> Work {
         self.step_begun = Some(UnixTime(now_ms()));
         if let Step::Run(run) = step
-            && begins(run)
+            && is_startup_script(run)
         {
             self.running = self.newest.clone();
         }
         self.runs = match step {
             Step::Check => true,
             Step::Open | Step::Pause | Step::Gate | Step::Enter(_) => self.runs,
-            // What is taken down may die.
+            // Processes are expected to exit during a stop.
             Step::Run(_) | Step::Close { .. } | Step::Kill => false,
         };
-        self.attend();
-        let (stage, gate) = (self.stage(), self.gate.clone());
+        self.update_watchers();
+        let (runner, gate) = (self.runner(), self.gate.clone());
         let definition = self.running.definition.clone();
         match step {
             Step::Run(run) => Box::pin(async move {
                 if run.script == Script::StartBoth {
                     gate.context.network.add_addresses(&gate.name).await;
                 }
-                stage.run(run, &definition).await
+                runner.run(run, &definition).await
             }),
             Step::Open => Box::pin(async move {
                 gate.open().await;
@@ -273,23 +276,23 @@ impl Kept {
                     Ok(())
                 })
             }
-            Step::Kill => Box::pin(stage.kill(KILLED_WITHIN)),
+            Step::Kill => Box::pin(runner.kill(KILLED_WITHIN)),
             Step::Check => Box::pin(self.wait(None)),
             Step::Pause => Box::pin(self.wait(Some(PAUSE))),
-            // The life does these by itself.
+            // `Life` performs these steps internally.
             Step::Gate | Step::Enter(_) => Box::pin(async { Ok(()) }),
         }
     }
 
-    /// Waits until all checks pass, or there is another request, at most so long.
+    /// Waits for `limit` or, without one, until all checks pass. A new request ends the wait early.
     fn wait(&self, limit: Option<Duration>) -> impl Future<Output = Result<(), String>> + Send + use<> {
-        self.well.send_replace(match limit {
-            None => self.supervision.is_well(),
+        self.wait_over.send_replace(match limit {
+            None => self.supervision.checks_pass(),
             Some(_) => false,
         });
-        let mut well = self.well.subscribe();
+        let mut wait_over = self.wait_over.subscribe();
         async move {
-            let enough = well.wait_for(|well| *well);
+            let enough = wait_over.wait_for(|wait_over| *wait_over);
             match limit {
                 None => drop(enough.await),
                 Some(limit) => drop(timeout(limit, enough).await),
@@ -298,36 +301,36 @@ impl Kept {
         }
     }
 
-    /// Finds what follows from the checks and from requests; returns when the next disabled check is due.
+    /// Applies the results of checks and pending requests. Returns when the next retry is due or a disabled check expires.
     fn settle(&mut self) -> Option<UnixTime> {
         let due = [self.supervision.expire(UnixTime(now_ms())), self.retry()].into_iter().flatten().min();
-        self.attend();
+        self.update_watchers();
         let (gate, begun) = self.supervision.assess();
         self.handle(Input::Gate(gate));
         for begun in begun {
-            // Before it is up nothing can be done about it, and afterwards it is found again.
+            // A rule can only act on a module that is up. If it still holds then, it triggers again.
             let Some(request) = begun.request.filter(|_| self.life.state().place == Place::Up) else {
                 continue;
             };
             self.why = begun.why;
             self.handle(Input::Ask(request, By::Automatism));
         }
-        let well = match self.life.step() {
-            Some(Step::Check) => self.supervision.is_well(),
+        let wait_over = match self.life.step() {
+            Some(Step::Check) => self.supervision.checks_pass(),
             _ => false,
         };
-        self.well.send_replace(well || self.life.is_asked());
+        self.wait_over.send_replace(wait_over || self.life.is_asked());
         self.hurried.send_replace(self.life.is_hurried());
         due
     }
 
-    /// Starts what was given up here when no other node has served it for the retry pause; returns when to look again.
+    /// Starts a failed module after the retry pause if no other node serves it. Returns when to check again.
     fn retry(&mut self) -> Option<UnixTime> {
         let (now, before) = (UnixTime(now_ms()), self.retry_at.take());
         let pause = self.life.retries_after()?;
-        // A try that was decided on is made also when another node was quicker: what had failed everywhere is over.
+        // A scheduled retry runs even if another node recovered first, because the common cause of the failure is then gone.
         if before.is_none() && !self.gate.is_alone() {
-            return Some(UnixTime(now.0 + LOOK_EVERY));
+            return Some(UnixTime(now.0 + PEER_POLL_MS));
         }
         let due = before.unwrap_or(UnixTime(now.0 + pause.as_millis()));
         if now < due {
@@ -338,14 +341,14 @@ impl Kept {
         None
     }
 
-    /// Watches what is to be watched now.
-    fn attend(&mut self) {
+    /// Starts and stops the watchers to match the module's state.
+    fn update_watchers(&mut self) {
         let wanted = self.life.state() != State::STOP || self.life.step().is_some();
         let keeper = &self.keeper;
-        let (files, environment) = (self.newest.files.clone(), self.stage_of(&self.newest));
+        let (files, environment) = (self.newest.files.clone(), self.runner_for(&self.newest));
         let definition = self.newest.definition.clone();
         let (group, checks) = (self.group.path().to_owned(), self.check_group.path().to_owned());
-        let means = || Means {
+        let context = || WatchContext {
             group: group.clone(),
             checks: checks.clone(),
             environment: environment.environment(&definition),
@@ -354,10 +357,10 @@ impl Kept {
             modules: keeper.modules.clone(),
             network: keeper.context.network.clone(),
         };
-        self.supervision.attend(wanted, self.runs, &means);
+        self.supervision.update_watchers(wanted, self.runs, &context);
     }
 
-    fn done(&mut self, ended: Result<(), String>) {
+    fn on_step_done(&mut self, ended: Result<(), String>) {
         let was = self.life.step();
         let ended = match ended {
             Ok(()) => Ended::Well,
@@ -381,15 +384,15 @@ impl Kept {
         self.life.handle(input, UnixTime(now_ms()));
     }
 
-    fn judged(&mut self, judged: Judged) {
-        if let Some(changed) = self.supervision.judged(judged) {
+    fn on_observation(&mut self, observation: Observation) {
+        if let Some(changed) = self.supervision.on_observation(observation) {
             self.keeper.note(changed.kind, &changed.text);
             self.log(&changed.text);
         }
     }
 
     fn follow(&mut self, snapshot: &Snapshot) {
-        if !self.keeper.has_part(snapshot) {
+        if !self.keeper.runs_here(snapshot) {
             if !std::mem::replace(&mut self.gone, true) {
                 self.handle(Input::Ask(Request::Stop, By::Hand));
             }
@@ -401,18 +404,18 @@ impl Kept {
                 self.life.set_limit(limit(&program.definition));
                 self.newest = program;
                 self.supervision.define(&self.newest.definition);
-                self.supervision.renew_programs();
+                self.supervision.restart_program_checks();
                 let kept = self.keeper.revisions(snapshot).map(|r| r.number);
                 let keep: Vec<u64> = kept.chain([self.running.revision]).collect();
-                self.keeper.home.tidy(&keep);
+                self.keeper.home.prune_revisions(&keep);
             }
             Err(why) => self.keeper.note("module_unusable", &why),
         }
     }
 
-    /// There is nothing to do here any more, and nothing of it runs.
-    fn is_over(&self) -> bool {
-        let over = self.gone && self.rests();
+    /// Deletes the files and cgroups of a module that was removed and has stopped. Returns whether it did.
+    fn clean_up_if_removed(&self) -> bool {
+        let over = self.gone && self.is_stopped();
         if over {
             self.keeper.home.forget();
             // An operator may have put other processes into it.
@@ -422,23 +425,23 @@ impl Kept {
         over
     }
 
-    /// It is to run, or comes back by itself: with the next boot, or the next try.
+    /// Whether the module should run now, or will start automatically at the next boot or retry.
     fn is_wanted(&self) -> bool {
         self.life.is_wanted() || self.shut || self.retry_at.is_some()
     }
 
-    /// It is stopped, and stays so.
-    fn rests(&self) -> bool {
+    /// Whether the module is stopped, with no step pending.
+    fn is_stopped(&self) -> bool {
         self.life.state() == State::STOP && self.life.step().is_none()
     }
 
-    /// Shows how it is, tells what is new, and remembers what must survive.
-    fn tell(&mut self) {
+    /// Records a change of state as an event, saves the persistent state, and publishes the status.
+    fn report(&mut self) {
         let now = (self.life.state(), self.life.cause());
         if now != self.shown {
             if now.0 != self.shown.0 {
                 self.since_ms = now_ms();
-                // A try of many is worth an event when it succeeds, or has failed.
+                // Retries repeat, so only their success or failure is recorded.
                 if now.1 != Some(Cause::Alone) || now.0 == State::UP {
                     self.keeper.note("module_state", &self.sentence());
                 }
@@ -454,11 +457,11 @@ impl Kept {
             }
             self.remembered = memory;
         }
-        self.show();
+        self.publish_status();
     }
 
-    fn show(&self) {
-        self.keeper.modules.show(&self.keeper.name, self.shown_life());
+    fn publish_status(&self) {
+        self.keeper.modules.publish_status(&self.keeper.name, self.status());
     }
 
     fn memory(&self) -> Memory {
@@ -467,7 +470,7 @@ impl Kept {
             wanted: self.is_wanted(),
             asked: self.asked,
             up: self.life.is_open(),
-            busy: !self.rests(),
+            busy: !self.is_stopped(),
             waits: self.life.state().place == Place::Wait && self.life.step().is_none(),
             revision: self.running.revision,
             born: self.born,
@@ -478,13 +481,13 @@ impl Kept {
         memory.now(self.life.loops())
     }
 
-    fn stage(&self) -> Stage {
-        self.stage_of(&self.running)
+    fn runner(&self) -> ScriptRunner {
+        self.runner_for(&self.running)
     }
 
-    fn stage_of(&self, program: &Program) -> Stage {
+    fn runner_for(&self, program: &Program) -> ScriptRunner {
         let Keeper { context, name, home, .. } = &self.keeper;
-        Stage {
+        ScriptRunner {
             module: name.0.clone(),
             node: context.settings.name.clone(),
             files: program.files.clone(),
@@ -500,8 +503,8 @@ impl Kept {
     }
 }
 
-/// Whether a script is on a way up: from then on it is those of the newest revision.
-fn begins(run: Run) -> bool {
+/// Whether the script is part of a start. From then on, the scripts of the newest revision are used.
+fn is_startup_script(run: Run) -> bool {
     match run.script {
         Script::Prestart | Script::StartBoth => true,
         Script::Transition => run.to > run.from,
@@ -509,7 +512,7 @@ fn begins(run: Run) -> bool {
     }
 }
 
-/// How long connections may stay.
+/// The module's drain timeout.
 fn drain(definition: &Definition) -> Duration {
     definition.drain.map_or(DRAIN, |limit| Duration::from_nanos(limit.0))
 }
@@ -518,7 +521,7 @@ fn limit(definition: &Definition) -> Limit {
     Limit { max: definition.maxloop, interval: definition.loop_interval }
 }
 
-/// What is published when the keeper begins: what runs keeps its clients until it is known to be bad.
+/// The readiness that a new keeper publishes. A running application keeps its clients until a check fails.
 fn first_readiness(life: &Life) -> Readiness {
     if life.is_open() { Readiness::Open } else { Readiness::Closed }
 }

@@ -1,4 +1,4 @@
-//! What a module is on this node: a revision of its definition, with its files written out.
+//! Sets a module up on this node: parses a revision and writes its files to disk.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,15 +17,15 @@ use crate::systemd;
 pub(super) struct Program {
     /// Its number.
     pub revision: u64,
-    /// What it says.
+    /// The parsed definition.
     pub definition: Arc<Definition>,
     /// Directory of its files.
     pub files: PathBuf,
 }
 
 impl Keeper {
-    /// All that the module needs here.
-    pub(super) fn provide(&self, snapshot: &Snapshot) -> Result<Ready, String> {
+    /// Creates the module's directories, files, token and cgroups.
+    pub(super) fn set_up(&self, snapshot: &Snapshot) -> Result<Ready, String> {
         let failed = |error: std::io::Error| format!("{}: {error}", self.name);
         self.home.make().map_err(failed)?;
         let program = self.program(snapshot, 0)?.ok_or_else(|| format!("{} has no definition", self.name))?;
@@ -35,17 +35,17 @@ impl Keeper {
             systemd::group(self.context.settings.cgroup.as_deref(), root, &self.name).map_err(failed)?;
         let log_group = Cgroup::open(&format!("{root}/logs")).map_err(failed)?;
         let check_group = Cgroup::open(&format!("{root}/checks/{}", self.name)).map_err(failed)?;
-        // The lease thread goes before everybody anyway; this is for the rest of the daemon.
+        // The lease thread has real-time priority anyway. The weight protects the rest of the daemon.
         if !group.set_weight(WEIGHT).map_err(failed)? {
             tracing::debug!(module = %self.name, "cgroup2 does not control the CPU on this machine");
         }
-        self.modules.give_token(&self.name, token);
+        self.modules.set_token(&self.name, token);
         let definition = snapshot.state.modules.get(&self.name).and_then(|m| m.definition.as_ref());
         let born = definition.map_or(0, |d| d.born);
         Ok(Ready { program, group, log_group, check_group, token, born })
     }
 
-    /// Those that the cluster keeps, the newest at the end.
+    /// The revisions that the cluster stores, oldest first.
     pub(super) fn revisions<'s>(
         &self,
         snapshot: &'s Snapshot,
@@ -54,20 +54,20 @@ impl Keeper {
         module.and_then(|m| m.definition.as_ref()).into_iter().flat_map(|d| &d.revisions)
     }
 
-    /// The newest revision, written out, where it is not `known`.
+    /// Writes the newest revision to disk and returns it; `None` if its number is `known`.
     pub(super) fn program(&self, snapshot: &Snapshot, known: u64) -> Result<Option<Program>, String> {
         let newest = self.revisions(snapshot).last().filter(|revision| revision.number != known);
-        newest.map(|revision| self.written(revision)).transpose()
+        newest.map(|revision| self.write_revision(revision)).transpose()
     }
 
-    /// What runs was started from, where the cluster still has it; else the newest is as good as can be.
-    pub(super) fn program_of_run(&self, snapshot: &Snapshot, memory: &Memory, newest: &Program) -> Program {
+    /// The revision that the running application was started from, or `newest` if that one is no longer available.
+    pub(super) fn running_program(&self, snapshot: &Snapshot, memory: &Memory, newest: &Program) -> Program {
         let found = self.revisions(snapshot).find(|revision| revision.number == memory.revision);
-        let written = found.and_then(|revision| self.written(revision).ok());
+        let written = found.and_then(|revision| self.write_revision(revision).ok());
         written.unwrap_or_else(|| newest.clone())
     }
 
-    fn written(&self, revision: &Revision) -> Result<Program, String> {
+    fn write_revision(&self, revision: &Revision) -> Result<Program, String> {
         let number = revision.number;
         let failed = |why: &dyn std::fmt::Display| format!("revision {number} of {}: {why}", self.name);
         let files = Files::unpack(&revision.content).map_err(|e| failed(&e))?;

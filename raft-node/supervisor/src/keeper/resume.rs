@@ -1,4 +1,4 @@
-//! Takes up what runs, or what is to run, when the daemon or the machine has been started.
+//! Restores the state of a module after a daemon restart or a reboot.
 
 use farm_core::life::{By, Input, Life, Limit, Loops, Request};
 use farm_core::time::UnixTime;
@@ -6,23 +6,23 @@ use farm_module::{Boot, Definition, What};
 use farm_telemetry::journal::now_ms;
 use tokio::sync::{mpsc, watch};
 
-use super::{Chatter, Keeper, Kept, Ready, first_readiness, limit};
+use super::{ActiveKeeper, Keeper, RateLimiter, Ready, first_readiness, limit};
 use crate::memory::Memory;
 use crate::readiness::Gate;
-use crate::supervision::{Judged, Supervision};
+use crate::supervision::{Observation, Supervision};
 
-impl Kept {
-    /// Takes up what runs, or what is to run.
-    pub(super) fn begin(keeper: Keeper, gate: Gate, ready: Ready) -> (Self, mpsc::Receiver<Judged>) {
+impl ActiveKeeper {
+    /// Adopts the running application, or starts it if it should run.
+    pub(super) fn begin(keeper: Keeper, gate: Gate, ready: Ready) -> (Self, mpsc::Receiver<Observation>) {
         let Ready { program: newest, group, log_group, check_group, token, born } = ready;
         let mut memory = Memory::load(&keeper.home.memory());
         if memory.born != born {
-            // It is of another module, which had this name before.
+            // The saved state belongs to an earlier module with the same name.
             memory = Memory::default();
         }
         let limit = limit(&newest.definition);
         let life = if memory.rebooted() {
-            reborn(&newest.definition, &memory)
+            after_reboot(&newest.definition, &memory)
         } else {
             if memory.busy {
                 keeper.context.network.keep_addresses(&keeper.name);
@@ -31,12 +31,12 @@ impl Kept {
             resumed(&memory, limit, in_unit || group.is_populated().unwrap_or(false))
         };
         gate.wanted.send_replace(Some(first_readiness(&life)));
-        let running = keeper.program_of_run(&keeper.context.cluster.snapshot(), &memory, &newest);
+        let running = keeper.running_program(&keeper.context.cluster.snapshot(), &memory, &newest);
         let off = memory.off.iter().map(|(name, until)| (name.clone(), until.map(UnixTime))).collect();
         let (mut supervision, verdicts) = Supervision::new(off);
         supervision.define(&newest.definition);
         let shown = (life.state(), life.cause());
-        // One that starts with the machine was asked to by its definition.
+        // A start at boot counts as requested, because the definition asks for it.
         let asked = memory.asked || life.is_wanted();
         let kept = Self {
             keeper,
@@ -51,7 +51,7 @@ impl Kept {
             gate,
             supervision,
             runs: false,
-            well: watch::channel(false).0,
+            wait_over: watch::channel(false).0,
             hurried: watch::channel(false).0,
             why: memory.failed.clone().unwrap_or_default(),
             remembered: memory,
@@ -59,8 +59,8 @@ impl Kept {
             since_ms: now_ms(),
             gone: false,
             shut: false,
-            chatter: Chatter::default(),
-            logged: Chatter::default(),
+            event_limiter: RateLimiter::default(),
+            log_limiter: RateLimiter::default(),
             step_begun: None,
             asked,
             retry_at: None,
@@ -74,8 +74,8 @@ fn asked(mut life: Life, request: Request, by: By) -> Life {
     life
 }
 
-/// After a start of the machine nothing of it runs.
-fn reborn(definition: &Definition, memory: &Memory) -> Life {
+/// The state after a reboot. Nothing is running, and the `boot` setting decides whether to start.
+fn after_reboot(definition: &Definition, memory: &Memory) -> Life {
     let life = Life::new(limit(definition), Loops::default());
     let starts = match definition.boot {
         Boot::On => true,
@@ -85,14 +85,14 @@ fn reborn(definition: &Definition, memory: &Memory) -> Life {
     if starts { asked(life, Request::Start, By::Hand) } else { life }
 }
 
-/// After a start of the daemon it may run, and is not started twice; what has ended meanwhile is started as after a
-/// failure; a stop that was begun goes on.
+/// The state after a daemon restart. A running application is adopted, one that exited in the meantime is restarted as after
+/// a failure, and an interrupted stop continues.
 fn resumed(memory: &Memory, limit: Limit, runs: bool) -> Life {
     let stopped = || Life::new(limit, memory.loops());
     let found = || Life::found_running(limit, memory.loops(), memory.up);
     match (memory.wanted, memory.busy) {
         (false, false) => stopped(),
-        // It waits for the next try.
+        // The module is waiting for its next retry.
         (true, false) if stopped().retries_after().is_some() => stopped(),
         (false, true) => asked(found(), Request::Stop, By::Hand),
         (true, _) if memory.waits && !runs => asked(stopped(), Request::Start, By::Hand),
@@ -116,10 +116,10 @@ mod tests {
     }
 
     #[test]
-    fn after_a_start_of_the_machine_it_is_as_boot_says() {
+    fn the_boot_setting_decides_after_a_reboot() {
         let ran = Memory { wanted: true, up: true, loops: 3, loops_since: Some(1), ..Memory::default() };
         let stopping = Memory { wanted: false, busy: true, ..Memory::default() };
-        let starts = |boot: &str, memory: &Memory| reborn(&definition(boot), memory).step().is_some();
+        let starts = |boot: &str, memory: &Memory| after_reboot(&definition(boot), memory).step().is_some();
         let cases = [
             ("auto", &ran, true),
             ("auto", &Memory::default(), false),
@@ -130,11 +130,15 @@ mod tests {
         for (boot, memory, expected) in cases {
             assert_eq!(starts(boot, memory), expected, "{boot} {memory:?}");
         }
-        assert_eq!(reborn(&definition("auto"), &ran).loops().noted().1, 0, "what was before counts no more");
+        assert_eq!(
+            after_reboot(&definition("auto"), &ran).loops().noted().1,
+            0,
+            "what was before counts no more"
+        );
     }
 
     #[test]
-    fn after_a_start_of_the_daemon_what_runs_is_not_started_twice() {
+    fn a_daemon_restart_adopts_a_running_application() {
         let up = Memory { wanted: true, up: true, busy: true, ..Memory::default() };
         let limit = Limit::default();
         let runs = resumed(&up, limit, true);
@@ -152,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_that_a_restart_of_the_daemon_interrupts_goes_on() {
+    fn a_stop_continues_after_a_daemon_restart() {
         let stopping = Memory { wanted: false, busy: true, ..Memory::default() };
         let mut life = resumed(&stopping, Limit::default(), true);
         assert!(life.is_asked() && !life.is_wanted());

@@ -1,4 +1,4 @@
-//! A module on this node as people see it.
+//! Builds the status of a module on this node.
 
 use farm_core::id::NodeId;
 use farm_core::life::{By, Cause, Place, Request, State, Status};
@@ -6,12 +6,12 @@ use farm_core::model::ModuleName;
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 
-use super::Kept;
+use super::ActiveKeeper;
 
-/// What happens to a module that was given up while no other node serves it.
-const AGAIN: &str = "; Farm keeps retrying, because no other node serves it";
+/// Appended to the cause if the module has failed and no other node serves it.
+const RETRY_SUFFIX: &str = "; Farm keeps retrying, because no other node serves it";
 
-/// One that cannot be had, and why.
+/// The status of a module that cannot be set up.
 pub(super) fn unusable(name: &ModuleName, me: NodeId, why: &str) -> v1::ModuleLife {
     v1::ModuleLife {
         module: name.0.clone(),
@@ -25,7 +25,7 @@ pub(super) fn unusable(name: &ModuleName, me: NodeId, why: &str) -> v1::ModuleLi
     }
 }
 
-impl Kept {
+impl ActiveKeeper {
     pub(super) fn sentence(&self) -> String {
         let State { place, status } = self.life.state();
         let status = match status {
@@ -47,31 +47,31 @@ impl Kept {
             Request::Stop => "stop",
         };
         match self.life.cause() {
-            // What was known before the daemon was restarted.
+            // The cause that was saved before the daemon restarted.
             None => self.why.clone(),
             Some(Cause::Asked(request, By::Hand | By::Haste)) => format!("{} was requested", asked(request)),
             Some(Cause::Asked(request, By::Automatism)) => format!("{} because {}", asked(request), self.why),
             Some(Cause::TooOften) => {
                 let max = self.newest.definition.maxloop;
-                let again = if self.retry_at.is_some() { AGAIN } else { "" };
+                let again = if self.retry_at.is_some() { RETRY_SUFFIX } else { "" };
                 format!("it failed again after {max} automatic restarts: {}{again}", self.why)
             }
-            Some(Cause::Alone) => format!("it failed: {}{AGAIN}", self.why),
+            Some(Cause::Alone) => format!("it failed: {}{RETRY_SUFFIX}", self.why),
             Some(Cause::Failed(_) | Cause::Left) => self.why.clone(),
         }
     }
 
-    /// Why it was given up, where it was.
+    /// The cause, if the module is stopped because of a failure.
     pub(super) fn failure(&self) -> Option<String> {
         let asked = matches!(self.life.cause(), Some(Cause::Asked(_, By::Hand | By::Haste)));
         match self.life.cause() {
-            _ if !self.rests() || asked => None,
+            _ if !self.is_stopped() || asked => None,
             None => self.remembered.failed.clone(),
             Some(_) => Some(self.cause()),
         }
     }
 
-    pub(super) fn shown_life(&self) -> v1::ModuleLife {
+    pub(super) fn status(&self) -> v1::ModuleLife {
         let State { place, status } = self.life.state();
         v1::ModuleLife {
             module: self.keeper.name.0.clone(),
@@ -97,7 +97,7 @@ impl Kept {
             failed: self.failure().is_some(),
             busy: self.life.step().is_some() || self.life.is_asked(),
             doing: self.doing(),
-            never_started: self.rests() && !self.asked,
+            never_started: self.is_stopped() && !self.asked,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Watches what an application depends on, each thing by a task of its own, and finds what follows from it.
+//! Watches the processes and health checks of a module, each in its own task, and evaluates the rules on the results.
 
 mod watcher;
 
@@ -20,25 +20,25 @@ pub use watcher::verdict;
 use super::Modules;
 use crate::Network;
 
-/// Verdicts that wait for the keeper.
+/// Capacity of the queue of results to the keeper.
 const VERDICTS_MAX: usize = 64;
 
-/// What one look at one thing has shown.
-pub struct Judged {
+/// One result of watching a process or running a check.
+pub struct Observation {
     resource: String,
-    /// When it was begun to be watched: what comes from before a restart is old.
+    /// Identifies the watcher task, so that results from before a restart are ignored.
     round: u64,
     verdict: Verdict,
-    /// It has only just been started: what is bad is not held against it yet.
+    /// The grace period after the start is still running, so a failure does not count.
     early: bool,
 }
 
-/// What those who watch need of the node.
+/// The paths and handles that a watcher needs.
 #[derive(Clone)]
-pub struct Means {
+pub struct WatchContext {
     /// Cgroup of the module.
     pub group: PathBuf,
-    /// Cgroup for the programs that check; each has one of its own below.
+    /// Parent cgroup of the check programs. Each check has its own child.
     pub checks: PathBuf,
     /// The environment of these programs.
     pub environment: Vec<(std::ffi::OsString, std::ffi::OsString)>,
@@ -48,32 +48,32 @@ pub struct Means {
     pub files: PathBuf,
     /// The modules of this node.
     pub modules: Arc<Modules>,
-    /// Its lease.
+    /// Provides this node's lease.
     pub network: Arc<dyn Network>,
 }
 
-/// What is watched for one module.
+/// The watchers and rules of one module.
 pub struct Supervision {
-    tell: mpsc::Sender<Judged>,
+    sender: mpsc::Sender<Observation>,
     round: u64,
     watched: BTreeMap<String, Watched>,
     rules: Rules,
-    /// What counts for nothing now, and until when.
+    /// The disabled checks, each with its expiry.
     off: BTreeMap<String, Option<UnixTime>>,
 }
 
-/// A thing as the definition has it.
+/// A process or a health check from the definition.
 #[derive(Clone, PartialEq, Eq)]
-enum Thing {
+enum Monitor {
     Process(Process),
     Check(Check),
 }
 
 struct Watched {
-    thing: Thing,
+    monitor: Monitor,
     resource: Resource,
     round: u64,
-    /// Ends with the value.
+    /// Aborted when it is dropped.
     task: Option<Task>,
 }
 
@@ -85,23 +85,23 @@ impl Drop for Task {
     }
 }
 
-/// A rule that has come to hold.
-pub struct Begun {
-    /// What it asks for.
+/// A rule whose condition has just become true.
+pub struct TriggeredRule {
+    /// The rule's action.
     pub request: Option<Request>,
-    /// Why it holds, in words.
+    /// The cause, for the operator.
     pub why: String,
 }
 
-/// A thing that has changed.
-pub struct Changed {
+/// A change in the health of a process or check.
+pub struct HealthEvent {
     /// Kind of the event.
     pub kind: &'static str,
-    /// In words.
+    /// Text of the event.
     pub text: String,
 }
 
-impl Thing {
+impl Monitor {
     fn name(&self) -> String {
         match self {
             Self::Process(process) => process.resource(),
@@ -123,7 +123,7 @@ impl Thing {
         }
     }
 
-    /// The kernel tells of processes: there is nothing to damp.
+    /// Processes need no damping, because the kernel reports their state reliably.
     fn damping(&self) -> Damping {
         match self {
             Self::Process(_) => Damping::NONE,
@@ -133,23 +133,23 @@ impl Thing {
 }
 
 impl Supervision {
-    /// Watches nothing yet; verdicts come by the receiver. `off`: what somebody took out before.
-    pub fn new(off: BTreeMap<String, Option<UnixTime>>) -> (Self, mpsc::Receiver<Judged>) {
-        let (tell, told) = mpsc::channel(VERDICTS_MAX);
+    /// Starts without watchers. Results arrive on the returned receiver. `off` has the checks that were disabled earlier.
+    pub fn new(off: BTreeMap<String, Option<UnixTime>>) -> (Self, mpsc::Receiver<Observation>) {
+        let (sender, receiver) = mpsc::channel(VERDICTS_MAX);
         let rules = Rules::default();
-        (Self { tell, round: 0, watched: BTreeMap::new(), rules, off }, told)
+        (Self { sender, round: 0, watched: BTreeMap::new(), rules, off }, receiver)
     }
 
-    /// From now on what this definition says is watched; what stays the same goes on.
+    /// Switches to a new definition. Watchers of unchanged processes and checks keep running.
     pub fn define(&mut self, definition: &Definition) {
-        let processes = definition.processes.iter().cloned().map(Thing::Process);
-        let things = processes.chain(definition.checks.iter().cloned().map(Thing::Check));
+        let processes = definition.processes.iter().cloned().map(Monitor::Process);
+        let monitors = processes.chain(definition.checks.iter().cloned().map(Monitor::Check));
         let mut before = std::mem::take(&mut self.watched);
-        for thing in things {
-            let name = thing.name();
-            let same = before.remove(&name).filter(|watched| watched.thing == thing);
+        for monitor in monitors {
+            let name = monitor.name();
+            let same = before.remove(&name).filter(|watched| watched.monitor == monitor);
             let resource = Resource::new(UnixTime(now_ms()));
-            let watched = same.unwrap_or(Watched { thing, resource, round: 0, task: None });
+            let watched = same.unwrap_or(Watched { monitor, resource, round: 0, task: None });
             self.watched.insert(name, watched);
         }
         let rules = definition.all_rules();
@@ -159,17 +159,18 @@ impl Supervision {
         self.off.retain(|name, _| self.watched.contains_key(name));
     }
 
-    /// Programs that check are from now on run from other files.
-    pub fn renew_programs(&mut self) {
-        let programs = |w: &&mut Watched| matches!(&w.thing, Thing::Check(c) if c.probe.kind() == "program");
+    /// Aborts the watchers of check programs, so that the next update starts them with the files of the new revision.
+    pub fn restart_program_checks(&mut self) {
+        let programs =
+            |w: &&mut Watched| matches!(&w.monitor, Monitor::Check(c) if c.probe.kind() == "program");
         self.watched.values_mut().filter(programs).for_each(|watched| watched.task = None);
     }
 
-    /// Watches what is to be watched now: `wanted`, the module is not stopped; `runs`, its application is there.
-    pub fn attend(&mut self, wanted: bool, runs: bool, means: &dyn Fn() -> Means) {
+    /// Starts and stops watchers. `wanted` means that the module is not stopped, and `runs` that its application is running.
+    pub fn update_watchers(&mut self, wanted: bool, runs: bool, context: &dyn Fn() -> WatchContext) {
         let now = UnixTime(now_ms());
         for watched in self.watched.values_mut() {
-            let attended = match watched.thing.when() {
+            let attended = match watched.monitor.when() {
                 When::Up => runs,
                 When::Always => wanted,
             };
@@ -178,9 +179,9 @@ impl Supervision {
                     self.round += 1;
                     watched.round = self.round;
                     watched.resource.forget(now);
-                    let looking =
-                        watcher::watch(watched.thing.clone(), self.round, means(), self.tell.clone());
-                    watched.task = Some(Task(tokio::spawn(looking)));
+                    let watcher =
+                        watcher::watch(watched.monitor.clone(), self.round, context(), self.sender.clone());
+                    watched.task = Some(Task(tokio::spawn(watcher)));
                 }
                 (false, true) => {
                     watched.task = None;
@@ -191,21 +192,22 @@ impl Supervision {
         }
     }
 
-    /// Takes a verdict; what has changed by it, where that is worth telling.
-    pub fn judged(&mut self, judged: Judged) -> Option<Changed> {
-        let watched = self.watched.get_mut(&judged.resource)?;
-        if watched.task.is_none() || watched.round != judged.round {
+    /// Records a result. Returns an event if the health changed in a way that is worth reporting.
+    pub fn on_observation(&mut self, observation: Observation) -> Option<HealthEvent> {
+        let watched = self.watched.get_mut(&observation.resource)?;
+        if watched.task.is_none() || watched.round != observation.round {
             return None;
         }
-        if let (true, Verdict::Bad(why) | Verdict::Unknown(why)) = (judged.early, &judged.verdict) {
+        if let (true, Verdict::Bad(why) | Verdict::Unknown(why)) = (observation.early, &observation.verdict) {
             watched.resource.excuse(why.clone());
             return None;
         }
         let before = watched.resource.health();
-        let changed = watched.resource.judge(judged.verdict, watched.thing.damping(), UnixTime(now_ms()));
-        let name = &judged.resource;
+        let changed =
+            watched.resource.judge(observation.verdict, watched.monitor.damping(), UnixTime(now_ms()));
+        let name = &observation.resource;
         let why = watched.resource.why();
-        let process = matches!(watched.thing, Thing::Process(_));
+        let process = matches!(watched.monitor, Monitor::Process(_));
         let (kind, text) = match watched.resource.health() {
             Health::Down if process => ("process_down", why.to_owned()),
             Health::Down => ("check_down", format!("{name} is down: {why}")),
@@ -214,37 +216,37 @@ impl Supervision {
             Health::Up => ("check_up", format!("{name} is up again")),
             Health::Init => return None,
         };
-        changed.then_some(Changed { kind, text })
+        changed.then_some(HealthEvent { kind, text })
     }
 
-    /// Finds what follows from how everything is.
-    pub fn assess(&mut self) -> (Gate, Vec<Begun>) {
+    /// Evaluates the rules against the current health.
+    pub fn assess(&mut self) -> (Gate, Vec<TriggeredRule>) {
         let assessment = self.rules.assess(&self.healths());
         let begun = assessment.begun.iter().map(|at| {
             let rule = &self.rules.all()[*at];
             let watched = self.watched.get(&rule.name);
             let why = match watched {
-                Some(Watched { thing: Thing::Process(_), resource, .. }) => resource.why().to_owned(),
+                Some(Watched { monitor: Monitor::Process(_), resource, .. }) => resource.why().to_owned(),
                 Some(Watched { resource, .. }) => format!("{} is down: {}", rule.name, resource.why()),
                 None => format!("rule {} holds", rule.name),
             };
-            Begun { request: rule.request, why }
+            TriggeredRule { request: rule.request, why }
         });
         (assessment.gate, begun.collect())
     }
 
-    /// The application is up again: what is still bad is as bad as new.
+    /// Lets rules that still hold trigger again. Called when the application is up again.
     pub fn rearm(&mut self) {
         self.rules.rearm();
     }
 
-    /// Whether clients may come: everything that belongs to the application, and leads to an action, is good; what
-    /// cannot be found out is no obstacle.
-    pub fn is_well(&self) -> bool {
+    /// Whether the module can accept clients: all processes and checks of the application that have an action are passing.
+    /// An unknown result does not block it.
+    pub fn checks_pass(&self) -> bool {
         self.obstacles().next().is_none()
     }
 
-    /// What clients wait for, with the reason where one is known.
+    /// The process or check that blocks the start, with the reason if one is known.
     pub fn awaited(&self) -> Option<String> {
         let (name, watched) =
             self.obstacles().max_by_key(|(_, watched)| !watched.resource.why().is_empty())?;
@@ -254,8 +256,8 @@ impl Supervision {
 
     fn obstacles(&self) -> impl Iterator<Item = (&String, &Watched)> {
         let counts = |(name, watched): &(&String, &Watched)| {
-            watched.thing.when() == When::Up
-                && watched.thing.action() != Action::NoAction
+            watched.monitor.when() == When::Up
+                && watched.monitor.action() != Action::NoAction
                 && !self.off.contains_key(*name)
         };
         let bad = |(_, watched): &(&String, &Watched)| {
@@ -264,8 +266,7 @@ impl Supervision {
         self.watched.iter().filter(counts).filter(bad)
     }
 
-    /// Lets a thing count for nothing, until then or, with `None`, until it is told otherwise; `false` where there is no
-    /// such thing.
+    /// Disables a check until the given time or, with `None`, indefinitely. Returns `false` if the name is unknown.
     pub fn switch_off(&mut self, name: &str, until: Option<UnixTime>) -> bool {
         let known = self.watched.contains_key(name);
         if known {
@@ -274,34 +275,34 @@ impl Supervision {
         known
     }
 
-    /// Lets it count again; `false` where there is no such thing.
+    /// Enables a check again. Returns `false` if the name is unknown.
     pub fn switch_on(&mut self, name: &str) -> bool {
         self.off.remove(name);
         self.watched.contains_key(name)
     }
 
-    /// What counts for nothing now.
+    /// The disabled checks, each with its expiry.
     pub fn off(&self) -> &BTreeMap<String, Option<UnixTime>> {
         &self.off
     }
 
-    /// Lets count again what was off until now. When the next one is due.
+    /// Enables the checks whose disabling has expired. Returns the next expiry.
     pub fn expire(&mut self, now: UnixTime) -> Option<UnixTime> {
         self.off.retain(|_, until| until.is_none_or(|until| until > now));
         self.off.values().flatten().min().copied()
     }
 
-    /// The things that there are.
+    /// The names of all processes and checks.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.watched.keys().map(String::as_str)
     }
 
-    /// For people.
+    /// The status of all processes and checks.
     pub fn resources(&self) -> Vec<v1::Resource> {
-        self.watched.iter().map(|(name, watched)| self.shown(name, watched)).collect()
+        self.watched.iter().map(|(name, watched)| self.to_wire(name, watched)).collect()
     }
 
-    fn shown(&self, name: &str, watched: &Watched) -> v1::Resource {
+    fn to_wire(&self, name: &str, watched: &Watched) -> v1::Resource {
         let change = |change: &Change| v1::ResourceChange {
             at_ms: change.at.0,
             to: state(change.to).into(),
@@ -313,7 +314,7 @@ impl Supervision {
             state: state(resource.health()).into(),
             since_ms: resource.since().0,
             detail: resource.why().to_owned(),
-            action: watched.thing.action().name().to_owned(),
+            action: watched.monitor.action().name().to_owned(),
             off: self.off.contains_key(name),
             off_until_ms: self.off.get(name).copied().flatten().map_or(0, |until| until.0),
             history: resource.history().map(change).collect(),

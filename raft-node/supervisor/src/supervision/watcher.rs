@@ -1,4 +1,4 @@
-//! Watches one thing: a process, which the kernel reports, or a check, which is repeated.
+//! Watches one process through the kernel's notifications, or runs one health check periodically.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,42 +11,47 @@ use farm_module::{Check, Probe, Process, What, When};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Judged, Means, Thing};
+use super::{Monitor, Observation, WatchContext};
 use crate::scripts::taken_port;
 
-/// What may appear some time after the script that starts it has ended.
+/// How long a process may take to appear after its start script has ended.
 const APPEARS_WITHIN: Duration = Duration::from_secs(10);
-/// Pause between two looks at what has just been started: clients wait for it.
-const EAGER: Duration = Duration::from_millis(50);
+/// Polling interval right after a start. It is short, because clients are waiting.
+const STARTUP_POLL: Duration = Duration::from_millis(50);
 
 /// Reports what it finds, until the receiver is gone.
-pub(super) async fn watch(thing: Thing, round: u64, means: Means, tell: mpsc::Sender<Judged>) {
-    let resource = thing.name();
-    let teller = Teller { resource, round, tell };
-    match thing {
-        Thing::Process(process) => {
-            watch_process(&|| Watch::new(spec(&process, &means.group)), &means, teller).await;
+pub(super) async fn watch(
+    monitor: Monitor,
+    round: u64,
+    context: WatchContext,
+    sender: mpsc::Sender<Observation>,
+) {
+    let resource = monitor.name();
+    let reporter = Reporter { resource, round, sender };
+    match monitor {
+        Monitor::Process(process) => {
+            watch_process(&|| Watch::new(spec(&process, &context.group)), &context, reporter).await;
         }
-        Thing::Check(check) => watch_check(Look::new(check, means), teller).await,
+        Monitor::Check(check) => watch_check(Checker::new(check, context), reporter).await,
     }
 }
 
-struct Teller {
+struct Reporter {
     resource: String,
     round: u64,
-    tell: mpsc::Sender<Judged>,
+    sender: mpsc::Sender<Observation>,
 }
 
-impl Teller {
-    /// `None`: the receiver is gone.
-    async fn tell(&self, verdict: Verdict, early: bool) -> Option<()> {
-        let judged = Judged { resource: self.resource.clone(), round: self.round, verdict, early };
-        self.tell.send(judged).await.ok()
+impl Reporter {
+    /// Returns `None` if the receiver is gone.
+    async fn report(&self, verdict: Verdict, early: bool) -> Option<()> {
+        let observation = Observation { resource: self.resource.clone(), round: self.round, verdict, early };
+        self.sender.send(observation).await.ok()
     }
 }
 
-async fn watch_process(anew: &(dyn Fn() -> Watch + Sync), means: &Means, teller: Teller) {
-    let mut watch = anew();
+async fn watch_process(new_watch: &(dyn Fn() -> Watch + Sync), context: &WatchContext, reporter: Reporter) {
+    let mut watch = new_watch();
     let mut verdict = processes::Verdict::Down("it has not started".into());
     let appears = async {
         loop {
@@ -54,32 +59,32 @@ async fn watch_process(anew: &(dyn Fn() -> Watch + Sync), means: &Means, teller:
             if verdict == processes::Verdict::Up {
                 return;
             }
-            // The first look of a watch is at once, later ones are for what has been there for long.
-            sleep(EAGER).await;
-            watch = anew();
+            // A new watch scans immediately. Its later scans are paced for long-running processes, which is too slow here.
+            sleep(STARTUP_POLL).await;
+            watch = new_watch();
         }
     };
-    // Whether it came in time or not, its verdict is told.
+    // The last verdict is reported even after a timeout.
     let _ = timeout(APPEARS_WITHIN, appears).await;
     if let processes::Verdict::Down(why) = &mut verdict {
-        let holder = taken_port(&means.definition, means.group.clone()).await;
+        let holder = taken_port(&context.definition, context.group.clone()).await;
         let reasons = watch.stranger().into_iter().chain(holder.map(|holder| holder.to_string()));
         reasons.for_each(|reason| why.push_str(&format!("; {reason}")));
     }
     loop {
-        let told = match verdict {
+        let result = match verdict {
             processes::Verdict::Up => Verdict::Good,
             processes::Verdict::Down(why) => Verdict::Bad(why),
         };
-        if teller.tell(told, false).await.is_none() {
+        if reporter.report(result, false).await.is_none() {
             return;
         }
         verdict = watch.changed().await;
     }
 }
 
-async fn watch_check(look: Look, teller: Teller) {
-    let check = &look.check;
+async fn watch_check(checker: Checker, reporter: Reporter) {
+    let check = &checker.check;
     let begun = Instant::now();
     let grace = match check.when {
         When::Up => check.start_within,
@@ -87,35 +92,35 @@ async fn watch_check(look: Look, teller: Teller) {
     };
     let mut was_good = false;
     loop {
-        let verdict = look.look().await;
+        let verdict = checker.run().await;
         was_good |= verdict == Verdict::Good;
         let early = !was_good && begun.elapsed() < grace;
-        if teller.tell(verdict, early).await.is_none() {
+        if reporter.report(verdict, early).await.is_none() {
             return;
         }
-        sleep(if early { check.interval.min(EAGER) } else { check.interval }).await;
+        sleep(if early { check.interval.min(STARTUP_POLL) } else { check.interval }).await;
     }
 }
 
-/// A check with what it takes to make it.
-struct Look {
+/// Runs one health check.
+struct Checker {
     check: Check,
-    /// What must be found in a page.
+    /// The pattern that an HTTP response must contain.
     body: Option<regex::bytes::Regex>,
-    means: Means,
+    context: WatchContext,
 }
 
-impl Look {
-    fn new(check: Check, means: Means) -> Self {
+impl Checker {
+    fn new(check: Check, context: WatchContext) -> Self {
         let compile = |body: &String| {
             regex::bytes::Regex::new(body).expect("it was compiled when the definition was checked")
         };
         let body =
             if let Probe::Http { body, .. } = &check.probe { body.as_ref().map(compile) } else { None };
-        Self { check, body, means }
+        Self { check, body, context }
     }
 
-    async fn look(&self) -> Verdict {
+    async fn run(&self) -> Verdict {
         let limit = self.check.timeout;
         verdict(match &self.check.probe {
             Probe::Tcp(at) => check::tcp(&target(at), limit).await,
@@ -128,7 +133,7 @@ impl Look {
             Probe::Address(ip) => check::address(*ip, Some(&AskOn::ItsLink), limit).await,
             Probe::Program(name) => check::program(&self.program(name), limit).await,
             Probe::Module(name) => self.module(name),
-            Probe::Lease if self.means.network.has_lease() => Finding::Good,
+            Probe::Lease if self.context.network.has_lease() => Finding::Good,
             Probe::Lease => {
                 Finding::Bad("this node has no lease: it is not in contact with a majority".into())
             }
@@ -136,7 +141,7 @@ impl Look {
     }
 
     fn module(&self, name: &ModuleName) -> Finding {
-        match self.means.modules.place(name) {
+        match self.context.modules.place(name) {
             Some(("UP", true)) => Finding::Good,
             Some((place, _)) => Finding::Bad(format!("{name} is in {place} on this node")),
             None => Finding::Bad(format!("{name} is not on this node")),
@@ -144,13 +149,13 @@ impl Look {
     }
 
     fn program(&self, name: &str) -> Program {
-        let means = &self.means;
+        let context = &self.context;
         Program {
-            program: means.files.join("bin").join(name),
+            program: context.files.join("bin").join(name),
             arguments: Vec::new(),
-            environment: means.environment.clone(),
-            directory: means.files.clone(),
-            cgroup: means.checks.join(&self.check.name),
+            environment: context.environment.clone(),
+            directory: context.files.clone(),
+            cgroup: context.checks.join(&self.check.name),
         }
     }
 }
