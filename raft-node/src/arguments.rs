@@ -110,12 +110,12 @@ pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let done = match arguments {
         Arguments { part: Some(Part::Applog(log)), .. } => applog(&log),
-        Arguments { part: Some(Part::Doctor(asked)), config, role, .. } => {
-            return ended(doctor(&asked, &config, role));
+        Arguments { part: Some(Part::Doctor(options)), config, role, .. } => {
+            return exit_code(doctor(&options, &config, role));
         }
-        Arguments { part: Some(Part::Recover(asked)), config, .. } => recover(&config, asked.yes),
-        Arguments { part: Some(Part::Restore(asked)), config, .. } => {
-            restore(&config, &asked.file, asked.yes)
+        Arguments { part: Some(Part::Recover(options)), config, .. } => recover(&config, options.yes),
+        Arguments { part: Some(Part::Restore(options)), config, .. } => {
+            restore(&config, &options.file, options.yes)
         }
         Arguments { part: Some(Part::Cleanup), config, .. } => cleanup(&config),
         Arguments { part: Some(Part::Man { directory }), .. } => manual(&directory),
@@ -124,24 +124,24 @@ pub fn main() -> ExitCode {
         }
         Arguments { config, role, .. } => run(&config, role),
     };
-    ended(done.map(|()| ExitCode::SUCCESS))
+    exit_code(done.map(|()| ExitCode::SUCCESS))
 }
 
-fn ended(done: Result<ExitCode, Problem>) -> ExitCode {
+fn exit_code(done: Result<ExitCode, Problem>) -> ExitCode {
     done.unwrap_or_else(|problem| {
         eprintln!("farmd: error{problem}");
         ExitCode::FAILURE
     })
 }
 
-fn doctor(asked: &Doctor, config: &Path, role: Option<RoleName>) -> Result<ExitCode, Problem> {
+fn doctor(options: &Doctor, config: &Path, role: Option<RoleName>) -> Result<ExitCode, Problem> {
     let plan = crate::operations::doctor::plan(&Config::load(config, role)?);
     let runtime = crate::run::runtime()?;
     let facts = runtime.block_on(farm_doctor::look(&plan, Vec::new()));
-    // A probe that hangs, as a disk does, must not keep what is known from being told.
+    // Do not wait for a probe that hangs, for example on a disk: the other results must still be printed.
     runtime.shutdown_background();
     let findings = farm_doctor::judge(&facts);
-    if asked.json {
+    if options.json {
         println!("{}", serde_json::json!({ "schema": 1, "findings": findings }));
     } else {
         let shown = findings.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
@@ -233,7 +233,7 @@ mod tests {
         let installed = arguments.config.display().to_string();
         assert!(example.ends_with(&format!("; {installed}.")), "{installed}: {example}");
         assert_eq!(arguments.role, Some(RoleName::Witness));
-        // What the unit hands over is where the example looks for it.
+        // The example must read the secret from the path at which the unit provides it.
         let secret = "secret_file = \"/run/credentials/farm-witness.service/secret\"";
         assert!(
             unit.contains("LoadCredential=secret:")

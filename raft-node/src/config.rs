@@ -1,5 +1,5 @@
-//! The daemon's own configuration: what must be known before it can talk to anybody. Everything else is
-//! replicated and changed with `farmctl`.
+//! The local configuration: what the daemon needs before it can contact other nodes. Everything else is replicated and changed
+//! with `farmctl`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -18,7 +18,7 @@ use crate::channels::{self, NotifyConfig};
 /// Longest node name: it must fit a DNS label (RFC 1035 §2.3.4).
 pub const NAME_MAX: usize = 63;
 
-/// `farmd.toml` as it is written.
+/// `farmd.toml` before validation.
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
 struct File {
@@ -34,19 +34,19 @@ struct File {
     #[serde(default = "default_secret_file")]
     secret_file: PathBuf,
     #[serde(default)]
-    address: Vec<AddressLine>,
+    address: Vec<AddressSection>,
     #[serde(default)]
     ports: Ports,
     #[serde(default)]
     http: Http,
     #[serde(default)]
-    notify: channels::Lines,
+    notify: channels::NotifySection,
     #[serde(default)]
-    backup: BackupLines,
+    backup: BackupSection,
     #[serde(default)]
     interfaces: Interfaces,
     #[serde(default)]
-    link: Vec<LinkLine>,
+    link: Vec<LinkSection>,
     #[serde(default)]
     guard_table: Option<String>,
     #[serde(default)]
@@ -55,14 +55,14 @@ struct File {
 
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-struct AddressLine {
+struct AddressSection {
     network: String,
     ip: IpAddr,
 }
 
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-struct LinkLine {
+struct LinkSection {
     device: String,
     vlan: VlanValue,
     filter: Option<String>,
@@ -115,12 +115,12 @@ struct Http {
 
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields, default)]
-struct BackupLines {
+struct BackupSection {
     keep: u16,
     dir: Option<PathBuf>,
 }
 
-impl Default for BackupLines {
+impl Default for BackupSection {
     fn default() -> Self {
         Self { keep: 14, dir: None }
     }
@@ -153,7 +153,7 @@ pub struct Config {
     pub path: PathBuf,
     /// Unique name of this node.
     pub name: String,
-    /// What it is for; of a member the cluster knows it better.
+    /// The configured role. Once the node is a member, the role in the replicated state takes precedence.
     pub role: Role,
     /// The durable log and the event journal.
     pub data_dir: PathBuf,
@@ -171,7 +171,7 @@ pub struct Config {
     pub notify: NotifyConfig,
     /// Where health, metrics and the page are served; nowhere if empty.
     pub http: Vec<SocketAddr>,
-    /// Where the daily copies of what the cluster agreed on are.
+    /// The directory of the daily backups.
     pub backups: PathBuf,
     /// How many of them are kept; 0: none is made.
     pub backups_kept: usize,
@@ -181,7 +181,7 @@ pub struct Config {
     pub xdp_mode: XdpMode,
     /// Name of the nftables guard table.
     pub guard_table: String,
-    /// Directory below the cgroup2 mount in which applications run, where it is not systemd's to say.
+    /// Directory below the cgroup2 mount in which applications run, if systemd does not assign it.
     pub cgroup: Option<String>,
 }
 
@@ -251,7 +251,7 @@ impl Config {
         }
     }
 
-    /// Reads and checks `path`; `role` is in place of the file's.
+    /// Reads and validates `path`. `role` overrides the role in the file.
     ///
     /// # Errors
     /// One [`Problem`] that names the file, the field and the remedy.
@@ -261,7 +261,7 @@ impl Config {
             let cure = match e.kind() {
                 ErrorKind::NotFound => format!("install -D -m 0644 /usr/share/farm/farmd.toml {shown}"),
                 ErrorKind::PermissionDenied => format!("chmod +r {shown}"),
-                // Whatever is there stays there.
+                // Do not suggest a command that would overwrite an existing file.
                 _ => format!("ls -l {shown}"),
             };
             Problem::new("config_missing", format!("cannot read the configuration {shown}: {e}"), cure)
@@ -286,8 +286,8 @@ impl Config {
             ("secret_file", &self.secret_file),
             ("[backup] dir", &self.backups),
         ];
-        let short = |path: &Path| path.is_relative() || path.to_string_lossy().contains('$');
-        if let Some((key, path)) = paths.into_iter().find(|(_, path)| short(path)) {
+        let not_absolute = |path: &Path| path.is_relative() || path.to_string_lossy().contains('$');
+        if let Some((key, path)) = paths.into_iter().find(|(_, path)| not_absolute(path)) {
             let fact = format!("{key} = {path:?}: use an absolute path; ~ and $ are not expanded");
             return Err(invalid(&self.path, &fact));
         }
@@ -306,17 +306,18 @@ impl Config {
 
     fn parse(text: &str, path: &Path, role: Option<RoleName>) -> Result<Self, Problem> {
         let edit = |fact: String| invalid(path, &fact);
-        let file: File = toml::from_str(text).map_err(|e| edit(located(text, &e)))?;
+        let file: File = toml::from_str(text).map_err(|e| edit(describe_toml_error(text, &e)))?;
         check_name(&file.name).map_err(&edit)?;
         let addresses = check_addresses(&file.address).map_err(&edit)?;
         check_ports(file.ports).map_err(&edit)?;
-        let near = || {
-            // Two networks may have the same address of this node, and a trial may be on this one.
-            let near: BTreeSet<IpAddr> =
+        let local_addresses = || {
+            // Remove duplicates: two networks may share an address, and a test setup may use 127.0.0.1.
+            let local_addresses: BTreeSet<IpAddr> =
                 addresses.values().copied().chain([Ipv4Addr::LOCALHOST.into()]).collect();
-            near.into_iter().collect()
+            local_addresses.into_iter().collect()
         };
-        let http = check_http(file.http.listen.unwrap_or_else(near), file.ports.http).map_err(&edit)?;
+        let http =
+            check_http(file.http.listen.unwrap_or_else(local_addresses), file.ports.http).map_err(&edit)?;
         let notify = NotifyConfig::check(file.notify).map_err(&edit)?;
         let links = check_links(&file.interfaces.service, file.link).map_err(&edit)?;
         let role = check_role(role.unwrap_or(file.role), &links).map_err(&edit)?;
@@ -347,8 +348,8 @@ fn invalid(path: &Path, fact: &str) -> Problem {
     Problem::new("config_invalid", format!("{path}: {fact}"), format!("farmd --check --config {path}"))
 }
 
-/// What is wrong with the text, and with which line of it.
-fn located(text: &str, error: &toml::de::Error) -> String {
+/// Formats a parse error with the number and the text of its line.
+fn describe_toml_error(text: &str, error: &toml::de::Error) -> String {
     let (number, fact) = farm_module::toml_fact(text, error);
     match number.and_then(|number| Some((number, text.lines().nth(number - 1)?.trim()))) {
         Some((number, line)) => format!("line {number}, {line}: {fact}"),
@@ -365,7 +366,7 @@ fn check_name(name: &str) -> Result<(), String> {
     Err(format!("name = \"{name}\": a node name is 1 to {NAME_MAX} of a-z, 0-9 and -, a letter first"))
 }
 
-fn check_addresses(lines: &[AddressLine]) -> Result<BTreeMap<String, IpAddr>, String> {
+fn check_addresses(lines: &[AddressSection]) -> Result<BTreeMap<String, IpAddr>, String> {
     if lines.is_empty() {
         return Err(
             "no [[address]]: a node needs at least one cluster network (network = \"lan\", ip = \"…\")"
@@ -384,10 +385,10 @@ fn check_addresses(lines: &[AddressLine]) -> Result<BTreeMap<String, IpAddr>, St
     Ok(addresses)
 }
 
-fn check_links(service: &[String], lines: Vec<LinkLine>) -> Result<Vec<LinkConfig>, String> {
+fn check_links(service: &[String], lines: Vec<LinkSection>) -> Result<Vec<LinkConfig>, String> {
     let mut links: Vec<LinkConfig> = service.iter().map(|name| LinkConfig::untagged(name)).collect();
     for line in lines {
-        let LinkLine { device, vlan, filter } = line;
+        let LinkSection { device, vlan, filter } = line;
         let text = match vlan {
             VlanValue::Number(number) => number.to_string(),
             VlanValue::Text(text) => text,
@@ -483,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn http_is_near_unless_the_file_says_otherwise() {
+    fn http_defaults_to_cluster_addresses_and_loopback() {
         let listen =
             |more: &str| Config::parse(&format!("{GOOD}{more}"), Path::new("x"), None).expect("valid").http;
         let at = |text: &str| text.parse::<SocketAddr>().expect("an address");
@@ -509,10 +510,10 @@ mod tests {
              [[link]]\ndevice = \"q\"\nvlan = \"100.30\"\n"
         );
         let links = Config::parse(&text, Path::new("x"), None).expect("valid").links;
-        let told: Vec<_> =
+        let found: Vec<_> =
             links.iter().map(|l| (l.device.as_str(), l.vlan.to_string(), l.tags().to_string())).collect();
         let wanted = [("eth0", "0", "0"), ("eth0.30", "30", "30"), ("q", "100.30", "0")];
-        assert_eq!(told, wanted.map(|(device, vlan, tags)| (device, vlan.to_owned(), tags.to_owned())));
+        assert_eq!(found, wanted.map(|(device, vlan, tags)| (device, vlan.to_owned(), tags.to_owned())));
     }
 
     #[test]

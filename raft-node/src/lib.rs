@@ -1,6 +1,6 @@
 //! `farmd`, the daemon of a Farm node: a library with a small `main`.
 //!
-//! "Parts of the daemon" in ARCHITECTURE.md lists its modules from top to bottom. None imports what stands above it.
+//! "Parts of the daemon" in ARCHITECTURE.md lists its modules in layers. A module imports only from the layers below it.
 #![forbid(unsafe_code)]
 
 mod api;

@@ -14,18 +14,18 @@ use crate::config::Config;
 /// Refuses links that differ from their configuration, and addresses and interfaces that this machine does not have.
 ///
 /// # Errors
-/// The first that is wrong, and the command that helps.
+/// The first mismatch, with the command to run next.
 pub async fn check_machine(config: &Config) -> Result<(), Problem> {
     farm_traffic::check_links(&config.links).await?;
     let unknown = |e: farm_host::Error| Problem::new("unknown_interface", e.to_string(), "ip -brief link");
     let netlink = Netlink::open().map_err(unknown)?;
     let all = links::list(&netlink).await.map_err(unknown)?;
-    if let Some(ip) = config.addresses.values().find(|ip| !has(&all, **ip)) {
+    if let Some(ip) = config.addresses.values().find(|ip| !has_address(&all, **ip)) {
         return Err(refused(*ip, config.ports.peer, "tcp", &io::ErrorKind::AddrNotAvailable.into()));
     }
     let listen = config.http.iter().map(SocketAddr::ip);
     let mut specific = listen.filter(|ip| !ip.is_unspecified() && !ip.is_loopback());
-    if let Some(ip) = specific.find(|ip| !has(&all, *ip)) {
+    if let Some(ip) = specific.find(|ip| !has_address(&all, *ip)) {
         let fact =
             format!("{ip} is not an address of this machine, but [http] listen in farmd.toml names it");
         return Err(Problem::new("address_missing", fact, "ip -brief address"));
@@ -35,8 +35,8 @@ pub async fn check_machine(config: &Config) -> Result<(), Problem> {
     missing.map_or(Ok(()), |name| Err(unknown(farm_host::Error::NoSuchInterface(name.clone()))))
 }
 
-/// Of a loopback interface all addresses of the subnet are there.
-fn has(all: &[LinkInfo], ip: IpAddr) -> bool {
+/// A loopback interface has every address of its subnet.
+fn has_address(all: &[LinkInfo], ip: IpAddr) -> bool {
     let nets = all.iter().flat_map(|link| link.addresses.iter().map(|net| (link.loopback, net)));
     nets.into_iter().any(|(loopback, net)| net.addr() == ip || (loopback && net.contains(&ip)))
 }

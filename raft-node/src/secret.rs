@@ -9,7 +9,7 @@ use std::path::Path;
 
 use farm_core::Problem;
 
-/// Fewest bytes that count as a secret.
+/// Minimum length of a secret, in bytes.
 const SECRET_MIN: usize = 16;
 
 /// The cluster secret.
@@ -44,7 +44,7 @@ impl Secret {
             let fact = format!("other users than root can read the cluster secret {shown}");
             return Err(Problem::new("secret_open", fact, format!("chmod 600 {shown}")));
         }
-        // An editor may have saved it with a byte-order mark, or in UTF-16. One that is no text is taken as it is.
+        // An editor may have saved the file with a byte-order mark, or in UTF-16. A binary secret is not converted.
         let text = farm_module::text(&bytes);
         let trimmed = if text.is_ascii() { text.as_bytes() } else { &bytes[..] }.trim_ascii().to_vec();
         if trimmed.len() < SECRET_MIN {
@@ -57,7 +57,7 @@ impl Secret {
         Ok(Self(trimmed))
     }
 
-    /// Reads the secret, or makes one when there is none (only `cluster init` may).
+    /// Reads the secret, or creates it if it is missing. Only `cluster init` and `restore` may create one.
     ///
     /// # Errors
     /// As [`Secret::load`]; `secret_write` when it cannot be written.

@@ -1,4 +1,4 @@
-//! Opens the store of this node while the daemon does not run, and says what to do about one that does not open.
+//! Opens the store while the daemon is stopped, and suggests a fix if that fails.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -37,13 +37,13 @@ pub fn set_aside(store: &Path) -> String {
     format!("mv {0} {0}.left", store.display())
 }
 
-/// What to do about a store that does not open. A bad one is moved aside by hand: nothing is ever wiped.
+/// The command that fixes `error`. The operator moves a damaged store aside; it is never deleted.
 #[must_use]
 pub fn store_cure(error: &OpenError, dir: &Path) -> String {
     let dir = dir.display();
     match error {
         OpenError::Damaged { .. } | OpenError::LostWrites { .. } => format!("mv {dir} {dir}.bad"),
-        // Often only a disk that is slow for now; sound votes are not to be thrown away.
+        // The disk is often only temporarily slow, so do not discard a store with valid votes.
         OpenError::Hung { .. } => "systemctl restart farmd".into(),
         OpenError::Locked { .. } => "systemctl stop farmd".into(),
         OpenError::Filesystem { .. } | OpenError::DiskFull { .. } => format!("df {dir}"),

@@ -1,4 +1,4 @@
-//! `module applog`: what scripts and applications write, on any node.
+//! `module applog`: streams the output of scripts and applications from any node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use super::modules::module;
 use super::refuse::status;
 use crate::handles::Handles;
 
-/// Lines to begin with where no number was named.
-const LINES: u64 = 100;
-/// Pace at which a node is asked for what is new: what a person can follow.
-const AGAIN: Duration = Duration::from_millis(500);
+/// Number of lines to show if the request specifies none.
+const DEFAULT_LINES: u64 = 100;
+/// Interval between polls for new lines, short enough for a human reader.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The stream a client asked for.
+/// Returns the last lines of the log, then new lines if the request sets `follow`.
 pub(super) async fn stream(
     handles: Arc<Handles>,
     request: v1::ModuleApplogRequest,
@@ -30,10 +30,10 @@ pub(super) async fn stream(
     let name = ModuleName(request.module.clone());
     module(&handles.cluster.snapshot().state, &name)?;
     let node = named_or_own(&handles, &request.node)?;
-    let last = if request.last == 0 { LINES } else { request.last };
+    let last = if request.last == 0 { DEFAULT_LINES } else { request.last };
     let asked = v1::LogRequest { module: request.module, last, ..v1::LogRequest::default() };
     let first = handles.peers.log(node, asked.clone()).await.map_err(|p| status(Code::Unavailable, &p))?;
-    let follower = Follower { at: (first.file, first.offset), handles, node, asked, answers: true };
+    let follower = Follower { at: (first.file, first.offset), handles, node, asked, reachable: true };
     let begin = once(future::ready(Ok(first)));
     if !request.follow {
         return Ok(Box::pin(begin));
@@ -45,42 +45,42 @@ pub(super) async fn stream(
     Ok(Box::pin(begin.chain(live)))
 }
 
-/// Reads on where it was.
+/// Polls a node for the lines after the last position read.
 struct Follower {
     handles: Arc<Handles>,
     node: NodeId,
     asked: v1::LogRequest,
     /// File and offset.
     at: (u64, u64),
-    answers: bool,
+    reachable: bool,
 }
 
 impl Follower {
-    /// Waits for more, over a restart of the node too, and says that it does.
+    /// Waits for new lines, even across a restart of the node. Adds a notice when the node stops or resumes responding.
     async fn next(&mut self) -> v1::ModuleLogLines {
         loop {
-            sleep(AGAIN).await;
-            // Nothing was there yet: from the beginning.
+            sleep(POLL_INTERVAL).await;
+            // If the log was empty so far, this reads from its beginning.
             let (file, offset) = self.at;
             let request = v1::LogRequest { last: 0, file, offset, ..self.asked.clone() };
             let answer = self.handles.peers.log(self.node, request).await;
-            let answered = std::mem::replace(&mut self.answers, answer.is_ok());
-            let told = match answer {
+            let was_reachable = std::mem::replace(&mut self.reachable, answer.is_ok());
+            let batch = match answer {
                 Ok(mut more) => {
                     self.at = (more.file, more.offset);
-                    if !answered {
+                    if !was_reachable {
                         more.lines.insert(0, "… the node responds again".into());
                     }
                     more
                 }
-                Err(_) if !answered => continue,
+                Err(_) if !was_reachable => continue,
                 Err(problem) => {
                     let line = format!("… {}; retrying", problem.fact);
                     v1::ModuleLogLines { lines: vec![line], ..v1::ModuleLogLines::default() }
                 }
             };
-            if !told.lines.is_empty() {
-                return told;
+            if !batch.lines.is_empty() {
+                return batch;
             }
         }
     }

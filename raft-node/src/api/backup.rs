@@ -1,4 +1,4 @@
-//! What the cluster agreed on, as a file.
+//! `backup`: streams the agreed state as a backup file.
 
 use farm_proto::v1;
 use prost::bytes::Bytes;
@@ -7,14 +7,14 @@ use super::Streamed;
 use crate::handles::Handles;
 use crate::operations::backup::Backup;
 
-/// Bytes of a part: well below what a message may have.
-const PART: usize = 1 << 20;
+/// Size of a chunk, well below the size limit of a gRPC message.
+const CHUNK_BYTES: usize = 1 << 20;
 
-/// The file, in parts.
+/// Encodes a backup and splits it into chunks.
 pub(super) fn parts(handles: &Handles) -> Streamed<v1::BackupPart> {
     let mut rest = Bytes::from(Backup::of(&handles.cluster.snapshot()).to_bytes());
     let parts = std::iter::from_fn(move || {
-        let content = rest.split_to(rest.len().min(PART));
+        let content = rest.split_to(rest.len().min(CHUNK_BYTES));
         (!content.is_empty()).then_some(Ok(v1::BackupPart { content }))
     });
     Box::pin(tokio_stream::iter(parts))

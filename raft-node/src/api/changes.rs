@@ -21,9 +21,9 @@ use crate::store::set_aside;
 /// How long an address probe waits for a holder's answer: a few round trips of a busy LAN (RFC 5227 §1.1 waits 1 s per probe).
 const PROBE_WAIT: Duration = Duration::from_millis(500);
 
-/// Tries of a change that was made for an epoch which is over, and the pause between them: some steps of a change.
-const STALE_TRIES: u32 = 20;
-const STALE_PAUSE: Duration = Duration::from_millis(50);
+/// Retries after `stale_epoch`. With the delay below, they outlast several steps of a planned change.
+const STALE_RETRIES: u32 = 20;
+const STALE_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 fn parsed<T>(result: Result<T, WireError>, cure: &str) -> Result<T, Status> {
     result.map_err(|e| invalid("bad_request", e.to_string(), cure))
@@ -31,10 +31,10 @@ fn parsed<T>(result: Result<T, WireError>, cure: &str) -> Result<T, Status> {
 
 /// Proposes `body` without a base epoch and answers with the epoch after it.
 pub(super) async fn propose(handles: &Handles, body: Body) -> Result<v1::Done, Status> {
-    done(ask(handles, Command::any(body)).await?)
+    done(submit(handles, Command::any(body)).await?)
 }
 
-pub(super) async fn ask(handles: &Handles, command: Command) -> Result<Proposed, Status> {
+pub(super) async fn submit(handles: &Handles, command: Command) -> Result<Proposed, Status> {
     handles.proposer.propose_and_learn(command).await.map_err(|e| refuse::not_proposed(&e))
 }
 
@@ -51,7 +51,7 @@ pub(super) fn named(handles: &Handles, name: &str) -> Result<NodeId, Status> {
     found.ok_or_else(|| invalid("unknown_node", format!("there is no node {name}"), "farmctl node list"))
 }
 
-/// The member called `name`, or all where no name is given.
+/// The member called `name`, or all members if `name` is empty.
 pub(super) fn named_or_all(handles: &Handles, name: &str) -> Result<Vec<NodeId>, Status> {
     if name.is_empty() {
         return Ok(handles.cluster.snapshot().state.nodes.keys().copied().collect());
@@ -59,7 +59,7 @@ pub(super) fn named_or_all(handles: &Handles, name: &str) -> Result<Vec<NodeId>,
     named(handles, name).map(|node| vec![node])
 }
 
-/// The member called `name`, or this one where no name is given.
+/// The member called `name`, or this node if `name` is empty.
 pub(super) fn named_or_own(handles: &Handles, name: &str) -> Result<NodeId, Status> {
     if name.is_empty() { Ok(handles.cluster.me()) } else { named(handles, name) }
 }
@@ -99,7 +99,7 @@ pub(super) async fn node_restart(
     // A server that starts alone in the meantime must find that the lease has ended.
     let lease = state.start_alone().map_or(RESTART_LEASE, |hold| RESTART_LEASE.min(Span(hold.0 / 2)));
     let body = Body::RestartBegin { node, lease, everybody };
-    // A client that waits for the end of another restart keeps asking, which does not belong in the log.
+    // A client retries while another restart is in progress. The dry run keeps those refusals out of the log.
     state.dry_run(&Command::any(body.clone())).map_err(|p| status(tonic::Code::FailedPrecondition, &p))?;
     propose(handles, body).await
 }
@@ -117,7 +117,7 @@ pub(super) async fn leave(handles: &Handles, request: v1::LeaveRequest) -> Resul
 pub(super) async fn node_set(handles: &Handles, request: v1::NodeSetRequest) -> Result<v1::Done, Status> {
     let id = named(handles, &request.node)?;
     let snapshot = handles.cluster.snapshot();
-    // A daemon that tells its own addresses sends the same command, and may.
+    // Checked here and not in the core, because a daemon must still be able to report its own addresses with this command.
     snapshot.state.refuse_if_unsure().map_err(|problem| refuse::refused(&problem))?;
     let addresses = request.addresses.into_iter().map(parsed_address).collect::<Result<Vec<_>, _>>()?;
     let has =
@@ -131,14 +131,14 @@ pub(super) async fn node_set(handles: &Handles, request: v1::NodeSetRequest) -> 
         node.addresses.extend(addresses.iter().cloned());
         node.room = request.room.clone().unwrap_or_else(|| node.room.clone());
     };
-    let mut proposed = ask(handles, changed_node(handles, id, set)?).await?;
-    for _ in 0..STALE_TRIES {
+    let mut proposed = submit(handles, node_update(handles, id, set)?).await?;
+    for _ in 0..STALE_RETRIES {
         // The epoch changed between reading the node and writing it, and this node may not know that yet.
         if proposed.refused.as_ref().is_none_or(|problem| problem.code != "stale_epoch") {
             break;
         }
-        tokio::time::sleep(STALE_PAUSE).await;
-        proposed = ask(handles, changed_node(handles, id, set)?).await?;
+        tokio::time::sleep(STALE_RETRY_DELAY).await;
+        proposed = submit(handles, node_update(handles, id, set)?).await?;
     }
     done(proposed)
 }
@@ -151,8 +151,8 @@ fn parsed_address(address: v1::Address) -> Result<(String, IpAddr), Status> {
     Ok((address.network, ip))
 }
 
-/// The whole node is written, and must not undo another change that was made in the meantime.
-fn changed_node(handles: &Handles, id: NodeId, change: impl Fn(&mut Node)) -> Result<Command, Status> {
+/// Builds a `NodeUpdate` for the current epoch only, because it replaces the whole node and could undo a concurrent change.
+fn node_update(handles: &Handles, id: NodeId, change: impl Fn(&mut Node)) -> Result<Command, Status> {
     let snapshot = handles.cluster.snapshot();
     let mut node = snapshot.state.nodes.get(&id).cloned().ok_or_else(refuse::not_member)?;
     change(&mut node);
@@ -168,10 +168,10 @@ pub(super) async fn service_add(
     let mode = parsed(Mode::from_wire(request.mode), cure)?;
     let vip = service.vip;
     let body = Body::ServiceAdd { module: ModuleName(request.module), service, mode };
-    // What the cluster refuses needs no look at the network.
+    // Skip the network probe if the cluster would refuse the command anyway.
     let dry_run = handles.cluster.snapshot().state.dry_run(&Command::any(body.clone()));
     dry_run.map_err(|p| status(tonic::Code::FailedPrecondition, &p))?;
-    refuse_foreign_holder(handles, vip).await?;
+    check_vip_available(handles, vip).await?;
     propose(handles, body).await
 }
 
@@ -213,8 +213,8 @@ fn required_service(service: Option<v1::Service>) -> Result<Service, WireError> 
     Service::from_wire(service.ok_or(WireError::Missing { field: "service" })?)
 }
 
-/// A new virtual IP must be an address that a host can have, and that no host has: the network is asked.
-pub(super) async fn refuse_foreign_holder(handles: &Handles, vip: VirtualIp) -> Result<(), Status> {
+/// Checks that a new virtual IP is a valid host address, and probes the network to make sure that it is unused.
+pub(super) async fn check_vip_available(handles: &Handles, vip: VirtualIp) -> Result<(), Status> {
     let snapshot = handles.cluster.snapshot();
     if snapshot.state.modules.values().any(|m| m.vips.contains_key(&vip)) {
         return Ok(());

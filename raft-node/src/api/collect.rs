@@ -1,4 +1,4 @@
-//! `snapshot`: what support needs to know, from all nodes that answer.
+//! `snapshot`: collects a support snapshot from all nodes that respond.
 
 use std::sync::Arc;
 
@@ -13,28 +13,28 @@ use super::changes::named_or_all;
 use crate::handles::Handles;
 use crate::operations::collect::{json, redact};
 
-/// Pieces that may wait for the client: each may be some MiB.
-const WAITING: usize = 4;
+/// Pieces buffered for the client. The number is small because a piece can have several MiB.
+const QUEUE_CAPACITY: usize = 4;
 
 type Parts = mpsc::Sender<Result<v1::CollectedPart, Status>>;
 
-/// The pieces of one node or of all, as they come; those of a node in their order.
+/// Streams the pieces of one node or of all nodes as they arrive. The pieces of each node stay in order.
 pub(super) fn collect(
     handles: Arc<Handles>,
     request: v1::CollectRequest,
 ) -> Result<Streamed<v1::CollectedPart>, Status> {
     let snapshot = handles.cluster.snapshot();
     let nodes = named_or_all(&handles, &request.node)?;
-    let (parts, stream) = mpsc::channel(WAITING);
-    tokio::spawn(of_cluster(handles.clone(), parts.clone()));
+    let (parts, stream) = mpsc::channel(QUEUE_CAPACITY);
+    tokio::spawn(send_cluster_status(handles.clone(), parts.clone()));
     for node in nodes {
         let name = snapshot.state.name_of(node);
-        tokio::spawn(of_node(handles.clone(), node, name, parts.clone()));
+        tokio::spawn(send_node_pieces(handles.clone(), node, name, parts.clone()));
     }
     Ok(Box::pin(ReceiverStream::new(stream)))
 }
 
-async fn of_cluster(handles: Arc<Handles>, parts: Parts) {
+async fn send_cluster_status(handles: Arc<Handles>, parts: Parts) {
     let status = handles.health.status().await;
     let text = String::from_utf8_lossy(&json(&status)).into_owned();
     let part = v1::CollectedPart {
@@ -42,11 +42,11 @@ async fn of_cluster(handles: Arc<Handles>, parts: Parts) {
         content: redact(&text).into_bytes().into(),
         ..Default::default()
     };
-    // Whoever asked may have gone.
+    // The client may have disconnected.
     let _ = parts.send(Ok(part)).await;
 }
 
-async fn of_node(handles: Arc<Handles>, id: NodeId, node: String, parts: Parts) {
+async fn send_node_pieces(handles: Arc<Handles>, id: NodeId, node: String, parts: Parts) {
     let names = match handles.peers.piece(id, "").await {
         Ok(answer) => answer.names,
         Err(problem) => {

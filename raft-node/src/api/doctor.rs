@@ -1,4 +1,4 @@
-//! `doctor`: what keeps the nodes from working well, gathered from all of them.
+//! `doctor`: runs the checks on the nodes and merges their findings.
 
 use farm_core::id::NodeId;
 use farm_doctor::{Answered, Node, across};
@@ -11,7 +11,7 @@ use super::changes::named_or_all;
 use crate::handles::Handles;
 use crate::operations::doctor::wire;
 
-/// Examines one node or all, at the same time; who does not answer is a finding.
+/// Examines one node, or all nodes concurrently. An unreachable node is reported as a finding.
 pub(super) async fn doctor(
     handles: &Handles,
     request: v1::DoctorRequest,
@@ -22,7 +22,7 @@ pub(super) async fn doctor(
         let name = snapshot.state.name_of(id);
         async move {
             let answer = handles.peers.examine(id).await.map_err(|problem| problem.fact);
-            // At once: by how much its clock is ahead.
+            // Read the time immediately, because it is used to compute the node's clock offset.
             (name, answer, now_ms())
         }
     };

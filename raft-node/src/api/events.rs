@@ -18,21 +18,21 @@ use super::changes::named_or_all;
 use super::modules::module;
 use super::refuse::status;
 use crate::handles::Handles;
-use crate::health::events::gathered;
+use crate::health::events::merge_journals;
 
 /// Events shown when the client does not say how many.
 const DEFAULT_LAST: u64 = 50;
 
-/// Pace at which other nodes are asked for what is new: what a person can follow.
-const AGAIN: Duration = Duration::from_millis(500);
+/// Interval between polls of other nodes, short enough for a human reader.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Events of another node between two questions, at most; more are left out, and are in its own journal.
-const NEWS_MAX: u64 = 200;
+/// Maximum events per node and poll. Further events appear only in that node's journal.
+const POLL_EVENTS_MAX: u64 = 200;
 
-/// Events that a follower is known to have been told: those that nodes are asked for, many times over.
+/// Number of sent event ids above which old ones are dropped. It is many times the size of one poll.
 const SEEN_MAX: usize = 20_000;
 
-/// The stream a client asked for.
+/// Returns the last events, then new events if the request sets `follow`.
 pub(super) async fn stream(
     handles: Arc<Handles>,
     request: v1::EventsRequest,
@@ -44,17 +44,17 @@ pub(super) async fn stream(
         name => named_or_all(&handles, name)?,
     };
     if nodes == [handles.cluster.me()] && !of_module {
-        return Ok(own(&handles, last, request.follow));
+        return Ok(local_stream(&handles, last, request.follow));
     }
     if let [node] = nodes[..] {
-        // Whether it answers is what one wants to know first.
+        // Fail early if the only requested node is unreachable.
         handles.peers.tail(node, 1).await.map_err(|p| status(Code::Unavailable, &p))?;
     }
-    // Those of one module are found among all.
-    let depth = if of_module { KEPT as u64 } else { last.max(NEWS_MAX) };
-    let mut tail = gathered(&handles.health, &nodes, depth).await.of(&request.module);
+    // Filtering by module needs the whole journal.
+    let depth = if of_module { KEPT as u64 } else { last.max(POLL_EVENTS_MAX) };
+    let mut tail = merge_journals(&handles.health, &nodes, depth).await.for_module(&request.module);
     if of_module && tail.is_empty() {
-        // Of one that was removed there is still something to tell.
+        // An unknown module is an error only if it has no events, because it may have been removed.
         module(&handles.cluster.snapshot().state, &ModuleName(request.module.clone()))?;
     }
     let seen: BTreeSet<String> = tail.iter().map(|e| e.id.clone()).collect();
@@ -66,10 +66,10 @@ pub(super) async fn stream(
     }
     let live =
         unfold((handles, nodes, request.module, seen), |(handles, nodes, module, mut seen)| async move {
-            sleep(AGAIN).await;
-            let mut news = gathered(&handles.health, &nodes, NEWS_MAX).await.of(&module);
+            sleep(POLL_INTERVAL).await;
+            let mut news = merge_journals(&handles.health, &nodes, POLL_EVENTS_MAX).await.for_module(&module);
             if seen.len() > SEEN_MAX {
-                // What is no more among the last ones does not come again.
+                // An event that is no longer among the latest will not be returned again.
                 seen.retain(|id| news.iter().any(|event| event.id == *id));
             }
             news.retain(|event| seen.insert(event.id.clone()));
@@ -78,13 +78,13 @@ pub(super) async fn stream(
     Ok(Box::pin(tail.chain(futures::StreamExt::flatten(live))))
 }
 
-fn own(handles: &Handles, last: u64, follow: bool) -> Streamed<v1::Event> {
+fn local_stream(handles: &Handles, last: u64, follow: bool) -> Streamed<v1::Event> {
     let (tail, followed) = handles.journal.tail(usize::try_from(last).unwrap_or(usize::MAX));
     let tail = iter(tail.into_iter().map(|r| Ok(r.into())));
     if !follow {
         return Box::pin(tail);
     }
-    // A follower that lagged misses some; the journal has them.
+    // A slow client skips events; they remain in the journal.
     let live = BroadcastStream::new(followed).filter_map(|r| r.ok().map(|r| Ok(r.into())));
     Box::pin(tail.chain(live))
 }

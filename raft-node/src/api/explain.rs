@@ -1,4 +1,4 @@
-//! `explain`: which node serves a client, and why; the answer of the pure function and of the loaded program.
+//! `explain`: which node serves a client, and why. It queries both the pure decision function and the loaded XDP program.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -25,13 +25,14 @@ use crate::handles::Handles;
 /// Source of the synthetic frame: any unicast MAC that is no node's.
 const CLIENT_MAC: [u8; 6] = [0x02, 0, 0, 0, 0, 0x01];
 
-/// A filter follows within milliseconds, and a lease that has just run out is renewed; this is for what stays.
-const FOLLOWS_WITHIN: Duration = Duration::from_secs(2);
-/// How often to look in the meantime, because the lease thread reports nothing.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// How long a disagreement must last to be reported. The filter catches up within milliseconds, and a lease that has just
+/// expired is renewed.
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Polling is needed because the lease thread sends no notifications.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Answers for one client and one service; that pure function and program differ only where they go on doing so: they are not
-/// asked in the same instant.
+/// Explains the decision for one client and service. Retries while the pure function and the program disagree, because they are
+/// not queried at the same instant.
 pub(super) async fn explain(
     handles: &Handles,
     request: v1::ExplainRequest,
@@ -39,10 +40,10 @@ pub(super) async fn explain(
     let begin = Instant::now();
     loop {
         let answer = answer(handles, &handles.cluster.snapshot().state, &request)?;
-        if answer.agree != Some(false) || begin.elapsed() >= FOLLOWS_WITHIN {
+        if answer.agree != Some(false) || begin.elapsed() >= AGREEMENT_TIMEOUT {
             return Ok(answer);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -58,7 +59,7 @@ fn answer(
     })?;
     let port = u16::try_from(request.port).unwrap_or(0);
     let client = SocketAddr::new(client, u16::try_from(request.client_port).unwrap_or(0));
-    let found = find(state, vip, protocol, port)?;
+    let found = find_service(state, vip, protocol, port)?;
     let bucket = bucket_of(state, client, found.criterion).index();
     let Some(assigned) = state.modules.get(&found.module).and_then(|m| m.assignment.get(bucket)) else {
         return Err(invalid(
@@ -78,20 +79,25 @@ fn answer(
         agree: verdicts.map(|v| v.decided == v.program),
         decided: verdicts.map(|v| v.decided.name().into()),
         program: verdicts.map(|v| v.program.name().into()),
-        why: why(state, assigned) + preserved(handles, SocketAddr::new(vip.ip, port), protocol),
+        why: why(state, assigned) + flow_tracking_note(handles, SocketAddr::new(vip.ip, port), protocol),
         answered_by: handles.cluster.me().0,
     })
 }
 
-struct Found {
+struct ServiceMatch {
     module: farm_core::model::ModuleName,
     criterion: Criterion,
 }
 
-fn find(state: &ClusterState, vip: VirtualIp, protocol: Protocol, port: u16) -> Result<Found, Status> {
+fn find_service(
+    state: &ClusterState,
+    vip: VirtualIp,
+    protocol: Protocol,
+    port: u16,
+) -> Result<ServiceMatch, Status> {
     for (name, module) in &state.modules {
         if let Some(settings) = module.services.get(&(vip, protocol, port)) {
-            return Ok(Found { module: name.clone(), criterion: settings.criterion });
+            return Ok(ServiceMatch { module: name.clone(), criterion: settings.criterion });
         }
     }
     let fact = format!("no service at {}", vip.at(port));
@@ -100,13 +106,13 @@ fn find(state: &ClusterState, vip: VirtualIp, protocol: Protocol, port: u16) -> 
 
 #[derive(Clone, Copy)]
 struct Verdicts {
-    /// Of the pure function.
+    /// The verdict of the pure function.
     decided: Reason,
-    /// Of the loaded program.
+    /// The verdict of the loaded program.
     program: Reason,
 }
 
-/// What both say about a new flow of this client that reaches this node; `None` where no filter can be asked.
+/// Both verdicts for a new flow from this client to this node; `None` if there is no filter to query.
 fn verdicts(
     handles: &Handles,
     state: &ClusterState,
@@ -138,8 +144,8 @@ fn verdicts(
     Ok(program.map(|p| Verdicts { decided, program: p.reason }))
 }
 
-/// How an established connection is told from a new one, where no socket of this node tells.
-fn preserved(handles: &Handles, service: SocketAddr, protocol: Protocol) -> &'static str {
+/// Describes how established connections are recognized if the service has no socket on this node.
+fn flow_tracking_note(handles: &Handles, service: SocketAddr, protocol: Protocol) -> &'static str {
     let socketless = &handles.host.socketless;
     if socketless.trouble().is_some() {
         "; connections without a socket on this node are cut when their clients are moved to another node (farmctl cluster status)"
@@ -170,7 +176,7 @@ fn why(state: &ClusterState, bucket: &BucketState) -> String {
     }
 }
 
-/// Empty for none.
+/// An empty string means no VLAN.
 fn parse_vlan(text: &str) -> Result<Vlan, Status> {
     let vlan = if text.is_empty() { Ok(Vlan::NONE) } else { text.parse() };
     vlan.map_err(|error| {

@@ -1,4 +1,4 @@
-//! The files of a module, between client and daemon.
+//! Converts the files of a module to and from protobuf.
 
 use farm_module::{File, Files};
 use farm_proto::v1;
@@ -13,7 +13,7 @@ pub(super) fn to_wire(files: &Files) -> Vec<v1::ModuleFile> {
     files.0.iter().map(file).collect()
 }
 
-/// Parses them. Of two with one path the later one counts.
+/// If two files have the same path, the later one wins.
 pub(super) fn from_wire(files: Vec<v1::ModuleFile>) -> Files {
     let file = |f: v1::ModuleFile| (f.path, File { bytes: f.content.to_vec(), executable: f.executable });
     Files(files.into_iter().map(file).collect())

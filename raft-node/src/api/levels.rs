@@ -10,8 +10,8 @@ use super::changes::propose;
 use super::refuse::invalid;
 use crate::handles::Handles;
 
-/// Uses the highest level that the builds of all members know. There is no way back: a build that does not know it can
-/// no longer take part.
+/// Enables the highest level that all members support. This is irreversible: a version without that level can no longer be a
+/// member.
 pub(super) async fn finalize(handles: &Handles) -> Result<v1::Done, Status> {
     let snapshot = handles.cluster.snapshot();
     let ask = |node: &farm_core::model::Node| {

@@ -1,4 +1,4 @@
-//! What only a node itself knows of itself, for the others to show.
+//! Builds the response to the peer call `Look`: the local state of this node, which other nodes show in their status.
 
 use std::sync::Arc;
 
@@ -18,28 +18,28 @@ use crate::failover::prober::ProbeResults;
 use crate::operations::notify::Notified;
 use crate::tiebreak::TieBreaker;
 
-/// The parts of a node that tell.
+/// The sources of the report.
 pub struct SelfReport {
-    /// The run of its daemon.
+    /// Identifies this run of the daemon.
     pub run: Incarnation,
-    /// Its lease.
+    /// The lease of this node.
     pub lease: LeaseHandle,
-    /// Its filter and host.
+    /// The filter and the interfaces of this node.
     pub host: Arc<HostView>,
-    /// Its modules.
+    /// The applications on this node.
     pub modules: Arc<Modules>,
-    /// What people were told.
+    /// The conditions for which notifications were sent.
     pub told: Arc<Notified>,
-    /// Whether the routers of the tie-break answer it.
+    /// Knows which routers of the tie-break respond.
     pub tie_break: Arc<TieBreaker>,
-    /// Whom it reaches as a client.
+    /// The results of probing the other servers as a client.
     pub probes: Arc<ProbeResults>,
-    /// How full its disk is.
+    /// Measures the free disk space.
     pub disk: Gauge,
 }
 
 impl SelfReport {
-    /// What is true now.
+    /// Returns the current report.
     #[must_use]
     pub fn look(&self) -> v1::LookResponse {
         let sockets = |(module, sockets): (&ModuleName, &u64)| v1::ModuleSockets {
@@ -67,7 +67,7 @@ impl SelfReport {
     }
 }
 
-/// A disk that cannot be asked is the store's business.
+/// Errors are ignored here, because the store handles a failing disk.
 fn pressure(disk: &Gauge) -> v1::DiskPressure {
     match disk.pressure() {
         Ok(DiskPressure::Ok) | Err(_) => v1::DiskPressure::Unspecified,
@@ -76,7 +76,7 @@ fn pressure(disk: &Gauge) -> v1::DiskPressure {
     }
 }
 
-/// As the wire has it; its age is not known any more.
+/// Converts a notified condition to protobuf. Its age is no longer known.
 fn told(open: Open) -> v1::Condition {
     let Open { resource, word, red, cause, next } = open;
     v1::Condition { passing: !red, ..condition(&word, &resource, cause, &next) }

@@ -109,7 +109,7 @@ calls! {
     Full tie_break_set(request: TieBreakRequest) -> v1::TieBreakResponse =
         tiebreak::set(&*api.handles()?, request).await;
     Full tie_break_rehearse(_: TieBreakRehearseRequest) -> v1::TieBreakResponse =
-        tiebreak::rehearse(&*api.handles()?).await;
+        tiebreak::self_test(&*api.handles()?).await;
     ReadOnly cluster_check(_: ClusterCheckRequest) -> v1::ClusterCheckResponse =
         Ok(survival::check(&*api.handles()?).await);
     Full service_add(request: ServiceAddRequest) -> v1::Done =
@@ -128,7 +128,7 @@ calls! {
         modules::apply(&*api.handles()?, request).await;
     Full module_rollback(request: ModuleRollbackRequest) -> v1::ModuleApplyResponse =
         modules::rollback(&*api.handles()?, request).await;
-    // Scripts and their environment may hold what not everybody is to read.
+    // Needs full access because scripts and their environment may contain secrets.
     Full module_export(request: ModuleExportRequest) -> v1::ModuleFiles =
         modules::export(&*api.handles()?, &request);
     ReadOnly module_template(request: ModuleTemplateRequest) -> v1::ModuleFiles =
@@ -137,7 +137,7 @@ calls! {
         modules::remove(&*api.handles()?, request).await;
     Full module_control(request: ModuleControlRequest) -> v1::ModuleControlResponse =
         modules::control(&*api.handles()?, request).await;
-    // Applications may write what not everybody is to read.
+    // Needs full access because application logs may contain secrets.
     Full module_applog(request: ModuleApplogRequest) -> Streamed<v1::ModuleLogLines> =
         applog::stream(api.handles()?, request).await;
     Full script(request: ScriptRequest) -> v1::ScriptResponse =
@@ -166,7 +166,7 @@ calls! {
         Ok(api.handles()?.notifier.test().await);
     Full drill(request: DrillRequest) -> v1::DrillResponse =
         api.handles()?.peers.drill(request).await.map_err(|p| refused(&p));
-    // It keeps the machines busy for a moment.
+    // Needs full access because it briefly puts load on the nodes.
     Full doctor(request: DoctorRequest) -> v1::DoctorResponse =
         doctor::doctor(&*api.handles()?, request).await;
     ReadOnly watch(_: StatusRequest) -> Streamed<v1::StatusResponse> =

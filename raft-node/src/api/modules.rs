@@ -1,4 +1,4 @@
-//! Modules as a whole: applied, taken back, shown, started and stopped.
+//! Calls that apply, roll back, export, remove, start and stop modules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use farm_supervisor::Verb;
 use futures::future::join_all;
 use tonic::{Code, Status};
 
-use super::changes::{ask, done, named_or_all, refuse_foreign_holder};
+use super::changes::{check_vip_available, done, named_or_all, submit};
 use super::files;
 use super::refuse::{self, invalid, status};
 use crate::handles::Handles;
@@ -24,17 +24,17 @@ pub(super) async fn apply(
     request: v1::ModuleApplyRequest,
 ) -> Result<v1::ModuleApplyResponse, Status> {
     let files = files::from_wire(request.files).as_saved_on_unix();
-    let wrong = syntax(&files).await;
-    let dry_run = request.dry_run || !wrong.is_empty();
-    let mut answer = become_files(handles, ModuleName(request.module), files, dry_run).await?;
-    if !wrong.is_empty() {
+    let syntax_errors = syntax(&files).await;
+    let dry_run = request.dry_run || !syntax_errors.is_empty();
+    let mut answer = apply_files(handles, ModuleName(request.module), files, dry_run).await?;
+    if !syntax_errors.is_empty() {
         answer.changes.clear();
-        answer.findings.extend(findings(wrong).findings);
+        answer.findings.extend(findings(syntax_errors).findings);
     }
     Ok(answer)
 }
 
-/// Syntax errors in its scripts, as the shells and the Python of this node report them.
+/// Checks the syntax of the scripts with the shells and the Python of this node.
 async fn syntax(files: &Files) -> Vec<Finding> {
     let scripts = files.scripts().into_iter().take(FILES);
     let found = join_all(scripts.map(|(path, shell)| async move {
@@ -64,11 +64,11 @@ pub(super) async fn rollback(
     };
     let wanted = wanted.ok_or_else(|| unknown_revision(&name, revisions))?;
     let files = unpacked(&name, wanted)?;
-    become_files(handles, name, files, request.dry_run).await
+    apply_files(handles, name, files, request.dry_run).await
 }
 
-/// Checks everything that can be checked before it touches anything.
-async fn become_files(
+/// Proposes `files` as the module's new revision. All validation happens before anything is changed.
+async fn apply_files(
     handles: &Handles,
     name: ModuleName,
     files: Files,
@@ -83,7 +83,7 @@ async fn become_files(
         Ok(outline) => outline,
         Err(found) => return Ok(findings(found)),
     };
-    let before = present(&snapshot.state, &name)?;
+    let before = current_definition(&snapshot.state, &name)?;
     let changes: Vec<v1::ModuleChange> = diff(before.as_ref(), &definition).into_iter().map(change).collect();
     let content = definition.files.pack().into();
     let body = Body::ModuleApply { module: name.clone(), outline, content };
@@ -93,17 +93,17 @@ async fn become_files(
         snapshot.state.modules.get(&name).map(|m| m.vips.keys().copied().collect()).unwrap_or_default();
     let vips: BTreeSet<VirtualIp> = definition.services.iter().map(|(service, _)| service.vip).collect();
     for vip in vips.difference(&known) {
-        refuse_foreign_holder(handles, *vip).await?;
+        check_vip_available(handles, *vip).await?;
     }
     let answer = v1::ModuleApplyResponse { changes, ..v1::ModuleApplyResponse::default() };
     if dry_run || answer.changes.is_empty() {
         return Ok(answer);
     }
-    let done = done(ask(handles, Command::any(body)).await?)?;
+    let done = done(submit(handles, Command::any(body)).await?)?;
     Ok(v1::ModuleApplyResponse { revision: done.index, epoch: done.epoch, index: done.index, ..answer })
 }
 
-/// What the core needs to know of it; nodes by their ids.
+/// Extracts what the core needs from a definition, and resolves node names to ids.
 fn outline(definition: &Definition, state: &ClusterState) -> Result<Outline, Vec<Finding>> {
     let id = |name: &String| state.node_named(name);
     let unknown = definition.weights.keys().filter(|name| id(name).is_none()).map(|name| Finding {
@@ -141,12 +141,12 @@ fn change(change: farm_module::Change) -> v1::ModuleChange {
     v1::ModuleChange { text: change.text, effect: effect.into() }
 }
 
-/// What the module is now; `None` where it was put together by commands, or is new.
-fn present(state: &ClusterState, name: &ModuleName) -> Result<Option<Definition>, Status> {
+/// Returns `None` if the module is new, or was created by single commands.
+fn current_definition(state: &ClusterState, name: &ModuleName) -> Result<Option<Definition>, Status> {
     let definition = state.modules.get(name).and_then(|m| m.definition.as_ref());
     let Some(revision) = definition.and_then(|d| d.revisions.last()) else { return Ok(None) };
     let files = unpacked(name, revision)?;
-    // One that an older build took and this one would not is shown as new.
+    // A definition that an older version accepted and this one rejects is shown as new.
     Ok(Definition::parse(&name.0, files).ok())
 }
 
@@ -203,23 +203,23 @@ pub(super) fn template(request: &v1::ModuleTemplateRequest) -> Result<v1::Module
     Ok(v1::ModuleFiles { module: request.template.clone(), revision: 0, files })
 }
 
-/// A node that is gone for good cannot say any more that nothing of the module runs there.
+/// Removes a module. First marks it closed on absent nodes, because they cannot report that themselves.
 pub(super) async fn remove(handles: &Handles, request: v1::ModuleRemoveRequest) -> Result<v1::Done, Status> {
     let name = ModuleName(request.module);
     let snapshot = handles.cluster.snapshot();
     let on = module(&snapshot.state, &name)?.definition.as_ref().and_then(|d| d.application.clone());
     let left: BTreeMap<NodeId, Readiness> = on.unwrap_or_default();
     for (node, _) in left.into_iter().filter(|(_, readiness)| *readiness != Readiness::Closed) {
-        if is_gone(handles, &snapshot.state, node).await {
+        if is_absent(handles, &snapshot.state, node).await {
             let body = Body::ModuleReadiness { module: name.clone(), node, readiness: Readiness::Closed };
-            done(ask(handles, Command::any(body)).await?)?;
+            done(submit(handles, Command::any(body)).await?)?;
         }
     }
-    done(ask(handles, Command::any(Body::ModuleRemove(name))).await?)
+    done(submit(handles, Command::any(Body::ModuleRemove(name))).await?)
 }
 
-/// Electors hear it; others have to ask.
-async fn is_gone(handles: &Handles, state: &ClusterState, node: NodeId) -> bool {
+/// An elector knows this from lease renewals; any other node has to call `node`.
+async fn is_absent(handles: &Handles, state: &ClusterState, node: NodeId) -> bool {
     if state.electors.all().contains(&handles.cluster.me()) {
         handles.cluster.absence_in(state, node).is_some()
     } else {
@@ -233,7 +233,7 @@ pub(super) async fn control(
 ) -> Result<v1::ModuleControlResponse, Status> {
     let name = ModuleName(request.module.clone());
     if request.action() == v1::ModuleAction::Kill {
-        // Only once it is known that others go on.
+        // A drill first verifies that other nodes can take over.
         let fact = "only a drill can kill an application";
         return Err(invalid("bad_request", fact, format!("farmctl drill app {name}")));
     }
@@ -249,7 +249,7 @@ pub(super) async fn control(
         // A witness runs no application.
         nodes.retain(|id| snapshot.state.nodes.get(id).is_some_and(|node| node.role == Role::Server));
     }
-    let told = v1::ControlRequest {
+    let control = v1::ControlRequest {
         module: request.module,
         action: request.action,
         no_drain: request.no_drain,
@@ -257,8 +257,8 @@ pub(super) async fn control(
         until_ms: request.until_ms,
     };
     let asked = nodes.into_iter().map(|node| {
-        let told = told.clone();
-        async move { (node, handles.peers.control(node, told).await) }
+        let control = control.clone();
+        async move { (node, handles.peers.control(node, control).await) }
     });
     let answers = join_all(asked).await.into_iter().map(|(node, done)| v1::ModuleControlled {
         node: node.0,

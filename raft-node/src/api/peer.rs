@@ -1,4 +1,4 @@
-//! What other nodes may ask, besides Raft itself.
+//! Handles the calls from other nodes, except those of Raft itself.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -25,18 +25,18 @@ use crate::operations::collect::Collector;
 use crate::operations::drill;
 use crate::tiebreak::RouterTest;
 
-/// How long an elector waits for an entry that it is asked about before it says that it has no fence for it.
+/// How long an elector waits for a queried entry to arrive before it answers `NotFenced`.
 const FENCE_WAIT: Duration = Duration::from_millis(200);
 
-/// Serves those calls on a member.
+/// Serves the peer calls while this node belongs to a cluster.
 pub struct PeerApi {
-    /// The way into the log.
+    /// Proposes commands.
     pub proposer: Proposer,
     /// The replicated log.
     pub raft: Handle,
-    /// The driver.
+    /// Passes drain reports to the failover driver.
     pub driver: mpsc::Sender<Feedback>,
-    /// What it can say of itself.
+    /// Reports the local state of this node.
     pub report: SelfReport,
     /// Collects the parts of a snapshot.
     pub collector: Collector,
@@ -44,34 +44,34 @@ pub struct PeerApi {
     pub drills: mpsc::Sender<drill::Call>,
     /// Finds members that must have lost their store.
     pub lost: Lost,
-    /// Ticks when an entry was appended: an expiry question may be answerable now.
+    /// Changes when an entry is appended, which wakes pending expiry queries.
     pub appended: watch::Receiver<u64>,
 }
 
-/// Tells a member whose machine returns without its store from one that keeps running.
+/// Distinguishes a member that rejoins after losing its store from one that is still running under the same name.
 pub struct Lost {
     /// This node.
     pub me: NodeId,
-    /// The voters, and what is agreed.
+    /// Provides the voters and the agreed state.
     pub raft: Handle,
-    /// Who is heard.
+    /// The last lease renewal of each node.
     pub heard: LastRenewals,
-    /// Since when.
+    /// When this node began to listen for renewals.
     pub since: BootTime,
 }
 
 impl Lost {
     /// The member called `name`, if it neither votes nor grants leases and has been silent for as long as it takes to remove
     /// a voter. A node that grants no leases receives no renewals, and cannot tell.
-    fn under(&self, name: &str) -> Option<NodeId> {
+    fn find(&self, name: &str) -> Option<NodeId> {
         let snapshot = self.raft.state().borrow().clone();
         let (state, electors) = (&snapshot.state, snapshot.state.electors.all());
         let id = state.nodes.values().find(|n| n.name == name && n.membership.stays())?.id;
         let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner).get(&id).map(|o| o.heard.at);
         let silent = farm_lease::now().since(heard.unwrap_or(self.since));
         let votes = self.raft.role().borrow().voters.contains(&id);
-        let tells = electors.contains(&self.me) && silent >= Patience::default().evict;
-        (tells && !votes && !electors.contains(&id)).then_some(id)
+        let known_absent = electors.contains(&self.me) && silent >= Patience::default().evict;
+        (known_absent && !votes && !electors.contains(&id)).then_some(id)
     }
 }
 
@@ -82,13 +82,13 @@ impl PeerHandler for PeerApi {
         if let Some(early) = self.proposer.too_early(FeatureLevel(command.feature_level)) {
             return Ok(Proposed::refused(early).into_wire());
         }
-        let command = Command::from_wire(command).map_err(bad)?;
-        self.proposer.propose_here(command).await.map(Proposed::into_wire).map_err(|e| not_here(&e))
+        let command = Command::from_wire(command).map_err(invalid_argument)?;
+        self.proposer.propose_here(command).await.map(Proposed::into_wire).map_err(|e| not_proposed(&e))
     }
 
     async fn join(&self, _: Caller, request: v1::JoinRequest) -> Result<v1::JoinResponse, Status> {
-        let node =
-            Node::from_wire(request.node.ok_or_else(|| Status::invalid_argument("no node"))?).map_err(bad)?;
+        let node = Node::from_wire(request.node.ok_or_else(|| Status::invalid_argument("no node"))?)
+            .map_err(invalid_argument)?;
         let known = self.raft.state().borrow().clone();
         let refuse = |refused: Problem| {
             Ok(v1::JoinResponse { refused: Some(problem_to_wire(refused)), ..v1::JoinResponse::default() })
@@ -96,23 +96,23 @@ impl PeerHandler for PeerApi {
         if let Some(refused) = newcomer::refuse(&known.state, &node, FeatureLevel(request.feature_level)) {
             return refuse(refused);
         }
-        // One that the cluster has never known, as after a recovery, is a newcomer like any other.
+        // A former id that the cluster does not know, for example after a recovery, is treated as a new node.
         let was_member = known.state.fences.contains_key(&NodeId(request.former));
         if was_member && known.state.node_named(&node.name).is_none() {
             let fact = format!("{} was removed from the cluster while it was away", node.name);
             return refuse(Problem::new("let_go", fact, "farmctl node join PEER"));
         }
-        if let Some(lost) = self.lost.under(&node.name) {
-            // Refused where it grants leases: then the name is taken, too.
+        if let Some(lost) = self.lost.find(&node.name) {
+            // This is refused if the node is an elector. The join then fails too, because the name is still taken.
             let overrule = Command::any(Body::NodeOverrule(lost));
-            self.proposer.propose(overrule).await.map_err(|e| not_here(&e))?;
+            self.proposer.propose(overrule).await.map_err(|e| not_proposed(&e))?;
         }
         let command = Command::any(Body::NodeJoin(node));
-        let proposed = self.proposer.propose(command).await.map_err(|e| not_here(&e))?;
+        let proposed = self.proposer.propose(command).await.map_err(|e| not_proposed(&e))?;
         let snapshot = self.raft.state().borrow().clone();
         Ok(v1::JoinResponse {
             node: proposed.node.map_or(0, |n| n.0),
-            // The log of a member that has just started may not have told it yet.
+            // Read from the gate, because a member that has just started may not have applied its log yet.
             cluster: self.raft.gate().cluster().unwrap_or_default().0.to_vec().into(),
             cluster_name: snapshot.state.name.clone(),
             refused: proposed.refused.map(problem_to_wire),
@@ -124,11 +124,12 @@ impl PeerHandler for PeerApi {
     async fn expiry(&self, _: Caller, request: v1::ExpiryRequest) -> Result<v1::ExpiryResponse, Status> {
         let entry = request.entry.ok_or_else(|| Status::invalid_argument("no entry"))?;
         let ask = Ask {
-            entry: farm_core::id::EntryId::from_wire(entry).map_err(bad)?,
+            entry: farm_core::id::EntryId::from_wire(entry).map_err(invalid_argument)?,
             node: NodeId(request.node),
             leadership: Leadership { term: request.leader_term, leader: NodeId(request.leader) },
         };
-        let answer = tokio::time::timeout(FENCE_WAIT, self.fenced(ask)).await.unwrap_or(Expiry::NotFenced);
+        let answer =
+            tokio::time::timeout(FENCE_WAIT, self.wait_for_fence(ask)).await.unwrap_or(Expiry::NotFenced);
         let result = match answer {
             Expiry::Remaining(left) => v1::expiry_response::Result::RemainingNs(left.0),
             Expiry::NotFenced => v1::expiry_response::Result::NotFenced(true),
@@ -149,7 +150,7 @@ impl PeerHandler for PeerApi {
             };
             let feedback =
                 Feedback::Drain { node: NodeId(report.node), module: ModuleName(module.module), state };
-            // Full: the next survey repeats it.
+            // If the queue is full, the next report replaces this one.
             let _ = self.driver.try_send(feedback);
         }
         Ok(v1::DrainAck {})
@@ -187,7 +188,7 @@ impl PeerHandler for PeerApi {
     }
 
     async fn echoes(&self, _: Caller, request: v1::EchoesRequest) -> Result<v1::EchoesResponse, Status> {
-        let done = RouterTest::from_wire(request).map_err(bad)?.run(&self.raft).await;
+        let done = RouterTest::from_wire(request).map_err(invalid_argument)?.run(&self.raft).await;
         let problem = done.as_ref().err().map(ToString::to_string).unwrap_or_default();
         Ok(v1::EchoesResponse { answered: done.unwrap_or_default(), problem })
     }
@@ -203,7 +204,7 @@ impl PeerHandler for PeerApi {
 
 impl PeerApi {
     /// Waits until the elector holds the fence of the entry.
-    async fn fenced(&self, ask: Ask) -> Expiry {
+    async fn wait_for_fence(&self, ask: Ask) -> Expiry {
         let mut appended = self.appended.clone();
         loop {
             appended.borrow_and_update();
@@ -219,11 +220,11 @@ impl PeerApi {
     }
 }
 
-fn bad(error: WireError) -> Status {
+fn invalid_argument(error: WireError) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-fn not_here(error: &ProposeError) -> Status {
+fn not_proposed(error: &ProposeError) -> Status {
     let code = match error {
         ProposeError::NotLeader { .. } | ProposeError::Malformed(_) => Code::FailedPrecondition,
         ProposeError::Unknown | ProposeError::Stopped(_) => Code::Aborted,

@@ -1,4 +1,4 @@
-//! How a refusal travels: gRPC status with the fact as message and code and cure as metadata.
+//! Converts a [`Problem`] to a gRPC status: the fact becomes the message, and the code and the fix become metadata.
 
 use farm_consensus::{ProposeError, no_leader};
 use farm_core::Problem;
@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 
 /// Metadata key of the stable code.
 pub const CODE: &str = "farm-code";
-/// Metadata key of the curing command.
+/// Metadata key of the command that fixes the problem.
 pub const CURE: &str = "farm-cure";
 
 /// A status that carries a problem.
@@ -15,7 +15,7 @@ pub const CURE: &str = "farm-cure";
 pub fn status(grpc: Code, problem: &Problem) -> Status {
     let mut status = Status::new(grpc, &problem.fact);
     for (key, text) in [(CODE, &*problem.code), (CURE, &problem.cure)] {
-        // Header values are visible ASCII; what is not is left out rather than refused.
+        // Header values must be printable ASCII. Drop other characters instead of failing.
         let ascii: String = text.chars().filter(|c| c.is_ascii() && !c.is_ascii_control()).collect();
         if let Ok(value) = MetadataValue::try_from(ascii) {
             status.metadata_mut().insert(key, value);
@@ -43,7 +43,7 @@ pub fn not_member() -> Status {
     status(Code::FailedPrecondition, &Problem::new("not_a_member", fact, "farmctl node join PEER"))
 }
 
-/// The command could not be put into the log, or its fate is unknown.
+/// The command could not be proposed, or its outcome is unknown.
 #[must_use]
 pub fn not_proposed(error: &ProposeError) -> Status {
     let cure = "farmctl cluster status";

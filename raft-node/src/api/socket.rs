@@ -1,4 +1,4 @@
-//! The Unix socket by which this node is commanded.
+//! The Unix socket of the client API.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -11,13 +11,13 @@ use futures::stream::unfold;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::sleep;
 
-/// How soon a deleted socket file is there again.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Interval between checks that the socket file still exists.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Listens at `path`.
 ///
 /// # Errors
-/// `already_running`: somebody answers there; `socket_failed`.
+/// `already_running` if another process listens there; otherwise `socket_failed`.
 pub async fn bind(path: &Path) -> Result<UnixListener, Problem> {
     let shown = path.display();
     if UnixStream::connect(path).await.is_ok() {
@@ -31,32 +31,32 @@ pub async fn bind(path: &Path) -> Result<UnixListener, Problem> {
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent).map_err(failed)?;
     }
-    // Nobody answers there: what is left of a daemon that died.
+    // No process listens there, so an existing file was left by a daemon that died.
     let _ = fs::remove_file(path);
     let listener = UnixListener::bind(path).map_err(failed)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(failed)?;
     Ok(listener)
 }
 
-/// Who connects to `listener`, which is bound to `path`, or to its successor: a file that is deleted, as by a clean-up of
-/// /run, is created again.
+/// Accepts connections on `listener`, which is bound to `path`. Binds again if the file is deleted, for example by a cleanup of
+/// /run.
 pub fn incoming(listener: UnixListener, path: PathBuf) -> impl Stream<Item = io::Result<UnixStream>> {
-    let own = file(&path);
+    let own = inode(&path);
     unfold((listener, path, own), |(mut listener, path, mut own)| async move {
         loop {
             tokio::select! {
                 accepted = listener.accept() => {
                     return Some((accepted.map(|(stream, _)| stream), (listener, path, own)));
                 }
-                () = sleep(LOOK_EVERY) => {}
+                () = sleep(CHECK_INTERVAL) => {}
             }
-            if own.is_some() && file(&path) == own {
+            if own.is_some() && inode(&path) == own {
                 continue;
             }
             match bind(&path).await {
                 Ok(again) => {
                     tracing::warn!(path = %path.display(), "the socket file was deleted; it is created again");
-                    (listener, own) = (again, file(&path));
+                    (listener, own) = (again, inode(&path));
                 }
                 Err(problem) => tracing::error!("the socket file was deleted: {}", problem.fact),
             }
@@ -64,8 +64,8 @@ pub fn incoming(listener: UnixListener, path: PathBuf) -> impl Stream<Item = io:
     })
 }
 
-/// Which file is there.
-fn file(path: &Path) -> Option<u64> {
+/// The inode number, which shows whether the file was replaced.
+fn inode(path: &Path) -> Option<u64> {
     fs::metadata(path).map(|metadata| metadata.ino()).ok()
 }
 

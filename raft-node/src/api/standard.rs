@@ -1,5 +1,4 @@
-//! What every gRPC server is expected to answer: whether it serves, and what it offers. For load balancers and tools that
-//! know nothing of Farm; on the TCP port of the API.
+//! The standard gRPC health and reflection services on the API's TCP port, for load balancers and generic tools.
 
 use farm_core::Problem;
 use tonic::service::RoutesBuilder;
@@ -7,17 +6,17 @@ use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
-/// The API, as reflection and health name it.
+/// The service name of the API in reflection and health checks.
 pub const FARM: &str = "farm.v1.Farm";
 
-/// Health and reflection, and the way to say that this daemon stops.
+/// The health and reflection services.
 #[derive(Clone)]
 pub struct Standard {
     health: HealthReporter,
 }
 
 impl Standard {
-    /// Everything serves.
+    /// Starts with all services reported as serving.
     pub async fn new() -> Self {
         let health = HealthReporter::new();
         for service in ["", FARM] {
@@ -26,10 +25,10 @@ impl Standard {
         Self { health }
     }
 
-    /// Adds both to what a port answers.
+    /// Adds both services to `routes`.
     ///
     /// # Errors
-    /// When the description of the API that was built in cannot be read.
+    /// `no_reflection` if the built-in descriptor set cannot be decoded.
     pub fn add_to(&self, routes: &mut RoutesBuilder) -> Result<(), Problem> {
         let unreadable = |e: &dyn std::fmt::Display| {
             let fact = format!("the API cannot describe itself: {e}");
@@ -39,7 +38,7 @@ impl Standard {
             tonic_reflection::server::Builder::configure()
                 .register_encoded_file_descriptor_set(farm_proto::FILE_DESCRIPTOR_SET)
                 .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-                // The services between nodes are described in the same place, and are not offered here.
+                // List the services explicitly, because the descriptor set also contains the peer services.
                 .with_service_name(FARM)
                 .with_service_name("grpc.health.v1.Health")
         };
@@ -51,7 +50,7 @@ impl Standard {
         Ok(())
     }
 
-    /// From now on nothing serves: whoever balances goes elsewhere.
+    /// Reports all services as not serving, so that load balancers choose another node.
     pub async fn stopping(&self) {
         for service in ["", FARM] {
             self.health.set_service_status(service, ServingStatus::NotServing).await;
@@ -66,7 +65,7 @@ mod tests {
     use tokio_stream::wrappers::TcpListenerStream;
     use tonic::transport::{Channel, Endpoint, Server};
     use tonic_health::pb::HealthCheckRequest;
-    use tonic_health::pb::health_check_response::ServingStatus as Told;
+    use tonic_health::pb::health_check_response::ServingStatus as WireStatus;
     use tonic_health::pb::health_client::HealthClient;
     use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
     use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
@@ -85,7 +84,7 @@ mod tests {
         Endpoint::from_shared(at).expect("an address").connect().await.expect("a connection")
     }
 
-    async fn health(channel: &Channel, service: &str) -> Result<Told, tonic::Code> {
+    async fn health(channel: &Channel, service: &str) -> Result<WireStatus, tonic::Code> {
         let request = HealthCheckRequest { service: service.into() };
         let answer = HealthClient::new(channel.clone()).check(request).await;
         answer.map(|a| a.into_inner().status()).map_err(|status| status.code())
@@ -100,21 +99,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_balances_hears_that_the_daemon_stops() {
+    async fn health_reports_not_serving_during_shutdown() {
         let standard = Standard::new().await;
         let channel = served(&standard).await;
         for service in ["", FARM] {
-            assert_eq!(health(&channel, service).await, Ok(Told::Serving));
+            assert_eq!(health(&channel, service).await, Ok(WireStatus::Serving));
         }
         assert_eq!(health(&channel, "farm.v1.Other").await, Err(tonic::Code::NotFound));
         standard.stopping().await;
         for service in ["", FARM] {
-            assert_eq!(health(&channel, service).await, Ok(Told::NotServing));
+            assert_eq!(health(&channel, service).await, Ok(WireStatus::NotServing));
         }
     }
 
     #[tokio::test]
-    async fn tools_are_told_what_the_api_offers_and_nothing_that_is_between_nodes() {
+    async fn reflection_lists_the_client_api_but_not_the_peer_api() {
         let channel = served(&Standard::new().await).await;
         let listed = reflected(&channel, MessageRequest::ListServices(String::new())).await;
         let Some(MessageResponse::ListServicesResponse(list)) = listed.message_response else {

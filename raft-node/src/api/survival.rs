@@ -11,17 +11,17 @@ use farm_proto::v1;
 use crate::handles::Handles;
 
 pub(super) async fn check(handles: &Handles) -> v1::ClusterCheckResponse {
-    // Who grants no leases hears of the others only what they say when asked.
-    let seen = handles.health.status().await.nodes;
+    // Use the status, because a node that is not an elector receives no renewals and has to query the others.
+    let nodes = handles.health.status().await.nodes;
     let (snapshot, voters) = (handles.cluster.snapshot(), handles.cluster.role().voters);
-    let those = |holds: &dyn Fn(&v1::NodeStatus) -> bool| -> BTreeSet<NodeId> {
-        let found = seen.iter().filter(|node| holds(node));
+    let nodes_where = |holds: &dyn Fn(&v1::NodeStatus) -> bool| -> BTreeSet<NodeId> {
+        let found = nodes.iter().filter(|node| holds(node));
         found.filter_map(|node| node.node.as_ref()).map(|node| NodeId(node.id)).collect()
     };
-    let present = those(&|node| node.heard);
+    let present = nodes_where(&|node| node.heard);
     let silent = |node: &v1::NodeStatus, ip: IpAddr| node.silent_routers.contains(&ip.to_string());
     let decides = |node: &v1::NodeStatus, t: &TieBreak| t.decides_where(|router| !silent(node, router));
-    let deaf = those(&|node| snapshot.state.tie_break.as_ref().is_some_and(|t| !decides(node, t)));
+    let deaf = nodes_where(&|node| snapshot.state.tie_break.as_ref().is_some_and(|t| !decides(node, t)));
     let view = View { state: &snapshot.state, present: &present, voters: &voters, deaf: &deaf };
     let losses = losses(&view).into_iter().map(|loss| wire(loss, &view)).collect();
     v1::ClusterCheckResponse { losses, notes: notes(&view) }

@@ -1,4 +1,4 @@
-//! `farmctl cluster tie-break`: what decides when two voters have lost each other.
+//! `farmctl cluster tie-break`: configures and tests the protection against split brain between two voters.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use super::refuse::status;
 use crate::handles::Handles;
 use crate::tiebreak::prepare;
 
-/// Longer than the leader takes to see that it is time, and to try two routers with three servers.
-const TRIED_WITHIN: Duration = Duration::from_secs(10);
+/// Long enough for the leader to notice that a self-test is due, and to test two routers with three servers.
+const SELF_TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn set(
     handles: &Handles,
@@ -35,25 +35,25 @@ pub(super) async fn set(
         }),
     };
     propose(handles, Body::TieBreakSet(to)).await?;
-    Ok(tried(handles).await)
+    Ok(wait_for_self_test(handles).await)
 }
 
-/// What is set is set again: that has it tried.
-pub(super) async fn rehearse(handles: &Handles) -> Result<v1::TieBreakResponse, Status> {
+/// Proposes the current setting again, which makes the leader repeat the self-test.
+pub(super) async fn self_test(handles: &Handles) -> Result<v1::TieBreakResponse, Status> {
     let to = handles.cluster.snapshot().state.tie_break.clone();
     propose(handles, Body::TieBreakSet(to)).await?;
-    Ok(tried(handles).await)
+    Ok(wait_for_self_test(handles).await)
 }
 
-/// What is set, once the leader has tried it, or does not for so long: not all servers that vote are there.
-async fn tried(handles: &Handles) -> v1::TieBreakResponse {
+/// Returns the setting after the self-test, or after a timeout: the test does not run while a voting server is absent.
+async fn wait_for_self_test(handles: &Handles) -> v1::TieBreakResponse {
     let mut states = handles.cluster.states();
-    let tried = states.wait_for(|s| {
+    let tested = states.wait_for(|s| {
         let exclusive = s.state.tie_break.as_ref().filter(|t| t.kind == Kind::Exclusive);
         exclusive.is_none_or(|t| t.rehearsed.as_ref().is_some_and(|last| !last.again))
     });
-    // What came of it is in the answer.
-    let _ = tokio::time::timeout(TRIED_WITHIN, tried).await;
+    // A timeout is not an error: the response shows the state of the self-test.
+    let _ = tokio::time::timeout(SELF_TEST_TIMEOUT, tested).await;
     let tie_break = handles.cluster.snapshot().state.tie_break.as_ref().map(Wire::to_wire);
     v1::TieBreakResponse { tie_break }
 }

@@ -1,4 +1,4 @@
-//! A program that is told: the message on its standard input, the subject in `FARM_SUBJECT`.
+//! Delivers a notification to a program: the message on standard input, the subject in `FARM_SUBJECT`.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -8,20 +8,20 @@ use nix::unistd::Pid;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
-/// One that takes longer is ended, with all it started.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// How much of what it said about its failure is told.
-const SAID_MAX: usize = 200;
+/// After this time the program and its process group are killed.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum characters of standard error in an error message.
+const STDERR_CHARS_MAX: usize = 200;
 
 /// A program and its arguments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command(Vec<String>);
 
 impl Command {
-    /// Checks what is written; no words are no program.
+    /// Validates the configured command. An empty list means that there is none.
     ///
     /// # Errors
-    /// A path that is not absolute.
+    /// The path is not absolute.
     pub fn check(words: Vec<String>) -> Result<Option<Self>, String> {
         match words.first() {
             None => Ok(None),
@@ -30,10 +30,10 @@ impl Command {
         }
     }
 
-    /// Runs it to its end.
+    /// Runs the program and waits for it to exit.
     ///
     /// # Errors
-    /// It cannot be run, fails, or takes too long.
+    /// The program cannot be started, fails, or times out.
     pub async fn run(&self, subject: &str, body: &str) -> Result<(), String> {
         let mut command = tokio::process::Command::new(&self.0[0]);
         command.args(&self.0[1..]).env("FARM_SUBJECT", subject).process_group(0);
@@ -44,23 +44,24 @@ impl Command {
         let text = format!("{subject}\n\n{body}");
         let run = async {
             if let Some(mut input) = input {
-                // One that does not read it is none the worse.
+                // The program does not have to read its input.
                 let _ = input.write_all(text.as_bytes()).await;
             }
             child.wait_with_output().await
         };
-        let ended = timeout(PATIENCE, run).await;
+        let ended = timeout(TIMEOUT, run).await;
         if let Some(group) = group {
-            // What it left behind would be there for ever; mostly there is nothing.
+            // Kill leftover child processes, which would otherwise run forever. Usually there are none.
             let _ = killpg(group, Signal::SIGKILL);
         }
         let output =
-            ended.map_err(|_| format!("it did not end within {PATIENCE:?}"))?.map_err(|e| e.to_string())?;
+            ended.map_err(|_| format!("it did not end within {TIMEOUT:?}"))?.map_err(|e| e.to_string())?;
         if output.status.success() {
             return Ok(());
         }
-        let said: String = String::from_utf8_lossy(&output.stderr).trim().chars().take(SAID_MAX).collect();
-        Err(format!("{}: {said}", output.status))
+        let stderr: String =
+            String::from_utf8_lossy(&output.stderr).trim().chars().take(STDERR_CHARS_MAX).collect();
+        Err(format!("{}: {stderr}", output.status))
     }
 }
 
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_reads_the_message_and_what_it_says_of_itself_is_told() {
+    async fn passes_the_message_and_reports_stderr_on_failure() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("told");
         let command = shell(&format!("{{ echo \"$FARM_SUBJECT\"; cat; }} > {}", file.display()));

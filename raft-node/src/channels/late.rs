@@ -1,16 +1,16 @@
-//! A mail for those whom the server put off while others were told: it is busy, down, or takes nothing of a stranger at first
-//! (greylisting).
+//! Retries a partly delivered notification for the mail recipients that were deferred, because the server was busy, down or
+//! greylisting.
 
 use farm_core::time::{BootTime, Span};
 
 use super::Delivery;
 use super::smtp::Smtp;
 
-/// Pause between two attempts, and how many there are: an hour in all. Who is still not told by then has other mails.
-const PAUSE: Span = Span::seconds(60);
+/// Retries last one hour in total. After that, the recipient depends on later mails.
+const RETRY_INTERVAL: Span = Span::seconds(60);
 const ATTEMPTS: u8 = 60;
 
-/// The mail, and to whom it is still to go.
+/// A mail and its remaining recipients.
 #[derive(Debug)]
 pub struct MailRetry {
     smtp: Box<Smtp>,
@@ -21,28 +21,35 @@ pub struct MailRetry {
 }
 
 impl MailRetry {
-    /// What is left to do of a message that somebody has got.
-    pub fn of(said: &[Delivery], subject: &str, body: &str, now: BootTime) -> Option<Self> {
-        let smtp = said.iter().find_map(|(_, told)| told.as_ref().err()?.later.clone())?;
-        Some(Self { smtp, subject: subject.into(), body: body.into(), due: now + PAUSE, left: ATTEMPTS })
+    /// Returns the retry for a partly delivered message, if any recipient was deferred.
+    pub fn of(deliveries: &[Delivery], subject: &str, body: &str, now: BootTime) -> Option<Self> {
+        let smtp = deliveries.iter().find_map(|(_, result)| result.as_ref().err()?.later.clone())?;
+        Some(Self {
+            smtp,
+            subject: subject.into(),
+            body: body.into(),
+            due: now + RETRY_INTERVAL,
+            left: ATTEMPTS,
+        })
     }
 
-    /// Whether it is time.
+    /// Whether the next attempt is due.
     pub fn is_due(&self, now: BootTime) -> bool {
         self.due <= now
     }
 
-    /// What it is called.
+    /// The subject of the mail.
     pub fn subject(&self) -> &str {
         &self.subject
     }
 
-    /// Sends it again; what came of it, and what is left to do then.
-    pub async fn again(self, now: BootTime) -> (Delivery, Option<Self>) {
-        let told = self.smtp.send(&self.subject, &self.body).await;
-        let smtp = told.as_ref().err().and_then(|missed| missed.later.clone());
+    /// Sends the mail again. Returns the result, and the next retry if one is needed.
+    pub async fn resend(self, now: BootTime) -> (Delivery, Option<Self>) {
+        let result = self.smtp.send(&self.subject, &self.body).await;
+        let smtp = result.as_ref().err().and_then(|missed| missed.later.clone());
         let left = self.left.saturating_sub(1);
-        let late = smtp.filter(|_| left > 0).map(|smtp| Self { smtp, due: now + PAUSE, left, ..self });
-        (("smtp", told), late)
+        let retry =
+            smtp.filter(|_| left > 0).map(|smtp| Self { smtp, due: now + RETRY_INTERVAL, left, ..self });
+        (("smtp", result), retry)
     }
 }

@@ -1,4 +1,4 @@
-//! The ways in which notifications reach people: by mail and by a program.
+//! The notification channels: mail and an external program.
 
 mod command;
 mod late;
@@ -10,14 +10,14 @@ use farm_core::time::Span;
 use futures::future::join_all;
 pub use late::MailRetry;
 use serde::Deserialize;
-pub use smtp::{Smtp, SmtpLines, Undelivered};
+pub use smtp::{Smtp, SmtpSection, Undelivered};
 
-/// `[notify]` of farmd.toml, as it is written.
+/// The `[notify]` section of farmd.toml, before validation.
 #[derive(Deserialize, Debug, Default)]
 #[serde(deny_unknown_fields, default)]
-pub struct Lines {
+pub struct NotifySection {
     command: Vec<String>,
-    smtp: Option<SmtpLines>,
+    smtp: Option<SmtpSection>,
     after: Option<String>,
     pause: Option<String>,
     yellow: bool,
@@ -25,24 +25,24 @@ pub struct Lines {
 
 /// A channel for notifications.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum Channel {
     /// By mail.
     Smtp(Smtp),
     /// By a program.
     Command(Command),
 }
 
-/// A way by its name, and what came of a message there.
+/// The name of a channel, and the result of sending a message through it.
 pub type Delivery = (&'static str, Result<(), Undelivered>);
 
-impl Way {
-    /// Tells it.
-    async fn tell(&self, subject: &str, body: &str) -> Delivery {
+impl Channel {
+    /// Sends one message through this channel.
+    async fn send(&self, subject: &str, body: &str) -> Delivery {
         match self {
             Self::Smtp(smtp) => ("smtp", smtp.send(subject, body).await),
             Self::Command(command) => {
                 let done = command.run(subject, body).await;
-                ("command", done.map_err(|why| Undelivered { wholly: true, why, later: None }))
+                ("command", done.map_err(|why| Undelivered { all_failed: true, why, later: None }))
             }
         }
     }
@@ -51,50 +51,50 @@ impl Way {
 /// The channels, and how long to wait before a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotifyConfig {
-    /// In all of these ways.
-    pub ways: Vec<Way>,
-    /// When.
+    /// Every message goes to all of these channels.
+    pub channels: Vec<Channel>,
+    /// The delays before and between messages.
     pub patience: Patience,
-    /// Also what ends by itself.
+    /// Whether to report yellow conditions too, which end automatically.
     pub yellow: bool,
 }
 
 impl Default for NotifyConfig {
     fn default() -> Self {
         let patience = Patience { after: Span::seconds(5), pause: Span::seconds(60) };
-        Self { ways: Vec::new(), patience, yellow: false }
+        Self { channels: Vec::new(), patience, yellow: false }
     }
 }
 
 impl NotifyConfig {
-    /// Checks what is written.
+    /// Validates the section.
     ///
     /// # Errors
-    /// What is wrong with it, and where.
-    pub fn check(lines: Lines) -> Result<Self, String> {
-        let usual = Self::default();
-        let span = |name: &str, text: Option<String>, usual: Span| {
-            let Some(text) = text else { return Ok(usual) };
-            // 5M is no five months.
+    /// A message that names the invalid key.
+    pub fn check(section: NotifySection) -> Result<Self, String> {
+        let defaults = Self::default();
+        let span = |name: &str, text: Option<String>, defaults: Span| {
+            let Some(text) = text else { return Ok(defaults) };
+            // Lowercase first, so that `5M` means five minutes and not five months.
             let parsed = humantime::parse_duration(&text.to_lowercase());
             parsed
                 .map(|d| Span(u64::try_from(d.as_nanos()).unwrap_or(u64::MAX)))
                 .map_err(|_| format!("[notify] {name} = \"{text}\" is not a duration: write 5s or 2m"))
         };
-        let after = span("after", lines.after, usual.patience.after)?;
-        let pause = span("pause", lines.pause, usual.patience.pause)?;
-        let smtp = lines.smtp.map(Smtp::check).transpose()?.map(Way::Smtp);
-        let command = Command::check(lines.command)?.map(Way::Command);
+        let after = span("after", section.after, defaults.patience.after)?;
+        let pause = span("pause", section.pause, defaults.patience.pause)?;
+        let smtp = section.smtp.map(Smtp::check).transpose()?.map(Channel::Smtp);
+        let command = Command::check(section.command)?.map(Channel::Command);
         Ok(Self {
-            ways: smtp.into_iter().chain(command).collect(),
+            channels: smtp.into_iter().chain(command).collect(),
             patience: Patience { after, pause },
-            yellow: lines.yellow,
+            yellow: section.yellow,
         })
     }
 
-    /// Tells it in every way at once; what came of each.
+    /// Sends a message through all channels concurrently, and returns the result of each.
     pub async fn deliver(&self, subject: &str, body: &str) -> Vec<Delivery> {
-        join_all(self.ways.iter().map(|way| way.tell(subject, body))).await
+        join_all(self.channels.iter().map(|channel| channel.send(subject, body))).await
     }
 }
 
@@ -107,12 +107,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_checked_at_once() {
+    fn invalid_settings_are_rejected_on_load() {
         let good = "command = [\"/bin/true\"]\nafter = \"10s\"\n[smtp]\nserver = \"mail.example\"\ntls = \"none\"\n\
                     from = \"farm@example.org\"\nto = [\"ops@example.org\"]\n";
         let config = check(good).unwrap();
         assert_eq!(config.patience.after, Span::seconds(10));
-        assert!(config.ways.len() == 2 && NotifyConfig::default().ways.is_empty());
+        assert!(config.channels.len() == 2 && NotifyConfig::default().channels.is_empty());
         for (bad, says) in [
             ("after = \"soon\"", "[notify] after"),
             ("command = [\"tell\"]", "absolute"),

@@ -1,4 +1,4 @@
-//! Mail (RFC 5321), over TLS unless told otherwise (RFC 8314).
+//! Sends mail (RFC 5321), by default over TLS (RFC 8314).
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,18 +16,18 @@ use tokio::net::UdpSocket;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// A server that has not taken a message by then is as good as none (RFC 5321 §4.5.3.2 allows minutes for single steps).
-const PATIENCE: Duration = Duration::from_secs(30);
-/// A resolver that has not told this machine's name by then does not know it.
-const NAME_WITHIN: Duration = Duration::from_secs(3);
-/// Connections at once; Microsoft 365 refuses a fourth one of a sender.
-const AT_ONCE: usize = 3;
+/// After this time the server counts as unavailable, although RFC 5321 §4.5.3.2 allows minutes for single steps.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+/// After this time the full host name counts as unknown.
+const HOSTNAME_TIMEOUT: Duration = Duration::from_secs(3);
+/// Microsoft 365 refuses a fourth concurrent connection from one sender.
+const CONNECTIONS_MAX: usize = 3;
 
-/// Why a mail did not reach everybody.
+/// Why a message did not reach all recipients.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Undelivered {
     /// Whether no recipient got it.
-    pub wholly: bool,
+    pub all_failed: bool,
     /// The recipients that did not get it, and what the server said.
     pub why: String,
     /// The same server, with the recipients for which it may accept the mail later.
@@ -37,18 +37,18 @@ pub struct Undelivered {
 /// Why a recipient did not get a mail.
 struct Refusal {
     why: String,
-    /// It may be taken later.
-    passing: bool,
+    /// Whether a retry may succeed.
+    transient: bool,
 }
 
-/// `[notify.smtp]` as it is written.
+/// The `[notify.smtp]` section, before validation.
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-pub struct SmtpLines {
+pub struct SmtpSection {
     server: String,
     port: Option<u16>,
     #[serde(default)]
-    tls: Wrap,
+    tls: TlsMode,
     user: Option<String>,
     password_file: Option<PathBuf>,
     helo_name: Option<String>,
@@ -56,16 +56,16 @@ pub struct SmtpLines {
     to: Vec<String>,
 }
 
-/// How the way to the server is kept from others.
+/// How the connection to the server is encrypted.
 #[derive(Deserialize, Debug, Default, Clone, Copy, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
-pub enum Wrap {
-    /// Not at all: a relay on this machine, or in this network.
+pub enum TlsMode {
+    /// No encryption, for a relay on this machine or in the local network.
     None,
-    /// From the second word on.
+    /// Connect in plain text, then upgrade with STARTTLS.
     #[default]
     Starttls,
-    /// From the first word on.
+    /// Implicit TLS.
     Tls,
 }
 
@@ -74,7 +74,7 @@ pub enum Wrap {
 pub struct Smtp {
     server: String,
     port: Option<u16>,
-    tls: Wrap,
+    tls: TlsMode,
     user: Option<(String, PathBuf)>,
     helo_name: Option<String>,
     from: Mailbox,
@@ -82,39 +82,39 @@ pub struct Smtp {
 }
 
 impl Smtp {
-    /// Checks what is written.
+    /// Validates the section.
     ///
     /// # Errors
-    /// What is wrong.
-    pub fn check(lines: SmtpLines) -> Result<Self, String> {
+    /// A message that names the invalid key.
+    pub fn check(section: SmtpSection) -> Result<Self, String> {
         let mailbox = |name: &str, text: &str| {
             text.parse::<Mailbox>().map_err(|error| format!("[notify.smtp] {name} = \"{text}\": {error}"))
         };
-        if lines.to.is_empty() {
+        if section.to.is_empty() {
             return Err("[notify.smtp] to: there is no recipient".into());
         }
-        let user = match (lines.user, lines.password_file) {
+        let user = match (section.user, section.password_file) {
             (Some(user), Some(file)) => Some((user, file)),
             (None, None) => None,
             _ => return Err("[notify.smtp]: user and password_file go together".into()),
         };
-        if user.is_some() && lines.tls == Wrap::None {
+        if user.is_some() && section.tls == TlsMode::None {
             return Err(
                 "[notify.smtp]: a password is sent over TLS only: tls = \"starttls\" or \"tls\"".into()
             );
         }
-        if let Some(name) = lines.helo_name.as_ref().filter(|name| !is_full(name)) {
+        if let Some(name) = section.helo_name.as_ref().filter(|name| !is_fqdn(name)) {
             return Err(format!(
                 "[notify.smtp] helo_name = \"{name}\" is not a full host name: node1.example.org"
             ));
         }
         Ok(Self {
-            helo_name: lines.helo_name,
-            from: mailbox("from", &lines.from)?,
-            to: lines.to.iter().map(|to| mailbox("to", to)).collect::<Result<_, _>>()?,
-            server: lines.server,
-            port: lines.port,
-            tls: lines.tls,
+            helo_name: section.helo_name,
+            from: mailbox("from", &section.from)?,
+            to: section.to.iter().map(|to| mailbox("to", to)).collect::<Result<_, _>>()?,
+            server: section.server,
+            port: section.port,
+            tls: section.tls,
             user,
         })
     }
@@ -122,38 +122,38 @@ impl Smtp {
     /// Sends a separate mail to each recipient, so that one that is refused does not affect the others.
     ///
     /// # Errors
-    /// Who did not get it, and what the server said, or that it said nothing.
+    /// The recipients that failed, with the server's reply or the timeout.
     pub async fn send(&self, subject: &str, body: &str) -> Result<(), Undelivered> {
-        let nobody = |why| Undelivered { wholly: true, why, later: None };
-        let mail = self.mail(subject, body).map_err(nobody)?;
-        let transport = self.transport().await.map_err(nobody)?;
+        let total_failure = |why| Undelivered { all_failed: true, why, later: None };
+        let mail = self.mail(subject, body).map_err(total_failure)?;
+        let transport = self.transport().await.map_err(total_failure)?;
         let sent: Vec<_> = self.to.iter().map(|to| self.send_to(to, &mail, &transport)).collect();
-        let sent: Vec<Result<(), Refusal>> = stream::iter(sent).buffered(AT_ONCE).collect().await;
-        self.judge(&sent)
+        let sent: Vec<Result<(), Refusal>> = stream::iter(sent).buffered(CONNECTIONS_MAX).collect().await;
+        self.combine_results(&sent)
     }
 
-    /// What came of a mail, from what came of it for each recipient.
-    fn judge(&self, sent: &[Result<(), Refusal>]) -> Result<(), Undelivered> {
+    /// Combines the results for the recipients into one.
+    fn combine_results(&self, sent: &[Result<(), Refusal>]) -> Result<(), Undelivered> {
         let mut missed: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         let mut later = Vec::new();
         for (to, sent) in self.to.iter().zip(sent) {
-            if let Err(Refusal { why, passing }) = sent {
+            if let Err(Refusal { why, transient }) = sent {
                 missed.entry(why).or_default().push(to.email.as_ref());
-                later.extend(passing.then(|| to.clone()));
+                later.extend(transient.then(|| to.clone()));
             }
         }
         if missed.is_empty() {
             return Ok(());
         }
-        let wholly = sent.iter().all(Result::is_err);
+        let all_failed = sent.iter().all(Result::is_err);
         let each = missed.iter().map(|(why, to)| match missed.len() {
             // The error is about the server, not about a recipient.
-            1 if wholly => (*why).to_owned(),
+            1 if all_failed => (*why).to_owned(),
             _ => format!("not delivered to {}: {why}", to.join(", ")),
         });
         let why = format!("{}: {}", self.server, each.collect::<Vec<_>>().join("; "));
         let later = (!later.is_empty()).then(|| Box::new(Self { to: later, ..self.clone() }));
-        Err(Undelivered { wholly, why, later })
+        Err(Undelivered { all_failed, why, later })
     }
 
     async fn send_to(
@@ -163,20 +163,22 @@ impl Smtp {
         transport: &AsyncSmtpTransport<Tokio1Executor>,
     ) -> Result<(), Refusal> {
         let envelope = Envelope::new(Some(self.from.email.clone()), vec![to.email.clone()]);
-        let envelope = envelope.map_err(|error| Refusal { why: error.to_string(), passing: false })?;
-        let sent = timeout(PATIENCE, transport.send_raw(&envelope, mail)).await;
-        let late =
-            |_| Refusal { why: format!("it did not accept the mail within {PATIENCE:?}"), passing: true };
+        let envelope = envelope.map_err(|error| Refusal { why: error.to_string(), transient: false })?;
+        let sent = timeout(SEND_TIMEOUT, transport.send_raw(&envelope, mail)).await;
+        let late = |_| Refusal {
+            why: format!("it did not accept the mail within {SEND_TIMEOUT:?}"),
+            transient: true,
+        };
         sent.map_err(late)?.map(drop).map_err(|error| Refusal {
-            why: said(&error),
-            passing: !error.is_permanent() && !error.is_client(),
+            why: describe_error(&error),
+            transient: !error.is_permanent() && !error.is_client(),
         })
     }
 
-    /// The text of a mail.
+    /// Formats the mail with its headers.
     fn mail(&self, subject: &str, body: &str) -> Result<Vec<u8>, String> {
         let unique = farm_host::random::<16>().map_err(|error| error.to_string())?;
-        // Large providers refuse a mail without it (RFC 5322 §3.6.4), and not every relay adds it.
+        // Large providers refuse a mail without a Message-ID (RFC 5322 §3.6.4), and not every relay adds one.
         let id = format!("<{}@{}>", farm_view::hex(&unique), self.from.email.domain());
         let mut message = Message::builder().from(self.from.clone()).subject(subject).message_id(Some(id));
         for to in &self.to {
@@ -190,12 +192,12 @@ impl Smtp {
     async fn transport(&self) -> Result<AsyncSmtpTransport<Tokio1Executor>, String> {
         let server = self.server.as_str();
         let builder = match self.tls {
-            Wrap::None => Ok(AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(server)),
-            Wrap::Starttls => AsyncSmtpTransport::<Tokio1Executor>::starttls_relay(server),
-            Wrap::Tls => AsyncSmtpTransport::<Tokio1Executor>::relay(server),
+            TlsMode::None => Ok(AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(server)),
+            TlsMode::Starttls => AsyncSmtpTransport::<Tokio1Executor>::starttls_relay(server),
+            TlsMode::Tls => AsyncSmtpTransport::<Tokio1Executor>::relay(server),
         };
         let builder = builder.map_err(|error| error.to_string())?;
-        let mut builder = builder.timeout(Some(PATIENCE)).hello_name(self.hello().await);
+        let mut builder = builder.timeout(Some(SEND_TIMEOUT)).hello_name(self.hello().await);
         if let Some(port) = self.port {
             builder = builder.port(port);
         }
@@ -208,13 +210,12 @@ impl Smtp {
         Ok(builder.build())
     }
 
-    /// How this machine introduces itself: by its full name, or where it has none by its address (RFC 5321 §4.1.4). Strict
-    /// relays refuse anything else.
+    /// The EHLO name: the fully qualified host name, or else the address (RFC 5321 §4.1.4). Strict relays refuse anything else.
     async fn hello(&self) -> ClientId {
         if let Some(name) = &self.helo_name {
             return ClientId::Domain(name.clone());
         }
-        if let Some(name) = full_name().await {
+        if let Some(name) = local_fqdn().await {
             return ClientId::Domain(name);
         }
         match self.own_address().await {
@@ -224,7 +225,7 @@ impl Smtp {
         }
     }
 
-    /// The address by which this machine reaches the server; nothing is sent for it.
+    /// The source address of the route to the server. Connecting a UDP socket sends no packet.
     async fn own_address(&self) -> Option<IpAddr> {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await.ok()?;
         socket.connect((self.server.as_str(), 25)).await.ok()?;
@@ -232,23 +233,23 @@ impl Smtp {
     }
 }
 
-/// The full name of this machine, as its resolver has it.
-async fn full_name() -> Option<String> {
-    let said = Command::new("hostname").arg("--fqdn").kill_on_drop(true).output();
-    let said = timeout(NAME_WITHIN, said).await.ok()?.ok()?;
-    let name = String::from_utf8(said.stdout).ok()?.trim().to_owned();
-    is_full(&name).then_some(name)
+/// The fully qualified name of this machine, according to its resolver.
+async fn local_fqdn() -> Option<String> {
+    let output = Command::new("hostname").arg("--fqdn").kill_on_drop(true).output();
+    let output = timeout(HOSTNAME_TIMEOUT, output).await.ok()?.ok()?;
+    let name = String::from_utf8(output.stdout).ok()?.trim().to_owned();
+    is_fqdn(&name).then_some(name)
 }
 
-/// Whether others may know a machine by this name. Numbers alone are an address.
-fn is_full(name: &str) -> bool {
+/// Whether `name` is a fully qualified host name. IP addresses and `localhost.*` are not.
+fn is_fqdn(name: &str) -> bool {
     let label = |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
     let address = name.parse::<IpAddr>().is_ok();
     name.contains('.') && name.split('.').all(label) && !address && !name.starts_with("localhost.")
 }
 
-/// What the server answered, or what is wrong with the way to it.
-fn said(error: &lettre::transport::smtp::Error) -> String {
+/// The server's reply, or the root cause of a connection error.
+fn describe_error(error: &lettre::transport::smtp::Error) -> String {
     let mut text = error.to_string();
     let mut source = std::error::Error::source(error);
     while let Some(inner) = source {

@@ -8,15 +8,15 @@ use farm_core::model::{Module, ModuleName, Readiness};
 use farm_core::state::ClusterState;
 use farm_proto::v1::{self, LifeStatus, Place, ResourceState};
 
-use super::status::{Looks, condition};
+use super::status::{NodeReports, condition};
 
 /// The application of a module on a node, with the name of that node.
-type On<'l> = (String, &'l v1::ModuleLife);
+type Instance<'l> = (String, &'l v1::ModuleLife);
 
-/// Of all modules.
-pub(super) fn conditions(state: &ClusterState, looks: &Looks) -> Vec<v1::Condition> {
+/// The conditions of the applications of all modules.
+pub(super) fn conditions(state: &ClusterState, reports: &NodeReports) -> Vec<v1::Condition> {
     let of = |(name, module): (&ModuleName, &Module)| {
-        let lives = lives(state, looks, name);
+        let lives = lives(state, reports, name);
         let open: BTreeSet<NodeId> = open(state, module);
         let on_nodes = lives.iter().flat_map(|(node, life)| on_node(life, node));
         let found = on_nodes.chain(fails_everywhere(name, &lives));
@@ -25,40 +25,40 @@ pub(super) fn conditions(state: &ClusterState, looks: &Looks) -> Vec<v1::Conditi
     state.modules.iter().flat_map(of).collect()
 }
 
-fn lives<'l>(state: &ClusterState, looks: &'l Looks, name: &ModuleName) -> Vec<On<'l>> {
-    let of = |(id, look): (&NodeId, &'l v1::LookResponse)| {
-        let life = look.lives.iter().find(|life| life.module == name.0)?;
+fn lives<'l>(state: &ClusterState, reports: &'l NodeReports, name: &ModuleName) -> Vec<Instance<'l>> {
+    let of = |(id, report): (&NodeId, &'l v1::LookResponse)| {
+        let life = report.lives.iter().find(|life| life.module == name.0)?;
         Some((state.name_of(*id), life))
     };
-    looks.iter().filter_map(of).collect()
+    reports.iter().filter_map(of).collect()
 }
 
-/// The servers whose clients are let in.
+/// The servers on which the module accepts clients.
 fn open(state: &ClusterState, module: &Module) -> BTreeSet<NodeId> {
     let servers = state.nodes.values().filter(|node| state.takes_part(node));
     servers.map(|node| node.id).filter(|id| module.readiness(*id) == Readiness::Open).collect()
 }
 
-/// Says of every module that no node serves why that is so, by what the nodes tell: its conditions are found without them.
-pub(super) fn explain(conditions: &mut [v1::Condition], state: &ClusterState, looks: &Looks) {
+/// Adds the cause to the conditions of unserved modules, which were computed without the nodes' reports.
+pub(super) fn explain(conditions: &mut [v1::Condition], state: &ClusterState, reports: &NodeReports) {
     for unserved in conditions.iter_mut().filter(|c| ["no_owner", "not_served"].contains(&c.code.as_str())) {
         let name = ModuleName(unserved.resource.clone());
         let up = state.modules.get(&name).is_none_or(|m| !m.has_application() || !open(state, m).is_empty());
         if up {
             continue;
         }
-        let lives = lives(state, looks, &name);
+        let lives = lives(state, reports, &name);
         if let Some((why, next)) = reason(&name, &lives) {
             unserved.cause = format!("no node serves {name}: {why}");
             unserved.next = next;
-            // It prevents nothing, not even a drill.
+            // A deliberate stop blocks nothing, not even a drill.
             unserved.chosen = lives.iter().all(|(_, life)| is_stopped(life));
         }
     }
 }
 
-/// Why an application is up nowhere, and what helps: what has failed comes before what is on its way.
-fn reason(name: &ModuleName, lives: &[On<'_>]) -> Option<(String, String)> {
+/// Why an application is not up on any node, and the command to run next. Failures take precedence over transitions.
+fn reason(name: &ModuleName, lives: &[Instance<'_>]) -> Option<(String, String)> {
     let log = |node: &str| format!("farmctl module applog {name} --node {node}");
     let all = |is: fn(&v1::ModuleLife) -> bool| {
         let nodes = lives.iter().filter(|(_, life)| is(life)).map(|(node, _)| node.as_str());
@@ -83,7 +83,7 @@ fn reason(name: &ModuleName, lives: &[On<'_>]) -> Option<(String, String)> {
     }
 }
 
-/// An operator has stopped it.
+/// Whether an operator has stopped the application.
 fn is_stopped(life: &v1::ModuleLife) -> bool {
     life.place() == Place::Stop && !life.failed && !life.never_started && !life.wanted
 }
@@ -92,13 +92,13 @@ fn waits(life: &v1::ModuleLife) -> bool {
     life.place() == Place::Wait && life.status() == LifeStatus::NotReady
 }
 
-/// What happens there now, and why.
+/// The cause of the current transition, and its current step.
 fn progress(life: &v1::ModuleLife) -> String {
     let parts = [life.cause.as_str(), life.doing.as_str()].into_iter().filter(|part| !part.is_empty());
     parts.collect::<Vec<_>>().join("; ")
 }
 
-/// Its state on one node: stopped although no operator asked for that, waiting, or in transition; and its checks.
+/// The conditions of an application on one node: failed, waiting or in transition, and those of its checks.
 fn on_node(life: &v1::ModuleLife, node: &str) -> Vec<v1::Condition> {
     let v1::ModuleLife { module, cause, since_ms, .. } = life;
     let log = || format!("farmctl module applog {module} --node {node}");
@@ -112,7 +112,7 @@ fn on_node(life: &v1::ModuleLife, node: &str) -> Vec<v1::Condition> {
         let next = format!("farmctl module show {module}");
         return vec![condition("application_waits", module, *since_ms, fact, next)];
     }
-    let on_its_way = (life.status() == LifeStatus::Transient).then(|| {
+    let transition = (life.status() == LifeStatus::Transient).then(|| {
         let progress = progress(life);
         if life.wanted {
             let fact = format!("{module} is starting on {node}: {progress}");
@@ -122,7 +122,7 @@ fn on_node(life: &v1::ModuleLife, node: &str) -> Vec<v1::Condition> {
         condition("application_stopping", module, *since_ms, fact, "farmctl watch".into())
     });
     let checks = life.resources.iter().filter_map(|resource| check(life, resource, node));
-    on_its_way.into_iter().chain(checks).collect()
+    transition.into_iter().chain(checks).collect()
 }
 
 fn check(life: &v1::ModuleLife, resource: &v1::Resource, node: &str) -> Option<v1::Condition> {
@@ -139,7 +139,7 @@ fn check(life: &v1::ModuleLife, resource: &v1::Resource, node: &str) -> Option<v
             let fact = format!("{name} of {module} is down on {node}: {detail}");
             condition("resource_down", module, *since_ms, fact, show())
         }
-        // It has failed since the start, and is given time.
+        // The check has failed since the start, but is still in its grace period.
         ResourceState::Init if life.status() == LifeStatus::Ready && !detail.is_empty() => {
             let fact = format!("{name} of {module} has not passed yet on {node}: {detail}");
             condition("resource_down", module, *since_ms, fact, show())
@@ -152,7 +152,7 @@ fn check(life: &v1::ModuleLife, resource: &v1::Resource, node: &str) -> Option<v
     })
 }
 
-/// The resource for which it waits.
+/// Describes the resource that the application waits for.
 fn waits_for(life: &v1::ModuleLife) -> Option<String> {
     let down = |r: &&v1::Resource| !r.off && r.state() == ResourceState::Down;
     life.resources.iter().find(down).map(|r| format!("{} is down: {}", r.name, r.detail))
@@ -160,26 +160,31 @@ fn waits_for(life: &v1::ModuleLife) -> Option<String> {
 
 /// A port or page of the application that fails on every node where it is up: without an action, clients are still sent
 /// there.
-fn fails_everywhere(name: &ModuleName, lives: &[On<'_>]) -> Option<v1::Condition> {
-    let asks_it = |r: &&v1::Resource| r.name.starts_with("http.") || r.name.starts_with("tcp.");
+fn fails_everywhere(name: &ModuleName, lives: &[Instance<'_>]) -> Option<v1::Condition> {
+    let checks_application = |r: &&v1::Resource| r.name.starts_with("http.") || r.name.starts_with("tcp.");
     let fails = |life: &v1::ModuleLife, check: &str| {
         life.resources.iter().any(|r| r.name == check && !r.off && r.state() == ResourceState::Down)
     };
-    let up: Vec<&On<'_>> = lives.iter().filter(|(_, life)| life.status() == LifeStatus::Ready).collect();
+    let up: Vec<&Instance<'_>> =
+        lives.iter().filter(|(_, life)| life.status() == LifeStatus::Ready).collect();
     let (node, life) = up.first()?;
-    let check = life.resources.iter().filter(asks_it).find(|r| up.iter().all(|(_, l)| fails(l, &r.name)))?;
+    let check = life
+        .resources
+        .iter()
+        .filter(checks_application)
+        .find(|r| up.iter().all(|(_, l)| fails(l, &r.name)))?;
     let fact = format!("{} fails on every node where {name} is up: {}", check.name, check.detail);
     let next = format!("farmctl module applog {name} --node {node}");
     Some(condition("not_healthy", &name.0, check.since_ms, fact, next))
 }
 
-/// Where it could run and does not, while it runs elsewhere: it was never started on a node that has joined since, or only
-/// one node is left. A light module runs where an operator starts it.
+/// Reports a module that runs on fewer nodes than it could: it was never started on a node that joined later, or it is up on
+/// only one. A light module is reported only if it was never started anywhere, because the operator chooses its nodes.
 fn missing(
     name: &ModuleName,
     module: &Module,
     open: &BTreeSet<NodeId>,
-    lives: &[On<'_>],
+    lives: &[Instance<'_>],
 ) -> Vec<v1::Condition> {
     let never = || lives.iter().filter(|(_, life)| life.never_started);
     if !module.kind.runs_everywhere() {
@@ -240,7 +245,7 @@ mod tests {
         v1::ModuleLife { resources: vec![resource], ..life }
     }
 
-    fn on(lives: &[v1::ModuleLife]) -> Vec<On<'_>> {
+    fn on(lives: &[v1::ModuleLife]) -> Vec<Instance<'_>> {
         (1..).zip(lives).map(|(n, life)| (format!("node{n}"), life)).collect()
     }
 
@@ -249,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_neither_up_nor_stopped_by_somebody_is_told_with_its_cause() {
+    fn abnormal_states_are_reported_with_their_cause() {
         let never = v1::ModuleLife { never_started: true, ..stopped() };
         let stopping = v1::ModuleLife { wanted: false, ..starting() };
         let cases = [
@@ -280,15 +285,15 @@ mod tests {
         ];
         for (life, expected) in cases {
             let found = on_node(&life, "node2");
-            let told = found.first().map(|c| (c.code.as_str(), c.passing));
-            assert_eq!(told, expected.map(|(code, _, passing)| (code, passing)), "{life:?}");
+            let summary = found.first().map(|c| (c.code.as_str(), c.passing));
+            assert_eq!(summary, expected.map(|(code, _, passing)| (code, passing)), "{life:?}");
             let says = expected.is_none_or(|(_, part, _)| found[0].cause.contains(part));
             assert!(says, "{found:?}");
         }
     }
 
     #[test]
-    fn one_that_runs_nowhere_says_why_and_what_helps() {
+    fn an_unserved_module_reports_cause_and_fix() {
         let never = || v1::ModuleLife { never_started: true, ..stopped() };
         let blocked =
             with(life(Place::Wait, LifeStatus::NotReady), "ping.router", ResourceState::Down, "silent");
@@ -327,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_has_started_it_and_where_only_one_is_left_is_told() {
+    fn reports_never_started_and_not_redundant() {
         let module = |kind| Module {
             services: [(
                 (std::net::IpAddr::from([192, 0, 2, 1]).into(), farm_core::model::Protocol::Tcp, 80),
@@ -342,17 +347,17 @@ mod tests {
             let found = missing(&shop(), &module(kind), &open, &on(lives));
             found.into_iter().map(|c| (c.code, c.next)).collect()
         };
-        let told =
+        let summary =
             |code: &str, next: &str| vec![(code.to_owned(), format!("farmctl module start shop{next}"))];
         let (farm, light) = (ModuleKind::Farm, ModuleKind::Light);
         assert_eq!(
             found(farm, &[1, 2], &[up(), up(), never()]),
-            told("application_not_started", " --node node3")
+            summary("application_not_started", " --node node3")
         );
-        assert_eq!(found(farm, &[1], &[up(), stopped()]), told("not_redundant", " --node node2"));
+        assert_eq!(found(farm, &[1], &[up(), stopped()]), summary("not_redundant", " --node node2"));
         assert_eq!(found(farm, &[1, 3], &[up(), stopped(), up()]), []);
         assert_eq!(found(farm, &[], &[never(), never()]), [], "that is told of the module");
-        assert_eq!(found(light, &[], &[never(), never()]), told("application_not_started", ""));
+        assert_eq!(found(light, &[], &[never(), never()]), summary("application_not_started", ""));
         assert_eq!(found(light, &[1], &[up(), never()]), [], "it runs where somebody wants it");
     }
 }

@@ -1,5 +1,4 @@
-//! What is not green as this node sees it, and since when: what the replicated state shows, and what only this node
-//! knows of itself.
+//! Computes the conditions and their ages from the replicated state and from the local state of this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -18,16 +17,16 @@ use super::{Health, foresight};
 #[derive(Default)]
 pub struct ConditionHistory {
     first: Mutex<BTreeMap<Key, BootTime>>,
-    past: Mutex<foresight::Past>,
+    flaps: Mutex<foresight::FlapHistory>,
 }
 
 /// Code and resource.
 type Key = (String, String);
 
 impl ConditionHistory {
-    /// Sets `since_ms` where it is not known otherwise; forgets what is green again.
-    fn date(&self, mut found: Vec<v1::Condition>, now: BootTime) -> Vec<v1::Condition> {
-        // A panic elsewhere leaves the map whole: it is replaced in one step.
+    /// Fills in `since_ms` where it is unknown, forgets conditions that have ended, and adds those that flap.
+    fn set_ages(&self, mut found: Vec<v1::Condition>, now: BootTime) -> Vec<v1::Condition> {
+        // A poisoned lock is safe to use, because the map is replaced in one step.
         let mut first = self.first.lock().unwrap_or_else(PoisonError::into_inner);
         let key = |c: &v1::Condition| (c.code.clone(), c.resource.clone());
         let seen = |c: &v1::Condition| first.get(&key(c)).copied().unwrap_or(now);
@@ -35,10 +34,10 @@ impl ConditionHistory {
         for condition in found.iter_mut().filter(|c| c.since_ms == 0) {
             condition.since_ms = now.since(history[&key(condition)]).as_millis();
         }
-        let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut flaps = self.flaps.lock().unwrap_or_else(PoisonError::into_inner);
         let is_over = |key: &&Key| !history.contains_key(*key) && !condition::is_passing(&key.0);
-        first.keys().filter(is_over).for_each(|(code, resource)| past.over(code, resource, now));
-        found.extend(past.unsteady(now));
+        first.keys().filter(is_over).for_each(|(code, resource)| flaps.record_end(code, resource, now));
+        found.extend(flaps.unsteady(now));
         *first = history;
         found
     }
@@ -51,20 +50,20 @@ pub fn conditions(health: &Health) -> Vec<v1::Condition> {
     let state = &snapshot.state;
     let others = state.nodes.keys().filter(|id| **id != health.cluster.me());
     let absent = others.filter_map(|id| Some((*id, health.cluster.absence(*id)?))).collect();
-    let shared = condition::conditions(state, &absent).into_iter().map(|c| shown(c, now));
-    health.history.date(own(health, now).into_iter().chain(shared).collect(), now)
+    let shared = condition::conditions(state, &absent).into_iter().map(|c| to_wire(c, now));
+    health.history.set_ages(local_conditions(health, now).into_iter().chain(shared).collect(), now)
 }
 
-fn shown(c: Condition, now: BootTime) -> v1::Condition {
+fn to_wire(c: Condition, now: BootTime) -> v1::Condition {
     let since_ms = match c.since {
-        // Zero: never heard, since this node began to listen.
+        // Zero means that no renewal has arrived since this node began to listen.
         Since::Time(at) if at != BootTime(0) => now.since(at).as_millis(),
         Since::Time(_) | Since::Epoch(_) | Since::Unknown => 0,
     };
     v1::Condition { since_ms, ..condition(c.code, &c.resource, c.cause, &c.next) }
 }
 
-fn own(health: &Health, now: BootTime) -> Vec<v1::Condition> {
+fn local_conditions(health: &Health, now: BootTime) -> Vec<v1::Condition> {
     let mut found = Vec::new();
     let snapshot = health.cluster.snapshot();
     found.extend(leaderless(health));
@@ -102,13 +101,14 @@ fn own(health: &Health, now: BootTime) -> Vec<v1::Condition> {
         found.extend(foresight::not_voting(&snapshot.state, &role.voters, is_silent));
     }
     if health.host.attached() && !health.lease.is_valid() {
-        let cause = format!("{} has no lease and accepts no clients: {}", health.name, ungranted(health));
+        let cause =
+            format!("{} has no lease and accepts no clients: {}", health.name, no_lease_cause(health));
         found.push(condition("no_lease", &health.name, cause, "farmctl node list"));
     }
     found
 }
 
-/// There is no leader: for which nodes this one waits, if it can know, or that an election is running.
+/// The `no_leader` condition. It names the missing voters if they are known; otherwise an election is running.
 fn leaderless(health: &Health) -> Option<v1::Condition> {
     let (role, missing) = (health.cluster.role(), missing_voters(health));
     // Raft remembers the last leader while no other one can be elected.
@@ -119,8 +119,8 @@ fn leaderless(health: &Health) -> Option<v1::Condition> {
     let (cause, next) = if missing.is_empty() {
         (no_leader().fact, "farmctl node list".into())
     } else {
-        // Never to recover: the others may be well, and this node cut off.
-        (waits(health, &role.voters, &missing), format!("farmctl doctor --node {}", health.name))
+        // Never suggest `recover`: the other nodes may be healthy, and this node cut off.
+        (no_quorum_cause(health, &role.voters, &missing), format!("farmctl doctor --node {}", health.name))
     };
     Some(condition("no_leader", "cluster", cause, &next))
 }
@@ -137,8 +137,8 @@ fn missing_voters(health: &Health) -> BTreeSet<NodeId> {
     if voters.len() * 2 >= all { voters } else { BTreeSet::new() }
 }
 
-/// For which nodes, and what would end it.
-fn waits(health: &Health, voters: &BTreeSet<NodeId>, missing: &BTreeSet<NodeId>) -> String {
+/// Describes which nodes are needed for a quorum, and what would end the wait.
+fn no_quorum_cause(health: &Health, voters: &BTreeSet<NodeId>, missing: &BTreeSet<NodeId>) -> String {
     let snapshot = health.cluster.snapshot();
     let rest = health.tie_break.serves_alone_after().map_or_else(
         || "check the cable, addresses and firewall of this node first".to_owned(),
@@ -149,7 +149,7 @@ fn waits(health: &Health, voters: &BTreeSet<NodeId>, missing: &BTreeSet<NodeId>)
     format!("{} cannot reach {needed} for a quorum: {rest}", health.name)
 }
 
-/// `count` of those `names`.
+/// Says that `count` of the nodes in `names` are needed.
 fn needed(names: Vec<String>, count: usize) -> String {
     match (names.len(), count) {
         (1, _) => format!("{}, and needs it", names[0]),
@@ -159,7 +159,7 @@ fn needed(names: Vec<String>, count: usize) -> String {
     }
 }
 
-/// The cluster networks on which this node does not hear others that it hears elsewhere.
+/// The cluster networks on which a node is unreachable although it responds on another network.
 fn lost_networks(health: &Health, state: &ClusterState, now: BootTime) -> Vec<v1::Condition> {
     let addresses = |id: NodeId| state.nodes.get(&id).map(|node| &node.addresses);
     let shared = |id: NodeId| -> Vec<&str> {
@@ -178,8 +178,8 @@ fn lost_networks(health: &Health, state: &ClusterState, now: BootTime) -> Vec<v1
     health.lease.readings.paths.lost(now, shared).into_iter().map(missed).collect()
 }
 
-/// The electors that would have to grant a lease.
-fn ungranted(health: &Health) -> String {
+/// Describes why this node has no lease, usually by naming the electors that would have to grant it.
+fn no_lease_cause(health: &Health) -> String {
     let snapshot = health.cluster.snapshot();
     let (state, electors) = (&snapshot.state, &snapshot.state.electors);
     let current = state.names(&electors.current).join(", ");
@@ -212,20 +212,20 @@ mod tests {
 
     #[test]
     fn a_node_says_how_many_of_the_others_it_needs() {
-        let said = |names: &[&str], count| needed(names.iter().map(|n| (*n).to_owned()).collect(), count);
-        assert_eq!(said(&["node2"], 1), "node2, and needs it");
-        assert_eq!(said(&["node2", "node3"], 1), "node2 or node3, and needs one of them");
-        assert_eq!(said(&["node2", "node3"], 2), "node2 and node3, and needs them");
-        assert_eq!(said(&["node2", "node3", "node4"], 2), "node2, node3, node4, and needs 2 of them");
+        let text = |names: &[&str], count| needed(names.iter().map(|n| (*n).to_owned()).collect(), count);
+        assert_eq!(text(&["node2"], 1), "node2, and needs it");
+        assert_eq!(text(&["node2", "node3"], 1), "node2 or node3, and needs one of them");
+        assert_eq!(text(&["node2", "node3"], 2), "node2 and node3, and needs them");
+        assert_eq!(text(&["node2", "node3", "node4"], 2), "node2, node3, node4, and needs 2 of them");
     }
 
     #[test]
-    fn a_condition_is_as_old_as_its_first_sight() {
+    fn age_counts_from_the_first_observation() {
         let history = ConditionHistory::default();
         let at = |ms: u64| BootTime(ms * 1_000_000);
-        assert_eq!(ages(&history.date(vec![found("a", 0)], at(1_000))), [0]);
-        assert_eq!(ages(&history.date(vec![found("a", 0), found("b", 70)], at(1_500))), [500, 70]);
-        assert_eq!(ages(&history.date(vec![found("b", 0)], at(1_600))), [100], "known better before");
-        assert_eq!(ages(&history.date(vec![found("a", 0)], at(2_000))), [0], "it was green in between");
+        assert_eq!(ages(&history.set_ages(vec![found("a", 0)], at(1_000))), [0]);
+        assert_eq!(ages(&history.set_ages(vec![found("a", 0), found("b", 70)], at(1_500))), [500, 70]);
+        assert_eq!(ages(&history.set_ages(vec![found("b", 0)], at(1_600))), [100], "known better before");
+        assert_eq!(ages(&history.set_ages(vec![found("a", 0)], at(2_000))), [0], "it was green in between");
     }
 }

@@ -14,39 +14,39 @@ use futures::future::join_all;
 
 use super::Health;
 
-/// Events of a node of which incidents are told: some hours of a farm that is changed, months of one that is not.
-const TELLING: u64 = 1000;
+/// Events per node that `why` searches: hours of history if the cluster changes often, months if it does not.
+const INCIDENT_EVENTS_MAX: u64 = 1000;
 
-/// What nodes have told.
-pub struct Gathered {
-    /// In order, each once, and when it was by the clocks put right.
+/// The merged journals of several nodes.
+pub struct MergedEvents {
+    /// The events in order and without duplicates, with times corrected for clock offsets.
     events: Vec<(UnixTime, v1::Event)>,
-    /// By how many ms the clock of the node that gathers is ahead.
+    /// How far the clock of this node is ahead, in ms.
     ahead: i64,
-    /// Who did not answer.
+    /// The nodes that did not respond.
     silent: Vec<NodeId>,
 }
 
-impl Gathered {
-    /// What has to do with `module`: is about it, or comes of what is; all without a name.
-    pub fn of(self, module: &str) -> Vec<v1::Event> {
+impl MergedEvents {
+    /// The events about `module` and the events that they caused; all events if `module` is empty.
+    pub fn for_module(self, module: &str) -> Vec<v1::Event> {
         let mut ids: BTreeSet<String> = BTreeSet::new();
         let events = self.events.into_iter().map(|(_, event)| event);
-        let of_it = |event: &v1::Event| {
-            let is = module.is_empty() || event.resource == module || ids.contains(&event.cause);
-            if is {
-                // An entry's first event stands for it.
+        let is_related = |event: &v1::Event| {
+            let related = module.is_empty() || event.resource == module || ids.contains(&event.cause);
+            if related {
+                // A cause refers to a log entry by the id of its first event.
                 let first = (event.index > 0).then(|| format!("log-{}.0", event.index));
                 ids.extend(first.into_iter().chain([event.id.clone()]));
             }
-            is
+            related
         };
-        events.filter(of_it).collect()
+        events.filter(is_related).collect()
     }
 }
 
-/// The last events of these nodes.
-pub async fn gathered(health: &Health, nodes: &[NodeId], last: u64) -> Gathered {
+/// Fetches and merges the `last` events of each node.
+pub async fn merge_journals(health: &Health, nodes: &[NodeId], last: u64) -> MergedEvents {
     let asked = nodes.iter().map(|node| async { (*node, health.peers.tail(*node, last).await) });
     let (mut events, mut silent) = (Vec::new(), Vec::new());
     for (node, answer) in join_all(asked).await {
@@ -63,32 +63,32 @@ pub async fn gathered(health: &Health, nodes: &[NodeId], last: u64) -> Gathered 
         (*at, v1::Event { clock_ahead_ms, ..events[*i].clone() })
     };
     let ordered = chronicle.order.iter().map(event).collect();
-    Gathered { events: ordered, ahead: ahead(health.cluster.me()), silent }
+    MergedEvents { events: ordered, ahead: ahead(health.cluster.me()), silent }
 }
 
-/// An event of the log has its place in the id.
+/// Extracts the ordering key. An event from the log has the id `log-INDEX.POSITION`.
 fn noted(event: &v1::Event) -> Noted {
     let place = event.id.strip_prefix("log-").and_then(|id| id.split_once('.'));
     let log = place.and_then(|(index, place)| Some((index.parse().ok()?, place.parse().ok()?)));
     Noted { node: NodeId(event.node), at: UnixTime(event.time_unix_ms), log, late: event.late }
 }
 
-/// Tells an incident.
+/// Explains an incident.
 pub(crate) async fn why(health: &Health, request: v1::WhyRequest) -> v1::WhyResponse {
     let snapshot = health.cluster.snapshot();
     let state = &snapshot.state;
     let nodes: Vec<NodeId> = state.nodes.keys().copied().collect();
-    let Gathered { events, ahead, silent } = gathered(health, &nodes, TELLING).await;
+    let MergedEvents { events, ahead, silent } = merge_journals(health, &nodes, INCIDENT_EVENTS_MAX).await;
     let name = |id: u64| state.name_of(NodeId(id));
     let told: Vec<Told> = events.iter().map(|(at, event)| told(*at, event, name(event.node))).collect();
     let now = UnixTime(now_ms().saturating_add_signed(-ahead));
     let conditions = health.status().await.conditions.into_iter();
     let open: Vec<Open> = conditions.map(|c| open(state, &health.name, now, c)).collect();
     let silent: Vec<String> = silent.iter().map(|id| name(id.0)).collect();
-    let about = meant(state, &request.about);
+    let about = aliases(state, &request.about);
     let at = (request.at_ms > 0).then_some(UnixTime(request.at_ms));
     let known = Known { told: &told, open: &open, silent: &silent, now };
-    let is_known = |name: &String| known.names(name) || is_member(state, name);
+    let is_known = |name: &String| known.names(name) || is_node_or_module(state, name);
     let unknown = !about.is_empty() && !about.iter().any(is_known);
     let Some(story) = story(&known, &Question { about, at }) else {
         return v1::WhyResponse { silent, unknown, ..v1::WhyResponse::default() };
@@ -98,7 +98,7 @@ pub(crate) async fn why(health: &Health, request: v1::WhyRequest) -> v1::WhyResp
     v1::WhyResponse { lines: story.lines, next: story.next, events, silent, unknown: false }
 }
 
-/// The filter is that of the node that tells.
+/// Converts an event for [`story`]. The resource `filter` becomes the name of the reporting node.
 fn told(at: UnixTime, event: &v1::Event, node: String) -> Told {
     Told {
         at,
@@ -112,7 +112,7 @@ fn told(at: UnixTime, event: &v1::Event, node: String) -> Told {
     }
 }
 
-/// The filter is that of the node that answers, `me`.
+/// Converts a condition for [`story`]. The resource `filter` becomes the name of this node, `me`.
 fn open(state: &ClusterState, me: &str, now: UnixTime, c: v1::Condition) -> Open {
     let is_node = |name: &&str| state.nodes.values().any(|node| node.name == *name);
     let words = c.cause.split(|c: char| !(c.is_ascii_alphanumeric() || c == '-'));
@@ -128,13 +128,13 @@ fn open(state: &ClusterState, me: &str, now: UnixTime, c: v1::Condition) -> Open
     }
 }
 
-/// Whether a node or a module is called so.
-fn is_member(state: &ClusterState, name: &str) -> bool {
+/// Whether a node or a module has this name.
+fn is_node_or_module(state: &ClusterState, name: &str) -> bool {
     state.nodes.values().any(|node| node.name == name) || state.modules.keys().any(|module| module.0 == name)
 }
 
-/// All names of what is meant by `about`: a module goes by its virtual IPs and services too, a node by its addresses.
-fn meant(state: &ClusterState, about: &str) -> BTreeSet<String> {
+/// All names for `about`: a module is also known by its virtual IPs and services, and a node by its addresses.
+fn aliases(state: &ClusterState, about: &str) -> BTreeSet<String> {
     if about.is_empty() {
         return BTreeSet::new();
     }

@@ -1,4 +1,4 @@
-//! What would turn the next failure into an outage, while clients are still served.
+//! Early warnings: clients are still served, but the next failure could cause an outage.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,39 +9,38 @@ use farm_core::time::{BootTime, Span};
 use farm_proto::v1;
 use farm_wire::condition;
 
-/// A fault that ended is remembered for so long.
-const REMEMBERED: Span = Span::seconds(600);
-/// One that came and went so often meanwhile will come again.
-const OFTEN: usize = 3;
-/// Of one fault no more ends are remembered.
+/// How long the end of a fault is remembered.
+const FLAP_WINDOW: Span = Span::seconds(600);
+/// A fault that ended this many times within the window is likely to return.
+const FLAP_THRESHOLD: usize = 3;
+/// Maximum number of end times kept per fault.
 const ENDS_MAX: usize = 100;
 
-/// Members that follow the log and do not vote, though they should: without their vote the loss of another one may leave no
-/// majority.
+/// Learners that should be voters. Without their votes, the next failure may cause quorum loss.
 pub(super) fn not_voting(
     state: &ClusterState,
     voters: &BTreeSet<NodeId>,
     is_silent: impl Fn(NodeId) -> bool,
 ) -> Vec<v1::Condition> {
     let wanted = state.fit_to_vote(&is_silent);
-    // Of two servers with a tie-break that would not decide one votes alone: that is told as such.
+    // If the tie-break of two servers could not decide, only one of them votes. A separate condition reports that.
     let alone = wanted.len() == 2 && state.tie_break.is_some();
     let missing = wanted.into_iter().take(VOTERS_MAX).filter(|id| !voters.contains(id) && !alone);
-    let said = |id| {
+    let to_condition = |id| {
         let name = state.name_of(id);
         let cause = format!("{name} does not vote yet: until it does, the next failure may stop the service");
         condition("node_learner", &name, cause, "farmctl node list")
     };
-    missing.map(said).collect()
+    missing.map(to_condition).collect()
 }
 
-/// Faults that ended, by code and resource, each with when.
+/// The times at which faults ended, by code and resource.
 #[derive(Debug, Default)]
-pub(super) struct Past(BTreeMap<(String, String), VecDeque<BootTime>>);
+pub(super) struct FlapHistory(BTreeMap<(String, String), VecDeque<BootTime>>);
 
-impl Past {
-    /// A fault is over.
-    pub(super) fn over(&mut self, code: &str, resource: &str, now: BootTime) {
+impl FlapHistory {
+    /// Records that a fault has ended.
+    pub(super) fn record_end(&mut self, code: &str, resource: &str, now: BootTime) {
         let times = self.0.entry((code.to_owned(), resource.to_owned())).or_default();
         times.push_back(now);
         if times.len() > ENDS_MAX {
@@ -52,24 +51,24 @@ impl Past {
     /// Problems that came and went repeatedly.
     pub(super) fn unsteady(&mut self, now: BootTime) -> Vec<v1::Condition> {
         for times in self.0.values_mut() {
-            times.retain(|at| now.since(*at) < REMEMBERED);
+            times.retain(|at| now.since(*at) < FLAP_WINDOW);
         }
         self.0.retain(|_, times| !times.is_empty());
-        let often = self.0.iter().filter(|(_, times)| times.len() >= OFTEN);
-        let said = |((code, resource), times): (&(String, String), &VecDeque<BootTime>)| {
+        let often = self.0.iter().filter(|(_, times)| times.len() >= FLAP_THRESHOLD);
+        let to_condition = |((code, resource), times): (&(String, String), &VecDeque<BootTime>)| {
             let last = times.back().map_or(0, |at| now.since(*at).as_millis() / 1000);
             let cause = format!(
                 "{resource} had the same problem ({code}) {} times in ten minutes, the last one {last} s ago",
                 times.len()
             );
-            // The others are no names that anything is asked by.
+            // `farmctl why` does not accept these three resources as names.
             let next = match resource.as_str() {
                 "filter" | "cluster" | "electors" => "farmctl events".to_owned(),
                 name => format!("farmctl why {name}"),
             };
             condition("unsteady", resource, cause, &next)
         };
-        often.map(said).collect()
+        often.map(to_condition).collect()
     }
 }
 
@@ -78,24 +77,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_and_goes_is_told_until_it_has_been_quiet_for_ten_minutes() {
+    fn flapping_is_reported_within_a_ten_minute_window() {
         let at = |seconds: u64| BootTime(0) + Span::seconds(seconds);
-        let mut past = Past::default();
+        let mut flaps = FlapHistory::default();
         for second in [100, 110] {
-            past.over("node_silent", "node2", at(second));
-            past.over("node_silent", "node3", at(second));
+            flaps.record_end("node_silent", "node2", at(second));
+            flaps.record_end("node_silent", "node3", at(second));
         }
-        assert_eq!(past.unsteady(at(111)), []);
-        past.over("node_silent", "node2", at(120));
-        let told = past.unsteady(at(130));
-        let [only] = &told[..] else { panic!("{told:?}") };
+        assert_eq!(flaps.unsteady(at(111)), []);
+        flaps.record_end("node_silent", "node2", at(120));
+        let found = flaps.unsteady(at(130));
+        let [only] = &found[..] else { panic!("{found:?}") };
         assert_eq!((only.code.as_str(), only.resource.as_str()), ("unsteady", "node2"));
         assert!(only.cause.ends_with("3 times in ten minutes, the last one 10 s ago") && only.passing);
-        assert_eq!(past.unsteady(at(699)).len(), 1);
-        assert_eq!(past.unsteady(at(701)), []);
+        assert_eq!(flaps.unsteady(at(699)).len(), 1);
+        assert_eq!(flaps.unsteady(at(701)), []);
         for _ in 0..3 {
-            past.over("filter_lost", "filter", at(800));
+            flaps.record_end("filter_lost", "filter", at(800));
         }
-        assert_eq!(past.unsteady(at(801))[0].next, "farmctl events");
+        assert_eq!(flaps.unsteady(at(801))[0].next, "farmctl events");
     }
 }

@@ -1,4 +1,4 @@
-//! What the log made happen, in the journal of this node.
+//! Copies the events of applied log entries into the journal of this node.
 
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ async fn follow(
 ) {
     loop {
         match events.recv().await {
-            Ok(happened) => {
-                // Not held while the journal works: whoever publishes the state waits for its readers.
+            Ok(log_event) => {
+                // Release the borrow before writing to the journal, because it blocks the publisher of the state.
                 let epoch = state.borrow().state.epoch.0;
-                journal.put(record(me, &happened, epoch));
+                journal.put(record(me, &log_event, epoch));
             }
             Err(tokio::sync::broadcast::error::RecvError::Lagged(missed)) => {
                 tracing::warn!(missed, "events lost for the journal");
@@ -34,16 +34,16 @@ async fn follow(
     }
 }
 
-fn record(me: NodeId, happened: &farm_consensus::LogEvent, epoch: u64) -> Record {
-    let farm_consensus::LogEvent { entry, event, at_ms, late, .. } = happened;
+fn record(me: NodeId, log_event: &farm_consensus::LogEvent, epoch: u64) -> Record {
+    let farm_consensus::LogEvent { entry, event, at_ms, late, .. } = log_event;
     Record {
-        id: format!("log-{}.{}", entry.index, happened.position),
+        id: format!("log-{}.{}", entry.index, log_event.position),
         time_unix_ms: *at_ms,
         node: me.0,
         kind: event.kind.code().into(),
         resource: event.kind.resource(),
         text: event.kind.text(),
-        // An entry's first event stands for it.
+        // A cause refers to a log entry by the id of its first event.
         cause: event.cause.map(|e| format!("log-{}.0", e.index)).unwrap_or_default(),
         index: entry.index,
         epoch,

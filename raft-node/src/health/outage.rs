@@ -1,4 +1,4 @@
-//! Notes when this node loses its lease and when nobody serves a module: `why` tells from it how long clients felt it.
+//! Records when this node loses its lease and when a module is not served. `why` derives the length of an outage from this.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use farm_lease::LeaseHandle;
 use farm_telemetry::journal::{Journal, KEPT, Record, now_ms};
 use farm_traffic::HostView;
 
-/// Pace of the looks: how exact the length of an outage is.
-const LOOK: Duration = Duration::from_millis(100);
+/// Determines the precision of an outage's length.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The lease that this node has lost.
+/// When this node lost its lease.
 #[derive(Clone)]
-struct Loss {
-    /// The event that tells of it.
+struct LeaseLoss {
+    /// The id of the event that recorded the loss.
     event: String,
     at: BootTime,
     /// The same instant. Modules that are not served because of it are noted with exactly this time.
@@ -44,49 +44,49 @@ pub struct Outages {
 }
 
 impl Outages {
-    /// Looks again and again.
+    /// Polls the lease and the modules until it is cancelled.
     pub async fn run(self) {
-        // The events that tell that a module is not served, and that the lease is lost.
-        let (lost, mut noted) = left_open(&self.journal, self.cluster.me());
+        // The ids of the events that recorded the loss of the lease, and each unserved module.
+        let (lost, mut noted) = unfinished_outages(&self.journal, self.cluster.me());
         let mut leases = LeaseWatch::new(lost.is_some());
         let mut services = ServiceWatch::new(noted.keys().cloned().collect());
-        let mut loss = lost.map(|event| Loss { event, at: farm_lease::now(), time_unix_ms: now_ms() });
+        let mut loss = lost.map(|event| LeaseLoss { event, at: farm_lease::now(), time_unix_ms: now_ms() });
         loop {
             let snapshot = self.cluster.snapshot();
-            let look = self.look_at_lease(&snapshot.state);
+            let look = self.sample_lease(&snapshot.state);
             let (now, leased) = (look.now, look.deadline > look.now);
             for (at, change) in leases.look(look) {
                 let cause = loss.take().map(|loss| loss.event).unwrap_or_default();
                 let time_unix_ms = now_ms().saturating_sub(farm_lease::now().since(at).as_millis());
-                let event = self.note_change(time_unix_ms, &change, leased, &cause);
+                let event = self.record_change(time_unix_ms, &change, leased, &cause);
                 let is_lost = !matches!(change, Change::LeaseRegained { .. });
-                loss = is_lost.then_some(Loss { event, at, time_unix_ms });
+                loss = is_lost.then_some(LeaseLoss { event, at, time_unix_ms });
             }
-            let here = || Loss { event: String::new(), at: now, time_unix_ms: now_ms() };
+            let here = || LeaseLoss { event: String::new(), at: now, time_unix_ms: now_ms() };
             let since = loss.clone().unwrap_or_else(here);
-            // Without a lease it cannot know whether somebody else tells.
-            let speaks = !leased || self.cluster.leads();
+            // Normally the leader records this. A node without a lease cannot know whether another node does.
+            let should_record = !leased || self.cluster.leads();
             let serves = |node| self.may_accept(&snapshot.state, node);
             for change in services.look(&snapshot.state, (now, since.at), serves) {
                 match &change {
                     Change::ServiceResumed { module, .. } => {
                         let stopped = noted.remove(module);
-                        if speaks || stopped.is_some() {
-                            self.note_change(now_ms(), &change, leased, &stopped.unwrap_or_default());
+                        if should_record || stopped.is_some() {
+                            self.record_change(now_ms(), &change, leased, &stopped.unwrap_or_default());
                         }
                     }
-                    Change::ServiceStopped { module } if speaks => {
-                        let event = self.note_change(since.time_unix_ms, &change, leased, &since.event);
+                    Change::ServiceStopped { module } if should_record => {
+                        let event = self.record_change(since.time_unix_ms, &change, leased, &since.event);
                         noted.insert(module.clone(), event);
                     }
                     _ => {}
                 }
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn look_at_lease(&self, state: &ClusterState) -> Look {
+    fn sample_lease(&self, state: &ClusterState) -> Look {
         let now = farm_lease::now();
         let silence = Timing::of(state.profile).silence();
         let heard = |node| {
@@ -110,7 +110,7 @@ impl Outages {
         self.cluster.absence_in(state, node).is_none()
     }
 
-    fn note_change(&self, time_unix_ms: u64, change: &Change, leased: bool, cause: &str) -> String {
+    fn record_change(&self, time_unix_ms: u64, change: &Change, leased: bool, cause: &str) -> String {
         let (resource, also) = match change {
             Change::QuorumLost { missing } => (self.name.clone(), missing.clone()),
             Change::LeaseLost { .. } | Change::LeaseRegained { .. } => (self.name.clone(), Vec::new()),
@@ -132,9 +132,8 @@ impl Outages {
     }
 }
 
-/// The events by which an earlier run of the daemon has noted that something is lost, and never that it is there again: of its
-/// lease, and of modules.
-fn left_open(journal: &Journal, me: NodeId) -> (Option<String>, BTreeMap<ModuleName, String>) {
+/// The event ids of the outages that an earlier run of the daemon recorded without an end: for the lease, and per module.
+fn unfinished_outages(journal: &Journal, me: NodeId) -> (Option<String>, BTreeMap<ModuleName, String>) {
     let (mut lost, mut stopped) = (None, BTreeMap::new());
     for record in journal.tail(KEPT).0.into_iter().filter(|record| record.node == me.0) {
         match record.kind.as_str() {

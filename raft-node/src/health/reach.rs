@@ -1,4 +1,4 @@
-//! Servers that clients do not reach, by what all of them have found out.
+//! Conditions for servers that clients cannot reach, based on the probes of all servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,22 +9,23 @@ use farm_core::state::ClusterState;
 use farm_proto::v1;
 use farm_wire::Wire;
 
-use super::status::{Looks, condition};
+use super::status::{NodeReports, condition};
 
 /// Whether clients reach each server that takes part and answers.
 pub(crate) type Reached = BTreeMap<NodeId, Reachability>;
 
-/// The same, by what the servers say.
-pub(crate) fn judged(state: &ClusterState, looks: &Looks) -> Reached {
-    let of =
-        |(id, look): (&NodeId, &v1::LookResponse)| Some((*id, Reach::from_wire(look.reach.clone()?).ok()?));
-    let said: BTreeMap<NodeId, Reach> = looks.iter().filter_map(of).collect();
-    let takes_part = |n: &&Node| n.role == Role::Server && state.takes_part(n) && looks.contains_key(&n.id);
-    state.nodes.values().filter(takes_part).map(|n| (n.id, judge(n.id, &said))).collect()
+/// Evaluates the probe results in the nodes' reports.
+pub(crate) fn judged(state: &ClusterState, reports: &NodeReports) -> Reached {
+    let of = |(id, report): (&NodeId, &v1::LookResponse)| {
+        Some((*id, Reach::from_wire(report.reach.clone()?).ok()?))
+    };
+    let probes: BTreeMap<NodeId, Reach> = reports.iter().filter_map(of).collect();
+    let takes_part = |n: &&Node| n.role == Role::Server && state.takes_part(n) && reports.contains_key(&n.id);
+    state.nodes.values().filter(takes_part).map(|n| (n.id, judge(n.id, &probes))).collect()
 }
 
-/// As the wire has it.
-pub(super) fn shown(reach: Option<&Reachability>) -> v1::Reachability {
+/// Converts a result to protobuf.
+pub(super) fn to_wire(reach: Option<&Reachability>) -> v1::Reachability {
     match reach {
         None | Some(Reachability::Unknown) => v1::Reachability::Unspecified,
         Some(Reachability::Reached) => v1::Reachability::Reached,
@@ -33,20 +34,24 @@ pub(super) fn shown(reach: Option<&Reachability>) -> v1::Reachability {
     }
 }
 
-/// What is to be said of them.
-pub(super) fn conditions(state: &ClusterState, looks: &Looks, judged: &Reached) -> Vec<v1::Condition> {
+/// The conditions of the servers that are unreachable, or have never been reached.
+pub(super) fn conditions(
+    state: &ClusterState,
+    reports: &NodeReports,
+    judged: &Reached,
+) -> Vec<v1::Condition> {
     let of = |wanted| judged.iter().filter(move |(_, found)| **found == wanted).map(|(id, _)| *id);
     let lost: BTreeSet<NodeId> = of(Reachability::Unreached).collect();
-    let unproven = of(Reachability::Unproven).map(|id| never_reached(state, looks, id));
+    let unproven = of(Reachability::Unproven).map(|id| never_reached(state, reports, id));
     if lost.len() > 1 && lost.len() == judged.len() {
-        return vec![nobody(looks, &lost)];
+        return vec![network_down(reports, &lost)];
     }
-    lost.iter().map(|id| unreached(state, looks, *id)).chain(unproven).collect()
+    lost.iter().map(|id| unreached(state, reports, *id)).chain(unproven).collect()
 }
 
-fn unreached(state: &ClusterState, looks: &Looks, id: NodeId) -> v1::Condition {
-    let (name, missed) = (state.name_of(id), Missed::of(looks, &[id].into()));
-    let why = match looks.get(&id).map(|look| look.service_down.as_str()) {
+fn unreached(state: &ClusterState, reports: &NodeReports, id: NodeId) -> v1::Condition {
+    let (name, missed) = (state.name_of(id), FailedProbes::of(reports, &[id].into()));
+    let why = match reports.get(&id).map(|report| report.service_down.as_str()) {
         None | Some("") => format!("no other server reaches {name} on {}", missed.links),
         Some(down) => format!("{down} on {name}"),
     };
@@ -60,8 +65,8 @@ fn unreached(state: &ClusterState, looks: &Looks, id: NodeId) -> v1::Condition {
     condition("node_unreached", &name, missed.since, format!("{why}; {rest}"), doctor(&name))
 }
 
-fn never_reached(state: &ClusterState, looks: &Looks, id: NodeId) -> v1::Condition {
-    let (name, missed) = (state.name_of(id), Missed::of(looks, &[id].into()));
+fn never_reached(state: &ClusterState, reports: &NodeReports, id: NodeId) -> v1::Condition {
+    let (name, missed) = (state.name_of(id), FailedProbes::of(reports, &[id].into()));
     let cause = format!(
         "no other server has reached {name} on {} yet: clients may get no answer there, or it ignores pings",
         missed.links
@@ -69,9 +74,9 @@ fn never_reached(state: &ClusterState, looks: &Looks, id: NodeId) -> v1::Conditi
     condition("node_unproven", &name, missed.since, cause, doctor(&name))
 }
 
-/// The switch is dead, or what all have in common.
-fn nobody(looks: &Looks, lost: &BTreeSet<NodeId>) -> v1::Condition {
-    let missed = Missed::of(looks, lost);
+/// No server reaches another one: the switch or another shared component has failed.
+fn network_down(reports: &NodeReports, lost: &BTreeSet<NodeId>) -> v1::Condition {
+    let missed = FailedProbes::of(reports, lost);
     let cause = format!(
         "no server reaches another one on {}: clients may get no answer, and each server keeps its clients",
         missed.links
@@ -84,14 +89,14 @@ fn doctor(node: &str) -> String {
 }
 
 /// Where requests to some servers are not answered, and since when (Unix time in ms).
-struct Missed {
+struct FailedProbes {
     links: String,
     since: u64,
 }
 
-impl Missed {
-    fn of(looks: &Looks, nodes: &BTreeSet<NodeId>) -> Self {
-        let all = || looks.values().flat_map(|look| &look.unreached);
+impl FailedProbes {
+    fn of(reports: &NodeReports, nodes: &BTreeSet<NodeId>) -> Self {
+        let all = || reports.values().flat_map(|report| &report.unreached);
         let missed: Vec<&v1::Unreached> = all().filter(|u| nodes.contains(&NodeId(u.node))).collect();
         let place = |u: &v1::Unreached| match u.vip.as_str() {
             "" => u.link.clone(),

@@ -19,26 +19,28 @@ use futures::future::join_all;
 use super::reach::{self, Reached};
 use super::{Health, applications};
 
-/// What nodes say of themselves.
-pub(crate) type Looks = BTreeMap<NodeId, v1::LookResponse>;
+/// Each node's response to the peer call `Look`.
+pub(crate) type NodeReports = BTreeMap<NodeId, v1::LookResponse>;
 
-/// Asks all that may answer, at once.
-async fn looks(health: &Health, state: &ClusterState) -> Looks {
+/// Queries all nodes concurrently, except those that are known to be unreachable.
+async fn fetch_reports(health: &Health, state: &ClusterState) -> NodeReports {
     let silent = |id: &NodeId| matches!(health.cluster.absence(*id), Some(Absence::Silent(_)));
     let asked =
         state.nodes.keys().filter(|id| !silent(id)).map(|id| async { (*id, health.peers.look(*id).await) });
     join_all(asked).await.into_iter().filter_map(|(id, look)| Some((id, look?))).collect()
 }
 
-/// The state is one from before the nodes were asked: what it calls over, they show.
+/// Builds the status. The state is read before the nodes are queried, so their reports reflect every change that it shows as
+/// complete.
 pub(super) async fn of(health: &Health) -> v1::StatusResponse {
     let snapshot = health.cluster.snapshot();
     let state = &snapshot.state;
-    let looks = looks(health, state).await;
-    let reach = reach::judged(state, &looks);
-    let said = told(state, &looks, &reach).into_iter().chain(unanswered(health, state, &looks)).collect();
-    let mut conditions = with_reasons(health.conditions(), said);
-    applications::explain(&mut conditions, state, &looks);
+    let reports = fetch_reports(health, state).await;
+    let reach = reach::judged(state, &reports);
+    let from_nodes =
+        reported(state, &reports, &reach).into_iter().chain(unanswered(health, state, &reports)).collect();
+    let mut conditions = merge_conditions(health.conditions(), from_nodes);
+    applications::explain(&mut conditions, state, &reports);
     let role = health.cluster.role();
     let mut status = v1::StatusResponse {
         cluster: state.cluster.0.to_vec().into(),
@@ -54,9 +56,9 @@ pub(super) async fn of(health: &Health) -> v1::StatusResponse {
         nodes: state
             .nodes
             .keys()
-            .map(|id| node(health, state, (*id, looks.get(id)), reach.get(id)))
+            .map(|id| node(health, state, (*id, reports.get(id)), reach.get(id)))
             .collect(),
-        modules: state.modules.iter().map(|(name, m)| module(state, name, m, &looks)).collect(),
+        modules: state.modules.iter().map(|(name, m)| module(state, name, m, &reports)).collect(),
         electors: state.electors.all().iter().map(|n| n.0).collect(),
         voters: role.voters.iter().map(|n| n.0).collect(),
         conditions,
@@ -70,15 +72,15 @@ pub(super) async fn of(health: &Health) -> v1::StatusResponse {
 }
 
 /// Nodes that renewed their leases a moment ago, and answer no call: the log may not reach them either.
-fn unanswered(health: &Health, state: &ClusterState, looks: &Looks) -> Vec<v1::Condition> {
+fn unanswered(health: &Health, state: &ClusterState, reports: &NodeReports) -> Vec<v1::Condition> {
     let recently = Timing::of(state.profile).silence();
     let renews = |id: NodeId| {
         health.cluster.heard(id).is_some_and(|heard| farm_lease::now().since(heard.at) < recently)
     };
     let expected = |n: &&Node| n.membership == Membership::Member && state.restarting(n.id).is_none();
-    let others = state.nodes.values().filter(|n| n.id != health.cluster.me() && !looks.contains_key(&n.id));
+    let others = state.nodes.values().filter(|n| n.id != health.cluster.me() && !reports.contains_key(&n.id));
     let silent = others.filter(expected).filter(|n| renews(n.id));
-    let said = |node: &Node| {
+    let to_condition = |node: &Node| {
         let Node { name, peer_port, .. } = node;
         let cause = format!(
             "{name} renews its lease, but does not answer {} on TCP port {peer_port}: it may not receive the log, and the next failure may stop the service",
@@ -86,7 +88,7 @@ fn unanswered(health: &Health, state: &ClusterState, looks: &Looks) -> Vec<v1::C
         );
         farm_wire::condition("peer_port_closed", name, cause, "farmctl doctor")
     };
-    silent.map(said).collect()
+    silent.map(to_condition).collect()
 }
 
 fn node(
@@ -116,11 +118,16 @@ fn node(
         run: look.map(|l| l.run.clone()).unwrap_or_default(),
         restarting: state.restarting(id).is_some(),
         silent_routers: look.iter().flat_map(|l| &l.silent_routers).map(|r| r.router.clone()).collect(),
-        reachability: reach::shown(reach).into(),
+        reachability: reach::to_wire(reach).into(),
     }
 }
 
-fn module(state: &ClusterState, name: &ModuleName, module: &Module, looks: &Looks) -> v1::ModuleStatus {
+fn module(
+    state: &ClusterState,
+    name: &ModuleName,
+    module: &Module,
+    reports: &NodeReports,
+) -> v1::ModuleStatus {
     let open = module.assignment.iter().filter(|b| b.phase != Phase::Stable).count();
     let servers = state.nodes.values().filter(|n| n.role == Role::Server);
     let share = |id: NodeId| v1::Share {
@@ -129,41 +136,41 @@ fn module(state: &ClusterState, name: &ModuleName, module: &Module, looks: &Look
         weight: module.weights.get(&id).copied().unwrap_or(Weight::DEFAULT).0.into(),
     };
     let mut shown = farm_wire::module_to_wire(name, module);
-    // Groups of buckets are for machines of the cluster, not for clients.
+    // The bucket assignment is internal to the cluster; clients do not need it.
     shown.assignment = None;
     for revision in shown.definition.iter_mut().flat_map(|d| &mut d.revisions) {
         revision.content.clear();
     }
-    let lives = looks.values().flat_map(|look| &look.lives).filter(|life| life.module == name.0);
+    let lives = reports.values().flat_map(|look| &look.lives).filter(|life| life.module == name.0);
     v1::ModuleStatus {
         module: Some(shown),
         shares: servers.map(|n| share(n.id)).collect(),
         open_changes: count(open),
-        sockets_draining: sockets_draining(name, module, looks),
+        sockets_draining: sockets_draining(name, module, reports),
         lives: lives.cloned().collect(),
     }
 }
 
-/// What this node has `seen`, and what the nodes have `told` of themselves. That a node holds no lease is left out where that
-/// node has told why.
-fn with_reasons(seen: Vec<v1::Condition>, told: Vec<v1::Condition>) -> Vec<v1::Condition> {
+/// Merges the `local` conditions with those that the nodes `reported`. Drops `node_idle` if that node's `no_filter` explains
+/// it.
+fn merge_conditions(local: Vec<v1::Condition>, reported: Vec<v1::Condition>) -> Vec<v1::Condition> {
     let explains =
         |idle: &v1::Condition, c: &v1::Condition| c.code == "no_filter" && c.resource == idle.resource;
-    let explained = |c: &v1::Condition| c.code == "node_idle" && told.iter().any(|t| explains(c, t));
-    let rest: Vec<v1::Condition> = seen.into_iter().filter(|c| !explained(c)).collect();
-    rest.into_iter().chain(told).collect()
+    let explained = |c: &v1::Condition| c.code == "node_idle" && reported.iter().any(|t| explains(c, t));
+    let rest: Vec<v1::Condition> = local.into_iter().filter(|c| !explained(c)).collect();
+    rest.into_iter().chain(reported).collect()
 }
 
-/// What is not green by what nodes say of themselves.
-pub(crate) fn told(state: &ClusterState, looks: &Looks, reach: &Reached) -> Vec<v1::Condition> {
+/// The conditions that follow from the nodes' reports.
+pub(crate) fn reported(state: &ClusterState, reports: &NodeReports, reach: &Reached) -> Vec<v1::Condition> {
     let of = |(id, look): (&NodeId, &v1::LookResponse)| {
         let name = state.name_of(*id);
         let routers = look.silent_routers.iter().map(|router| silent(router, &name));
         let filter = look.no_filter.iter().map(|refused| unfiltered(refused, &name));
         filter.chain(routers).chain(disk(look.disk(), &name)).collect::<Vec<_>>()
     };
-    let hosts = looks.iter().flat_map(of).chain(reach::conditions(state, looks, reach));
-    applications::conditions(state, looks).into_iter().chain(hosts).collect()
+    let hosts = reports.iter().flat_map(of).chain(reach::conditions(state, reports, reach));
+    applications::conditions(state, reports).into_iter().chain(hosts).collect()
 }
 
 /// A router of the tie-break that does not answer `node`.
@@ -175,7 +182,7 @@ fn silent(router: &v1::SilentRouter, node: &str) -> v1::Condition {
     condition("router_silent", router, *since_ms, cause, format!("ping {router}"))
 }
 
-/// A disk that fills up, while there is time.
+/// Warns of a full disk before it stops the node.
 fn disk(pressure: v1::DiskPressure, node: &str) -> Option<v1::Condition> {
     use farm_wire::condition;
     let (low, full) = (
@@ -196,7 +203,7 @@ fn unfiltered(refused: &v1::NoFilter, node: &str) -> v1::Condition {
     condition("no_filter", node, *since_ms, no_filter(node, cause), next.clone())
 }
 
-/// `since_ms`: Unix time.
+/// Builds a condition that began at the Unix time `since_ms`, and converts that time to an age.
 pub(super) fn condition(
     code: &str,
     resource: &str,
@@ -208,11 +215,11 @@ pub(super) fn condition(
     v1::Condition { since_ms, ..farm_wire::condition(code, resource, cause, &next) }
 }
 
-/// Sockets of `name` on nodes that its buckets have not left yet; `None` when one of those did not tell.
-fn sockets_draining(name: &ModuleName, module: &Module, looks: &Looks) -> Option<u64> {
+/// Counts the module's sockets on draining nodes; `None` if one of those nodes did not respond.
+fn sockets_draining(name: &ModuleName, module: &Module, reports: &NodeReports) -> Option<u64> {
     let from: BTreeSet<NodeId> = module.assignment.iter().filter_map(|b| b.previous).collect();
     let on = |id: NodeId| {
-        let of = looks.get(&id)?.draining.iter().find(|m| m.module == name.0);
+        let of = reports.get(&id)?.draining.iter().find(|m| m.module == name.0);
         Some(of.map_or(0, |m| m.sockets))
     };
     from.into_iter().map(on).sum()

@@ -9,7 +9,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::registry::Unit;
 
-use super::sample::{Lease, Part, Raft, Sample, Seen};
+use super::sample::{Lease, MemberSample, ModuleSample, Raft, Sample};
 use super::table::{Family, Page};
 
 /// States of an application.
@@ -37,24 +37,24 @@ impl Collector for Sample {
         page.info(&Family("build", None, "The daemon that answers."), &labels)?;
         page.gauge(
             &Family("member", None, "1 if the node belongs to a cluster."),
-            truth(self.seen.is_some()),
+            flag(self.member.is_some()),
         )?;
-        self.seen.as_ref().map_or(Ok(()), |seen| seen.write(&mut page))
+        self.member.as_ref().map_or(Ok(()), |member| member.write(&mut page))
     }
 }
 
-impl Seen {
+impl MemberSample {
     fn write(&self, page: &mut Page) -> Result<(), Error> {
         self.filter(page)?;
         self.lease.write(page)?;
         self.epochs(page)?;
-        parts(&self.modules, page)?;
+        modules(&self.modules, page)?;
         self.applications(page)?;
         let help = "Time until an appended entry of the log is on the disk.";
         page.histogram(&Family("store_append", Some(Unit::Seconds), help), &self.flushes)?;
         self.raft.write(page)?;
         let family = Family("tie_break_contests", None, "How contests with the other voter ended.");
-        let rows = self.contests.iter().map(|(result, n)| ([("result", (*result).to_owned())], *n));
+        let rows = self.tie_breaks.iter().map(|(result, n)| ([("result", (*result).to_owned())], *n));
         page.counters(&family, rows)?;
         let family = Family("conditions", None, "Number of conditions that are not green, by code.");
         let level = |passing: bool| if passing { "yellow" } else { "red" }.to_owned();
@@ -69,9 +69,9 @@ impl Seen {
         let family = Family("packets", None, "Packets that the filter has received, by verdict and reason.");
         let labels = |c: &v1::Counter| [("verdict", c.verdict.clone()), ("reason", c.reason.clone())];
         page.counters(&family, self.packets.iter().map(|c| (labels(c), c.packets)))?;
-        page.gauge(&Family("filter_attached", None, "1 if a filter is attached."), truth(self.attached))?;
+        page.gauge(&Family("filter_attached", None, "1 if a filter is attached."), flag(self.attached))?;
         let help = "1 if filter and guard are in place, or not needed; 0: the node accepts no clients.";
-        page.gauge(&Family("filter_sound", None, help), truth(self.sound))
+        page.gauge(&Family("filter_sound", None, help), flag(self.sound))
     }
 
     fn epochs(&self, page: &mut Page) -> Result<(), Error> {
@@ -125,27 +125,27 @@ impl Lease {
     }
 }
 
-fn parts(parts: &[Part], page: &mut Page) -> Result<(), Error> {
-    let each = |value: fn(&Part) -> f64| {
-        parts.iter().map(move |part| ([("module", part.module.clone())], value(part)))
+fn modules(modules: &[ModuleSample], page: &mut Page) -> Result<(), Error> {
+    let each = |value: fn(&ModuleSample) -> f64| {
+        modules.iter().map(move |sample| ([("module", sample.module.clone())], value(sample)))
     };
     let help = "1 if this node accepts clients of the module: ready.txt answers 200.";
-    page.gauges(&Family("module_ready", None, help), each(|part| truth(part.ready)))?;
+    page.gauges(&Family("module_ready", None, help), each(|sample| flag(sample.ready)))?;
     let help = "Buckets of the module that this node owns, or will own after the open change.";
-    page.gauges(&Family("module_buckets", None, help), each(|part| count(part.owned)))?;
+    page.gauges(&Family("module_buckets", None, help), each(|sample| count(sample.owned)))?;
     let help = "Buckets that were moved to other nodes, with connections that may still be here.";
-    page.gauges(&Family("module_buckets_leaving", None, help), each(|part| count(part.leaving)))?;
+    page.gauges(&Family("module_buckets_leaving", None, help), each(|sample| count(sample.leaving)))?;
     let help = "Buckets of all nodes that are being moved.";
-    page.gauges(&Family("module_changes_open", None, help), each(|part| count(part.open)))?;
+    page.gauges(&Family("module_changes_open", None, help), each(|sample| count(sample.open)))?;
     let help = "Buckets without an owner, as far as this node knows: their clients are not served.";
-    page.gauges(&Family("module_buckets_unowned", None, help), each(|part| count(part.unowned)))?;
+    page.gauges(&Family("module_buckets_unowned", None, help), each(|sample| count(sample.unowned)))?;
     let help = "Connections that are draining from this node.";
-    page.gauges(&Family("module_connections_draining", None, help), each(|part| number(part.draining)))?;
+    page.gauges(&Family("module_connections_draining", None, help), each(|sample| number(sample.draining)))?;
     let spread = |value: fn(&Spread) -> u64| {
-        let row = move |part: &Part| {
-            Some(([("module", part.module.clone())], number(value(part.spread.as_ref()?))))
+        let row = move |sample: &ModuleSample| {
+            Some(([("module", sample.module.clone())], number(value(sample.spread.as_ref()?))))
         };
-        parts.iter().filter_map(row)
+        modules.iter().filter_map(row)
     };
     let help = "Connections in the buckets that this node owns.";
     page.gauges(&Family("module_connections", None, help), spread(|s| s.connections))?;
@@ -160,8 +160,8 @@ impl Raft {
         page.gauge(&Family("raft_applied_index", None, help), number(self.applied))?;
         let help = "Id of the leader, as far as this node knows; 0: none.";
         page.gauge(&Family("raft_leader_id", None, help), number(self.leader))?;
-        page.gauge(&Family("raft_is_leader", None, "1 if this node is the leader."), truth(self.leads))?;
-        page.gauge(&Family("raft_is_voter", None, "1 if this node is a voter."), truth(self.votes))
+        page.gauge(&Family("raft_is_leader", None, "1 if this node is the leader."), flag(self.leads))?;
+        page.gauge(&Family("raft_is_voter", None, "1 if this node is a voter."), flag(self.votes))
     }
 }
 
@@ -176,7 +176,7 @@ fn one_of<T: PartialEq + Copy>(
 ) -> impl Iterator<Item = Row<2>> + use<T> {
     let module = module.to_owned();
     words.iter().map(move |(value, word)| {
-        ([("module", module.clone()), (label, (*word).to_owned())], truth(*value == is))
+        ([("module", module.clone()), (label, (*word).to_owned())], flag(*value == is))
     })
 }
 
@@ -187,7 +187,7 @@ fn resources(life: &v1::ModuleLife) -> impl Iterator<Item = Row<3>> + '_ {
     })
 }
 
-fn truth(is: bool) -> f64 {
+fn flag(is: bool) -> f64 {
     f64::from(u8::from(is))
 }
 

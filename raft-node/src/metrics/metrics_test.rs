@@ -5,7 +5,7 @@ use farm_proto::v1;
 use farm_supervisor::RunLabels;
 use farm_telemetry::histogram::Histogram;
 use farm_traffic::Spread;
-use sample::{Lease, Part, Raft, Seen};
+use sample::{Lease, MemberSample, ModuleSample, Raft};
 
 use super::*;
 
@@ -34,7 +34,7 @@ fn full() -> Sample {
         resources: vec![resource],
         ..v1::ModuleLife::default()
     };
-    let part = Part {
+    let part = ModuleSample {
         module: "shop".into(),
         owned: 2048,
         leaving: 3,
@@ -44,7 +44,7 @@ fn full() -> Sample {
         spread: Some(Spread { connections: 70, fullest: 4 }),
         ready: true,
     };
-    let seen = Seen {
+    let member = MemberSample {
         packets: vec![counter],
         attached: true,
         sound: false,
@@ -55,10 +55,10 @@ fn full() -> Sample {
         runs: vec![(RunLabels { module: "shop".into(), script: "start_both", ok: false }, histogram(&[200]))],
         flushes: histogram(&[900]),
         raft: Raft { term: 6, applied: 40, leader: 2, leads: false, votes: true },
-        contests: BTreeMap::from([("lost", 1), ("won", 2)]),
+        tie_breaks: BTreeMap::from([("lost", 1), ("won", 2)]),
         conditions: BTreeMap::from([(("filter_lost".into(), false), 1)]),
     };
-    Sample { node: "node1".into(), seen: Some(seen) }
+    Sample { node: "node1".into(), member: Some(member) }
 }
 
 fn value(text: &str, line: &str) -> Option<f64> {
@@ -66,7 +66,7 @@ fn value(text: &str, line: &str) -> Option<f64> {
 }
 
 #[test]
-fn every_number_is_where_its_name_says() {
+fn every_metric_has_its_sampled_value() {
     let text = render(full());
     for (line, wanted) in [
         ("farm_build_info{version=\"0.2.0\",node=\"node1\"}", 1.0),
@@ -119,8 +119,8 @@ fn a_node_without_a_cluster_says_so_and_nothing_else() {
     assert!(!text.contains("farm_epoch"), "{text}");
 }
 
-/// Names by what `# WHAT NAME …` says.
-fn told<'t>(text: &'t str, what: &str) -> BTreeMap<&'t str, &'t str> {
+/// Maps NAME to TEXT for each line of the form `# WHAT NAME TEXT`.
+fn metadata<'t>(text: &'t str, what: &str) -> BTreeMap<&'t str, &'t str> {
     let line = |l: &'t str| l.strip_prefix("# ")?.strip_prefix(what)?.strip_prefix(' ')?.split_once(' ');
     text.lines().filter_map(line).collect()
 }
@@ -129,7 +129,7 @@ fn told<'t>(text: &'t str, what: &str) -> BTreeMap<&'t str, &'t str> {
 fn every_family_has_meaning_type_and_unit_and_every_sample_a_family() {
     let text = render(full());
     assert!(text.ends_with("# EOF\n"));
-    let (help, types, units) = (told(&text, "HELP"), told(&text, "TYPE"), told(&text, "UNIT"));
+    let (help, types, units) = (metadata(&text, "HELP"), metadata(&text, "TYPE"), metadata(&text, "UNIT"));
     assert!(help.len() > 20 && help.keys().eq(types.keys()), "{help:?}");
     assert!(help.values().all(|h| h.len() > 10 && h.ends_with('.')), "{help:?}");
     for name in help.keys() {
@@ -144,7 +144,7 @@ fn every_family_has_meaning_type_and_unit_and_every_sample_a_family() {
 }
 
 #[test]
-fn labels_are_what_a_configuration_or_the_code_can_name() {
+fn only_bounded_labels_are_used() {
     let bounded = BTreeSet::from([
         "code", "le", "level", "module", "node", "reason", "resource", "result", "script", "state", "status",
         "verdict", "version",

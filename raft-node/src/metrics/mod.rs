@@ -18,36 +18,36 @@ use sample::Sample;
 
 use crate::handles::Handles;
 
-/// The type of the text (OpenMetrics 1.0).
+/// The content type of the response.
 const TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// Maximum age of an answer, however many clients ask.
-const FRESH: Duration = Duration::from_secs(1);
+const CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// The last answer.
+/// Caches the last response.
 #[derive(Debug)]
 struct Metrics(Cached<str>);
 
 impl Default for Metrics {
     fn default() -> Self {
-        Self(Cached::new(FRESH))
+        Self(Cached::new(CACHE_TTL))
     }
 }
 
 impl Metrics {
-    /// The text, at most [`FRESH`] old.
+    /// The text, at most [`CACHE_TTL`] old.
     async fn text(&self, handles: Option<Arc<Handles>>) -> Arc<str> {
-        self.0.get(made(handles)).await
+        self.0.get(scrape(handles)).await
     }
 }
 
-async fn made(handles: Option<Arc<Handles>>) -> Arc<str> {
+async fn scrape(handles: Option<Arc<Handles>>) -> Arc<str> {
     let look = match &handles {
         Some(handles) => handles.peers.look(handles.cluster.me()).await,
         None => None,
     };
     // The filter's counters are read from the kernel, behind a lock that an attachment may hold.
-    let made = tokio::task::spawn_blocking(move || render(Sample::of(handles.as_deref().zip(look)))).await;
-    made.unwrap_or_default().into()
+    let text = tokio::task::spawn_blocking(move || render(Sample::of(handles.as_deref().zip(look)))).await;
+    text.unwrap_or_default().into()
 }
 
 fn render(sample: Sample) -> String {

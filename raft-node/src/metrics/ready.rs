@@ -7,7 +7,7 @@ use crate::handles::Handles;
 
 /// The reason why a node does not serve a module.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Idle {
+pub enum NotReady {
     /// The module does not exist.
     #[error("there is no such module")]
     Unknown,
@@ -16,7 +16,7 @@ pub enum Idle {
     NotOpen,
     /// The node is to get no clients, and the module has no filter that enforces this.
     #[error("this node is in maintenance, or its weight is 0")]
-    Unwilling,
+    Excluded,
     /// Weight 0, maintenance, or a node that has just joined.
     #[error("this node owns none of its clients")]
     NoShare,
@@ -46,8 +46,8 @@ struct Host {
 /// Whether this node accepts clients of the module now.
 ///
 /// # Errors
-/// [`Idle`], the first reason why it does not.
-pub fn serves(handles: &Handles, name: &ModuleName) -> Result<(), Idle> {
+/// [`NotReady`], the first reason why it does not.
+pub fn serves(handles: &Handles, name: &ModuleName) -> Result<(), NotReady> {
     let snapshot = handles.cluster.snapshot();
     let state = &snapshot.state;
     let host = Host {
@@ -60,20 +60,20 @@ pub fn serves(handles: &Handles, name: &ModuleName) -> Result<(), Idle> {
     judge(state.modules.get(name), handles.cluster.me(), host)
 }
 
-fn judge(module: Option<&Module>, me: NodeId, host: Host) -> Result<(), Idle> {
-    let module = module.ok_or(Idle::Unknown)?;
-    // No filter is needed for it: a node serves it if the application is up, even without a quorum to agree on that.
-    let alone = !module.has_clients();
+fn judge(module: Option<&Module>, me: NodeId, host: Host) -> Result<(), NotReady> {
+    let module = module.ok_or(NotReady::Unknown)?;
+    // A module without services needs no filter: it is ready if the application is up, even without a quorum.
+    let unfiltered = !module.has_clients();
     let agreed = module.readiness(me);
-    if host.open.filter(|_| alone).unwrap_or(agreed) != Readiness::Open {
-        return Err(Idle::NotOpen);
+    if host.open.filter(|_| unfiltered).unwrap_or(agreed) != Readiness::Open {
+        return Err(NotReady::NotOpen);
     }
-    if alone {
-        let willing = host.takes_part && module.weight(me).0 > 0;
-        return if willing { Ok(()) } else { Err(Idle::Unwilling) };
+    if unfiltered {
+        let eligible = host.takes_part && module.weight(me).0 > 0;
+        return if eligible { Ok(()) } else { Err(NotReady::Excluded) };
     }
     if host.refused {
-        return Err(Idle::NoFilter);
+        return Err(NotReady::NoFilter);
     }
     let accepts = |phase: Phase, current: bool, previous: bool| match phase {
         Phase::Stable | Phase::Activate => current,
@@ -83,11 +83,11 @@ fn judge(module: Option<&Module>, me: NodeId, host: Host) -> Result<(), Idle> {
     };
     let mine = |node: Option<NodeId>| node == Some(me);
     if !module.assignment.iter().any(|b| accepts(b.phase, mine(b.current), mine(b.previous))) {
-        return Err(Idle::NoShare);
+        return Err(NotReady::NoShare);
     }
     match host {
-        Host { sound: false, .. } => Err(Idle::NoFilter),
-        Host { leased: false, .. } => Err(Idle::NoLease),
+        Host { sound: false, .. } => Err(NotReady::NoFilter),
+        Host { leased: false, .. } => Err(NotReady::NoLease),
         Host { sound: true, leased: true, .. } => Ok(()),
     }
 }
@@ -105,7 +105,7 @@ mod tests {
     const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100));
     const ME: NodeId = NodeId(2);
     const OTHER: NodeId = NodeId(3);
-    const WELL: Host = Host { takes_part: true, open: None, refused: false, sound: true, leased: true };
+    const HEALTHY: Host = Host { takes_part: true, open: None, refused: false, sound: true, leased: true };
 
     fn module(current: NodeId, previous: Option<NodeId>, phase: Phase) -> Module {
         let bucket =
@@ -118,38 +118,38 @@ mod tests {
     }
 
     #[test]
-    fn who_accepts_new_clients_serves_and_nobody_else() {
-        let judged = |current, previous, phase| judge(Some(&module(current, previous, phase)), ME, WELL);
+    fn only_a_node_that_accepts_new_clients_is_ready() {
+        let judged = |current, previous, phase| judge(Some(&module(current, previous, phase)), ME, HEALTHY);
         assert_eq!(judged(ME, None, Phase::Stable), Ok(()));
         assert_eq!(judged(ME, Some(OTHER), Phase::Activate), Ok(()));
         assert_eq!(judged(OTHER, Some(ME), Phase::Prepare), Ok(()));
         for phase in [Phase::Prepare, Phase::Move, Phase::MoveClosed] {
-            assert_eq!(judged(ME, Some(OTHER), phase), Err(Idle::NoShare), "{phase:?}");
+            assert_eq!(judged(ME, Some(OTHER), phase), Err(NotReady::NoShare), "{phase:?}");
         }
         for phase in [Phase::Move, Phase::MoveClosed, Phase::Activate] {
-            assert_eq!(judged(OTHER, Some(ME), phase), Err(Idle::NoShare), "{phase:?}");
+            assert_eq!(judged(OTHER, Some(ME), phase), Err(NotReady::NoShare), "{phase:?}");
         }
-        assert_eq!(judge(None, ME, WELL), Err(Idle::Unknown));
+        assert_eq!(judge(None, ME, HEALTHY), Err(NotReady::Unknown));
     }
 
     #[test]
-    fn a_node_without_lease_or_filter_serves_nobody() {
+    fn a_node_without_lease_or_filter_is_not_ready() {
         let judged = |host| judge(Some(&module(ME, None, Phase::Stable)), ME, host);
-        assert_eq!(judged(Host { leased: false, ..WELL }), Err(Idle::NoLease));
-        assert_eq!(judged(Host { sound: false, ..WELL }), Err(Idle::NoFilter));
-        let refused = Host { refused: true, sound: false, ..WELL };
-        assert_eq!(judge(Some(&module(OTHER, None, Phase::Stable)), ME, refused), Err(Idle::NoFilter));
+        assert_eq!(judged(Host { leased: false, ..HEALTHY }), Err(NotReady::NoLease));
+        assert_eq!(judged(Host { sound: false, ..HEALTHY }), Err(NotReady::NoFilter));
+        let refused = Host { refused: true, sound: false, ..HEALTHY };
+        assert_eq!(judge(Some(&module(OTHER, None, Phase::Stable)), ME, refused), Err(NotReady::NoFilter));
     }
 
     #[test]
-    fn what_has_no_services_serves_where_it_is_open() {
+    fn a_module_without_services_is_ready_where_it_is_open() {
         let module = Module { services: BTreeMap::new(), ..module(OTHER, None, Phase::Stable) };
-        let judged = |open| judge(Some(&module), ME, Host { open, leased: false, sound: false, ..WELL });
+        let judged = |open| judge(Some(&module), ME, Host { open, leased: false, sound: false, ..HEALTHY });
         assert_eq!(judged(None), Ok(()));
         // Without a quorum, the cluster cannot record this.
-        assert_eq!(judged(Some(Readiness::Closed)), Err(Idle::NotOpen));
-        let maintained = Host { takes_part: false, ..WELL };
-        assert_eq!(judge(Some(&module), ME, maintained), Err(Idle::Unwilling));
+        assert_eq!(judged(Some(Readiness::Closed)), Err(NotReady::NotOpen));
+        let maintained = Host { takes_part: false, ..HEALTHY };
+        assert_eq!(judge(Some(&module), ME, maintained), Err(NotReady::Excluded));
     }
 
     #[test]
@@ -157,10 +157,10 @@ mod tests {
         let judged = |readiness| {
             let application = Some([(ME, readiness)].into());
             let definition = Some(Definition { revisions: Vec::new(), born: 1, application });
-            judge(Some(&Module { definition, ..module(ME, None, Phase::Stable) }), ME, WELL)
+            judge(Some(&Module { definition, ..module(ME, None, Phase::Stable) }), ME, HEALTHY)
         };
         assert_eq!(judged(Readiness::Open), Ok(()));
-        assert_eq!(judged(Readiness::Closing), Err(Idle::NotOpen));
-        assert_eq!(judged(Readiness::Closed), Err(Idle::NotOpen));
+        assert_eq!(judged(Readiness::Closing), Err(NotReady::NotOpen));
+        assert_eq!(judged(Readiness::Closed), Err(NotReady::NotOpen));
     }
 }

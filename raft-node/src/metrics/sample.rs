@@ -21,12 +21,12 @@ pub(super) struct Sample {
     /// Its name; empty before it is a member.
     pub node: String,
     /// The values of a member.
-    pub seen: Option<Seen>,
+    pub member: Option<MemberSample>,
 }
 
 /// The values of a member.
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct MemberSample {
     /// The filter's counters; none without a filter.
     pub packets: Vec<v1::Counter>,
     /// Whether a filter is attached.
@@ -38,7 +38,7 @@ pub(super) struct Seen {
     /// Epoch of the state, and of the filter.
     pub epochs: (u64, u64),
     /// All modules.
-    pub modules: Vec<Part>,
+    pub modules: Vec<ModuleSample>,
     /// Applications on this node.
     pub lives: Vec<v1::ModuleLife>,
     /// Runs of scripts on this node.
@@ -47,8 +47,8 @@ pub(super) struct Seen {
     pub flushes: Histogram,
     /// Raft.
     pub raft: Raft,
-    /// How contests with the other voter ended.
-    pub contests: BTreeMap<&'static str, u64>,
+    /// Number of tie-breaks, by result.
+    pub tie_breaks: BTreeMap<&'static str, u64>,
     /// Number of conditions that are not green, by code and whether they end automatically.
     pub conditions: BTreeMap<(String, bool), u64>,
 }
@@ -70,7 +70,7 @@ pub(super) struct Lease {
 
 /// This node's part of a module.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct ModuleSample {
     /// Its name.
     pub module: String,
     /// Buckets that it owns, or will own after the open change.
@@ -108,22 +108,22 @@ impl Sample {
     /// Reads everything.
     pub(super) fn of(handles: Option<(&Handles, v1::LookResponse)>) -> Self {
         let node = handles.as_ref().map(|(m, _)| m.name.clone()).unwrap_or_default();
-        Self { node, seen: handles.map(|(handles, look)| Seen::of(handles, &look)) }
+        Self { node, member: handles.map(|(handles, report)| MemberSample::of(handles, &report)) }
     }
 }
 
-impl Seen {
-    fn of(handles: &Handles, look: &v1::LookResponse) -> Self {
+impl MemberSample {
+    fn of(handles: &Handles, report: &v1::LookResponse) -> Self {
         let snapshot = handles.cluster.snapshot();
         let (state, role) = (&snapshot.state, handles.cluster.role());
         // Counters that cannot be read now are left out, as in `node counters`.
         let packets = farm_traffic::counters(&handles.host).ok().flatten().unwrap_or_default();
         let mut conditions = BTreeMap::new();
-        let looks = BTreeMap::from([(handles.cluster.me(), look.clone())]);
+        let reports = BTreeMap::from([(handles.cluster.me(), report.clone())]);
         // One node cannot know whether a check fails on every node.
-        let told = status::told(state, &looks, &reach::judged(state, &looks));
-        let told = told.into_iter().filter(|c| c.code != "not_healthy");
-        for condition in handles.health.conditions().into_iter().chain(told) {
+        let reported = status::reported(state, &reports, &reach::judged(state, &reports));
+        let reported = reported.into_iter().filter(|c| c.code != "not_healthy");
+        for condition in handles.health.conditions().into_iter().chain(reported) {
             *conditions.entry((condition.code, condition.passing)).or_default() += 1;
         }
         Self {
@@ -131,9 +131,13 @@ impl Seen {
             attached: handles.host.attached(),
             sound: handles.host.sound(),
             lease: Lease::of(handles),
-            epochs: (state.epoch.0, look.applied),
-            modules: state.modules.iter().map(|(name, m)| Part::of(handles, name, m, look)).collect(),
-            lives: look.lives.clone(),
+            epochs: (state.epoch.0, report.applied),
+            modules: state
+                .modules
+                .iter()
+                .map(|(name, m)| ModuleSample::of(handles, name, m, report))
+                .collect(),
+            lives: report.lives.clone(),
             runs: handles.modules.runs.read(),
             flushes: handles.flushes.read(),
             raft: Raft {
@@ -143,7 +147,7 @@ impl Seen {
                 leads: role.leader == Some(handles.cluster.me()),
                 votes: role.voters.contains(&handles.cluster.me()),
             },
-            contests: handles.tie_break.status.counts(),
+            tie_breaks: handles.tie_break.status.counts(),
             conditions,
         }
     }
@@ -163,10 +167,10 @@ impl Lease {
     }
 }
 
-impl Part {
-    fn of(handles: &Handles, name: &ModuleName, module: &Module, look: &v1::LookResponse) -> Self {
+impl ModuleSample {
+    fn of(handles: &Handles, name: &ModuleName, module: &Module, report: &v1::LookResponse) -> Self {
         let mine = |node: Option<NodeId>| node == Some(handles.cluster.me());
-        let draining = look.draining.iter().find(|sockets| sockets.module == name.0);
+        let draining = report.draining.iter().find(|sockets| sockets.module == name.0);
         Self {
             module: name.0.clone(),
             owned: module.assignment.iter().filter(|b| mine(b.current)).count(),

@@ -1,4 +1,4 @@
-//! What the cluster agreed on, kept in files: on demand, and by every member once a day.
+//! Backups of the agreed state: on demand, and on every member once a day. The file format is:
 //!
 //! ```text
 //! "farm backup 1\n"   CRC-32C of the rest, little endian   farm.v1.Backup
@@ -21,18 +21,18 @@ use prost::Message;
 
 use crate::config::Config;
 
-/// What every file begins with; another format has another number.
+/// The start of every file. The number is the version of the format.
 const MAGIC: &[u8] = b"farm backup 1\n";
-/// Length of the checksum behind it.
-const SUM: usize = 4;
-/// How every file's name ends.
+/// Length of the checksum that follows [`MAGIC`].
+const CHECKSUM_BYTES: usize = 4;
+/// The extension of backup files.
 const SUFFIX: &str = ".farm";
-/// Between two copies.
-const EVERY: Duration = Duration::from_secs(24 * 3600);
-/// Between two looks at what is there, and after a copy that failed.
-const LOOK_EVERY: Duration = Duration::from_secs(3600);
+/// Time between two automatic backups.
+const BACKUP_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// Maximum time between checks of the directory, and the retry delay after a failure.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// What is kept.
+/// The content of a backup file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
     /// When it was made, Unix time in ms.
@@ -45,22 +45,22 @@ pub struct Backup {
     pub state: ClusterState,
 }
 
-/// Why bytes are no backup.
+/// Why a file cannot be decoded as a backup.
 #[derive(Debug, thiserror::Error)]
-pub enum NoBackup {
-    /// Something else.
+pub enum InvalidBackup {
+    /// The file does not start with [`MAGIC`].
     #[error("this is not a backup of a farm, or it comes from a newer version")]
     Foreign,
-    /// Cut short, or changed since.
+    /// The file was truncated or modified.
     #[error("it is damaged: its checksum is wrong")]
     Damaged,
-    /// This build does not know all of it.
+    /// This version cannot decode the content.
     #[error("{0}")]
     Unknown(#[from] WireError),
 }
 
 impl Backup {
-    /// Of what was agreed on by now.
+    /// Creates a backup of `snapshot`.
     #[must_use]
     pub fn of(snapshot: &Snapshot) -> Self {
         Self {
@@ -71,7 +71,7 @@ impl Backup {
         }
     }
 
-    /// As a file.
+    /// Encodes the backup file.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let body = v1::Backup {
@@ -84,15 +84,15 @@ impl Backup {
         [MAGIC, &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
     }
 
-    /// From a file.
+    /// Decodes a backup file.
     ///
     /// # Errors
-    /// [`NoBackup`].
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, NoBackup> {
-        let rest = bytes.strip_prefix(MAGIC).ok_or(NoBackup::Foreign)?;
-        let (sum, body) = rest.split_first_chunk::<SUM>().ok_or(NoBackup::Damaged)?;
+    /// [`InvalidBackup`].
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, InvalidBackup> {
+        let rest = bytes.strip_prefix(MAGIC).ok_or(InvalidBackup::Foreign)?;
+        let (sum, body) = rest.split_first_chunk::<CHECKSUM_BYTES>().ok_or(InvalidBackup::Damaged)?;
         if crc32c::crc32c(body) != u32::from_le_bytes(*sum) {
-            return Err(NoBackup::Damaged);
+            return Err(InvalidBackup::Damaged);
         }
         let body = v1::Backup::decode(body).map_err(WireError::from)?;
         Ok(Self {
@@ -115,7 +115,7 @@ impl Backup {
         Self::from_bytes(&bytes).map_err(|e| refused(&e))
     }
 
-    /// When it was made, for people.
+    /// The creation time in RFC 3339 format.
     #[must_use]
     pub fn made(&self) -> String {
         let at = SystemTime::UNIX_EPOCH + Duration::from_millis(self.made_ms);
@@ -128,8 +128,8 @@ impl Backup {
     }
 }
 
-/// Whether `path` is named as [`Backup::file_name`] names those of `cluster`.
-fn is_copy(path: &Path, cluster: &str) -> bool {
+/// Whether `path` matches [`Backup::file_name`] for `cluster`.
+fn is_daily_backup(path: &Path, cluster: &str) -> bool {
     let name = path.file_name().and_then(|name| name.to_str());
     let made = name.and_then(|name| name.strip_prefix(cluster)?.strip_prefix('-')?.strip_suffix(SUFFIX));
     let stamp = "2026-01-31T060000Z".len();
@@ -138,17 +138,17 @@ fn is_copy(path: &Path, cluster: &str) -> bool {
     })
 }
 
-/// Copies on this machine, once a day.
+/// Writes a local backup once a day.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DailyBackups {
-    /// Where they are.
+    /// The directory of the backups.
     pub directory: PathBuf,
     /// How many are kept; 0: none is made.
     pub keep: usize,
 }
 
 impl DailyBackups {
-    /// As `config` says.
+    /// Takes the settings from `config`.
     #[must_use]
     pub fn of(config: &Config) -> Self {
         Self { directory: config.backups.clone(), keep: config.backups_kept }
@@ -161,33 +161,33 @@ impl DailyBackups {
         }
         let paths = fs::read_dir(&self.directory)?.filter_map(|entry| Some(entry.ok()?.path()));
         let mut files: Vec<(SystemTime, PathBuf)> = paths
-            .filter(|path| is_copy(path, cluster))
+            .filter(|path| is_daily_backup(path, cluster))
             .map(|path| Ok((fs::metadata(&path)?.modified()?, path)))
             .collect::<io::Result<_>>()?;
         files.sort();
         Ok(files.into_iter().map(|(_, path)| path).collect())
     }
 
-    /// How long until the next one at `now`. A copy from the future, of a clock that was wrong, says nothing.
+    /// Time until the next backup. One is due immediately if the newest is dated in the future, because the clock was wrong.
     fn due_in(&self, cluster: &str, now: SystemTime) -> io::Result<Duration> {
         let Some(newest) = self.all(cluster)?.pop() else { return Ok(Duration::ZERO) };
-        let age = now.duration_since(fs::metadata(newest)?.modified()?).unwrap_or(EVERY);
-        Ok(EVERY.saturating_sub(age))
+        let age = now.duration_since(fs::metadata(newest)?.modified()?).unwrap_or(BACKUP_INTERVAL);
+        Ok(BACKUP_INTERVAL.saturating_sub(age))
     }
 
-    /// Makes one, whole or not at all, and removes those that are too many.
-    fn put(&self, backup: &Backup) -> io::Result<PathBuf> {
+    /// Writes a backup atomically, and removes the oldest ones beyond `keep`.
+    fn write(&self, backup: &Backup) -> io::Result<PathBuf> {
         fs::create_dir_all(&self.directory)?;
         let path = self.directory.join(backup.file_name());
-        // Of one name: whatever a machine that lost its power left of the last one is written over.
+        // The temporary name is fixed, so a partial file left by a power failure is overwritten.
         file::replace_by(&self.directory.join("partial"), &path, &backup.to_bytes())?;
         let all = self.all(&backup.state.name)?;
         all[..all.len().saturating_sub(self.keep)].iter().try_for_each(fs::remove_file)?;
         Ok(path)
     }
 
-    /// Makes one if it is time, and says when to look again.
-    fn turn(&self, snapshot: &Snapshot, disk: &Gauge) -> io::Result<Duration> {
+    /// Writes a backup if one is due. Returns the time until the next check.
+    fn write_if_due(&self, snapshot: &Snapshot, disk: &Gauge) -> io::Result<Duration> {
         let rest = self.due_in(&snapshot.state.name, SystemTime::now())?;
         if rest.is_zero() {
             if !disk.has_room() {
@@ -195,10 +195,10 @@ impl DailyBackups {
                     "the disk is almost full: the remaining space is reserved for the log",
                 ));
             }
-            let path = self.put(&Backup::of(snapshot))?;
+            let path = self.write(&Backup::of(snapshot))?;
             tracing::info!(path = %path.display(), "backed up the state of the cluster");
         }
-        Ok(if rest.is_zero() { LOOK_EVERY } else { rest.min(LOOK_EVERY) })
+        Ok(if rest.is_zero() { CHECK_INTERVAL } else { rest.min(CHECK_INTERVAL) })
     }
 
     /// Writes a backup every day, until it is cancelled.
@@ -206,19 +206,19 @@ impl DailyBackups {
         if self.keep == 0 {
             return;
         }
-        // Before that there is nothing to keep.
+        // There is nothing to back up until this node has received the state.
         if cluster.states().wait_for(|s| s.state.nodes.contains_key(&cluster.me())).await.is_err() {
             return;
         }
         loop {
-            let (copies, snapshot, disk) = (self.clone(), cluster.snapshot(), disk.clone());
-            let turn = tokio::task::spawn_blocking(move || copies.turn(&snapshot, &disk)).await;
-            let rest = match turn.map_err(io::Error::other).flatten() {
+            let (backups, snapshot, disk) = (self.clone(), cluster.snapshot(), disk.clone());
+            let result = tokio::task::spawn_blocking(move || backups.write_if_due(&snapshot, &disk)).await;
+            let rest = match result.map_err(io::Error::other).flatten() {
                 Ok(rest) => rest,
                 Err(error) => {
                     let text = format!("no backup was written to {}: {error}", self.directory.display());
                     journal.note("backup_failed", text);
-                    LOOK_EVERY
+                    CHECK_INTERVAL
                 }
             };
             tokio::time::sleep(rest).await;
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_found_again_and_any_other_byte_is_noticed() {
+    fn round_trips_and_detects_corruption_and_truncation() {
         let kept = backup(1_795_500_000_000);
         let bytes = kept.to_bytes();
         assert_eq!(Backup::from_bytes(&bytes).unwrap(), kept);
@@ -249,27 +249,27 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_made_once_a_day_and_the_oldest_go() -> io::Result<()> {
+    fn backups_are_daily_and_the_oldest_are_removed() -> io::Result<()> {
         let directory = tempfile::tempdir()?;
-        let copies = DailyBackups { directory: directory.path().join("backups"), keep: 2 };
-        let due_in = |now| copies.due_in("farm", now);
+        let backups = DailyBackups { directory: directory.path().join("backups"), keep: 2 };
+        let due_in = |now| backups.due_in("farm", now);
         assert_eq!(due_in(SystemTime::now())?, Duration::ZERO, "there is none");
-        fs::create_dir(&copies.directory)?;
+        fs::create_dir(&backups.directory)?;
         let others =
             ["farm-backup-farm-2026-01-31T060000Z.farm", "farm-2-2026-01-31T060000Z.farm", "farm-.txt"];
-        others.iter().try_for_each(|name| fs::write(copies.directory.join(name), ""))?;
+        others.iter().try_for_each(|name| fs::write(backups.directory.join(name), ""))?;
         assert_eq!(due_in(SystemTime::now())?, Duration::ZERO, "these are somebody else's");
         let made =
-            (1..=3).map(|day| copies.put(&backup(day * 86_400_000))).collect::<io::Result<Vec<_>>>()?;
-        assert_eq!(copies.all("farm")?, made[1..]);
-        assert!(others.iter().all(|name| copies.directory.join(name).exists()));
+            (1..=3).map(|day| backups.write(&backup(day * 86_400_000))).collect::<io::Result<Vec<_>>>()?;
+        assert_eq!(backups.all("farm")?, made[1..]);
+        assert!(others.iter().all(|name| backups.directory.join(name).exists()));
         let newest = fs::metadata(&made[2])?.modified()?;
-        assert_eq!(due_in(newest)?, EVERY);
-        assert_eq!(due_in(newest + EVERY)?, Duration::ZERO);
-        assert_eq!(due_in(newest - EVERY)?, Duration::ZERO, "a clock that was wrong");
-        fs::create_dir(copies.directory.join("partial"))?;
-        assert!(copies.put(&backup(4 * 86_400_000)).is_err());
-        assert_eq!(copies.all("farm")?, made[1..], "one that fails costs none of the others");
+        assert_eq!(due_in(newest)?, BACKUP_INTERVAL);
+        assert_eq!(due_in(newest + BACKUP_INTERVAL)?, Duration::ZERO);
+        assert_eq!(due_in(newest - BACKUP_INTERVAL)?, Duration::ZERO, "a clock that was wrong");
+        fs::create_dir(backups.directory.join("partial"))?;
+        assert!(backups.write(&backup(4 * 86_400_000)).is_err());
+        assert_eq!(backups.all("farm")?, made[1..], "one that fails costs none of the others");
         let mode = std::os::unix::fs::PermissionsExt::mode(&fs::metadata(&made[2])?.permissions());
         assert_eq!(mode & 0o777, 0o600);
         Ok(())

@@ -24,10 +24,10 @@ use tokio::sync::watch;
 
 use crate::config::{self, Config, XdpMode};
 
-/// Verdicts about frames that carry a virtual IP and came to this node as they came to all others.
+/// The verdicts that count flooded frames: those for a virtual IP that every node receives.
 const FLOODED: [&str; 4] = ["accept_owner", "accept_socket", "not_owner", "no_owner"];
 
-/// What it needs of a member.
+/// Runs the checks on a member of a cluster.
 pub struct Doctor {
     me: NodeId,
     config: Config,
@@ -35,12 +35,12 @@ pub struct Doctor {
     state: watch::Receiver<Arc<Snapshot>>,
     host: Arc<HostView>,
     heard: LastRenewals,
-    /// One at a time: they would measure each other.
-    one: tokio::sync::Mutex<()>,
+    /// Serializes runs, because concurrent runs would distort each other's measurements.
+    running: tokio::sync::Mutex<()>,
 }
 
 impl Doctor {
-    /// Of the member `me`.
+    /// Creates the doctor for the member `me`.
     #[must_use]
     pub fn new(
         me: NodeId,
@@ -50,19 +50,19 @@ impl Doctor {
         host: Arc<HostView>,
         heard: LastRenewals,
     ) -> Self {
-        Self { me, config, sealer, state, host, heard, one: tokio::sync::Mutex::default() }
+        Self { me, config, sealer, state, host, heard, running: tokio::sync::Mutex::default() }
     }
 
-    /// Takes a few seconds, and disturbs nothing.
+    /// Runs all checks. This takes a few seconds and does not affect clients.
     pub async fn examine(&self) -> v1::ExamineResponse {
-        let _one = self.one.lock().await;
+        let _running = self.running.lock().await;
         let state = self.state.borrow().state.clone();
         let (before, accepted) = (self.flooded(&state), self.accepted());
         let timing = Timing::of(state.profile);
         let lease = Duration::from_nanos(timing.lease.0);
         let plan = Plan { lease: Some(lease), ..plan(&self.config) };
         let mut facts = farm_doctor::look(&plan, Vec::new()).await;
-        // Not at the same time: a stall that the probes make is none of the machine's.
+        // Probe the peers afterwards, so that a stall caused by the probes is not blamed on the machine.
         let peers = peers(&state, self.me);
         facts.pairs = join_all(peers.iter().map(|peer| self.pair(peer, &facts))).await;
         facts.clients = self.clients(self.accepted().saturating_sub(accepted), timing.silence());
@@ -94,22 +94,22 @@ impl Doctor {
         Pair { peer: name, network, ip, ports, peer_port, lease_port, mtu }
     }
 
-    /// Requests that the filter has accepted whoever owns their bucket, those of the other servers among them.
+    /// Requests that the filter has accepted regardless of the bucket's owner, including the probes of other servers.
     fn accepted(&self) -> u64 {
         let counters = self.host.counters().ok().flatten().unwrap_or_default();
         counters.get("accept_new").copied().unwrap_or_default()
     }
 
-    /// What the other servers say, as long as they are heard; only an elector hears them. `accepted` frames may have come on a
-    /// link that is well while another one is down.
+    /// Whether clients reach this node, according to the servers' recent renewals, which only an elector receives. `accepted`
+    /// is ignored while a link is down, because those frames may have arrived on another link.
     fn clients(&self, accepted: u64, silence: Span) -> Option<Clients> {
         let now = farm_lease::now();
         let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         let heard = heard.values().filter(|o| now.since(o.heard.at) < silence);
-        let said: BTreeMap<NodeId, Reach> =
+        let probes: BTreeMap<NodeId, Reach> =
             heard.filter_map(|o| Some((o.node, o.aside.reach.clone()?))).collect();
-        let accepted = if said.get(&self.me).is_some_and(|own| own.down) { 0 } else { accepted };
-        match judge(self.me, &said) {
+        let accepted = if probes.get(&self.me).is_some_and(|own| own.down) { 0 } else { accepted };
+        match judge(self.me, &probes) {
             Reachability::Unknown => None,
             found => Some(Clients { reached: found == Reachability::Reached, accepted }),
         }
@@ -127,7 +127,7 @@ impl Doctor {
     }
 }
 
-/// What is to be looked at on the machine of `config`.
+/// Derives the checks to run from `config`.
 #[must_use]
 pub fn plan(config: &Config) -> Plan {
     let config::Ports { peer, lease, api, http } = config.ports;
@@ -162,7 +162,7 @@ fn peers(state: &ClusterState, me: NodeId) -> Vec<Peer> {
     state.nodes.values().filter(|node| node.id != me).flat_map(on).collect()
 }
 
-/// A finding of `node`; of all nodes where that is empty.
+/// Converts a finding to protobuf. An empty `node` means that it concerns all nodes.
 #[must_use]
 pub fn wire(finding: Finding, node: &str) -> v1::DoctorFinding {
     let level = match finding.level {

@@ -27,32 +27,32 @@ use tokio::time::Instant;
 
 use crate::health::Health;
 
-/// From the answer to the outage: the client needs a baseline, and the answer must have left the node.
-const BEFORE: Span = Span::millis(1500);
+/// Delay between the response and the outage: the client needs a baseline, and the response must have left the node.
+const START_DELAY: Span = Span::millis(1500);
 /// How long the next drill waits after the end of the last one, until all nodes see the node again.
-const AFTERWARDS: Span = Span::seconds(3);
-/// Questions that may wait.
+const COOLDOWN: Span = Span::seconds(3);
+/// Capacity of the request queue.
 pub const CALLS_MAX: usize = 8;
 
-/// A question to the leader.
+/// A queued request for a drill.
 pub struct Call {
-    /// What is asked for.
+    /// The requested drill.
     pub request: v1::DrillRequest,
     /// Where the answer goes.
     pub answer: oneshot::Sender<Result<v1::DrillResponse, Problem>>,
 }
 
-/// Asks the conductor of this node, which leads.
+/// Passes a request to the [`Drills`] task of this node, which must be the leader.
 ///
 /// # Errors
-/// Its refusal, or that it has ended.
+/// The drill was refused, or the task has ended.
 pub async fn ask(
-    conductor: &mpsc::Sender<Call>,
+    drills: &mpsc::Sender<Call>,
     request: v1::DrillRequest,
 ) -> Result<v1::DrillResponse, Problem> {
     let (answer, answered) = oneshot::channel();
     let gone = || Problem::new("no_leader", "this node is stopping", "farmctl cluster status");
-    conductor.send(Call { request, answer }).await.map_err(|_| gone())?;
+    drills.send(Call { request, answer }).await.map_err(|_| gone())?;
     answered.await.map_err(|_| gone())?
 }
 
@@ -64,20 +64,24 @@ pub struct Drills {
     pub peers: Peers,
     /// Conditions, status and incidents.
     pub health: Arc<Health>,
-    /// What is asked.
+    /// The request queue.
     pub calls: mpsc::Receiver<Call>,
 }
 
 impl Drills {
     /// Runs until the last sender is gone.
     pub async fn run(mut self) {
-        let mut busy = Instant::now();
+        let mut busy_until = Instant::now();
         while let Some(Call { request, answer }) = self.calls.recv().await {
-            let decided = if Instant::now() < busy { Err(open(busy)) } else { self.decide(&request).await };
+            let decided = if Instant::now() < busy_until {
+                Err(already_running(busy_until))
+            } else {
+                self.decide(&request).await
+            };
             if let Ok(drill) = &decided
                 && !request.dry_run
             {
-                busy = Instant::now() + duration(BEFORE + Span::millis(drill.for_ms) + AFTERWARDS);
+                busy_until = Instant::now() + duration(START_DELAY + Span::millis(drill.for_ms) + COOLDOWN);
             }
             // The client may be gone; the drill runs all the same.
             let _ = answer.send(decided);
@@ -96,7 +100,7 @@ impl Drills {
             state.nodes.keys().copied().filter(|node| self.cluster.absence(*node).is_none()).collect();
         let target = target(request, state, &present, self.cluster.me())?;
         let open = self.health.status().await.conditions;
-        // What is over holds up nothing, nor does a farm that ignores pings.
+        // Past faults do not block a drill, nor do servers that ignore pings.
         let harmless = ["unsteady", "node_unproven"];
         let open = open.iter().filter(|c| !c.chosen && !harmless.contains(&c.code.as_str()));
         let open: Vec<String> = open.map(|c| format!("{}: {}", c.resource, c.code)).collect();
@@ -106,19 +110,19 @@ impl Drills {
         if !found.is_empty() {
             return Err(Problem::new("drill_unsafe", found.join("; "), "farmctl status"));
         }
-        // An application is killed at once, and comes back when it does.
+        // An application is killed immediately, and the time of its restart is not fixed.
         let (node, before, length) = match &target {
-            Target::Node(node) => (*node, BEFORE, length),
+            Target::Node(node) => (*node, START_DELAY, length),
             Target::Application(_, node) => (*node, Span::ZERO, Span::ZERO),
         };
         let (after_ms, for_ms) = (before.as_millis(), length.as_millis());
         if !request.dry_run {
-            self.carry_out(&target, v1::PauseRequest { after_ms, for_ms }).await?;
+            self.inject_failure(&target, v1::PauseRequest { after_ms, for_ms }).await?;
         }
         Ok(v1::DrillResponse { node: node.0, name: state.name_of(node), begins_in_ms: after_ms, for_ms })
     }
 
-    async fn carry_out(&self, target: &Target, pause: v1::PauseRequest) -> Result<(), Problem> {
+    async fn inject_failure(&self, target: &Target, pause: v1::PauseRequest) -> Result<(), Problem> {
         match target {
             Target::Node(node) => self.peers.pause(*node, pause).await,
             Target::Application(module, node) => {
@@ -129,7 +133,7 @@ impl Drills {
         }
     }
 
-    /// Automatic restarts that the application has left; `None` if none is asked for, or the node does not say.
+    /// Automatic restarts that the application has left; `None` if the target is a node, or if the number is unknown.
     async fn loops_left(&self, target: &Target, state: &ClusterState) -> Option<u32> {
         let Target::Application(module, node) = target else { return None };
         let revision = state.modules.get(module)?.definition.as_ref()?.revisions.last()?;
@@ -141,7 +145,7 @@ impl Drills {
     }
 }
 
-fn open(until: Instant) -> Problem {
+fn already_running(until: Instant) -> Problem {
     let left = until.saturating_duration_since(Instant::now()).as_secs() + 1;
     Problem::new("drill_open", format!("another drill is running, and ends in {left} s"), "farmctl status")
 }
@@ -179,7 +183,7 @@ fn target(
     }
     let serves =
         |node: &&NodeId| state.modules.get(&name).is_some_and(|m| m.readiness(**node) == Readiness::Open);
-    // Where it is up nowhere the objections say so of whichever node.
+    // If the application is not up anywhere, any node will do: `objections` then refuses the drill.
     let node = present.iter().find(serves).or_else(|| present.first()).copied().unwrap_or(leader);
     Ok(Target::Application(name, node))
 }
@@ -187,9 +191,9 @@ fn target(
 /// Freezes this daemon, after a delay, for a limited time.
 ///
 /// # Errors
-/// `bad_request` for longer than a rehearsal may take.
+/// `bad_request` if the time exceeds [`LENGTH_MAX`]; `no_runtime` if the thread cannot be started.
 pub fn freeze(journal: &Journal, name: &str, order: &v1::PauseRequest) -> Result<(), Problem> {
-    let after = duration(Span::millis(order.after_ms.min(BEFORE.as_millis())));
+    let after = duration(Span::millis(order.after_ms.min(START_DELAY.as_millis())));
     let length = duration(length(order.for_ms)?);
     let (journal, name) = (journal.clone(), name.to_owned());
     let paused =
@@ -213,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rehearsal_is_bounded() {
+    fn the_length_of_a_drill_is_bounded() {
         assert_eq!(length(0).unwrap(), LENGTH);
         assert_eq!(length(2500).unwrap(), Span::millis(2500));
         assert_eq!(length(3_600_000).unwrap_err().code, "bad_request");

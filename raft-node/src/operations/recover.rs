@@ -14,36 +14,36 @@ use crate::config::Config;
 use crate::secret::random;
 use crate::store::{open, set_aside};
 
-/// What is typed to say yes.
+/// The word that confirms the prompt.
 const YES: &str = "yes";
 
-/// Of the node that `config` configures: shows what would be lost, asks unless `sure`, and writes the decision down.
+/// Shows what would be lost, asks for confirmation unless `assume_yes` is set, and writes the decision to the store.
 ///
 /// # Errors
-/// Why nothing was decided; nothing was changed then.
-pub fn recover(config: &Path, sure: bool) -> Result<(), Problem> {
+/// Why the recovery was refused or failed. Nothing was changed in that case.
+pub fn recover(config: &Path, assume_yes: bool) -> Result<(), Problem> {
     let config = &Config::load(config, None)?;
     let store = open(config)?;
-    let held = StoredState::read(&store).map_err(|e| unreadable(config, &e))?;
-    let held = held.ok_or_else(|| {
+    let stored = StoredState::read(&store).map_err(|e| unreadable(config, &e))?;
+    let stored = stored.ok_or_else(|| {
         let fact =
             format!("{} belongs to no cluster: there is nothing to recover", config.store_dir().display());
         Problem::new("nothing_to_recover", fact, "farmctl node join PEER")
     })?;
-    if !held.state.nodes.contains_key(&held.me) {
+    if !stored.state.nodes.contains_key(&stored.me) {
         let fact = format!("{} has joined, but has not received the state of the cluster yet", config.name);
         return Err(Problem::new("nothing_to_recover", fact, "farmctl restore FILE"));
     }
-    let decision = held.alone(u64::from_le_bytes(random()?));
-    if held.votes() && decision.overruled.is_empty() {
+    let decision = stored.alone(u64::from_le_bytes(random()?));
+    if stored.votes() && decision.overruled.is_empty() {
         let fact = format!("{} is already the only voter: it can continue without recovery", config.name);
         return Err(Problem::new("nothing_to_recover", fact, "systemctl start farmd"));
     }
-    refuse_beside_others(config, &held, &decision)?;
-    println!("{}", shown(config, &held, &decision));
-    confirm(sure, "farmctl recover --yes")?;
-    held.decide(&store, &decision).map_err(|e| unreadable(config, &e))?;
-    note(config, &held, &decision);
+    refuse_if_peer_responds(config, &stored, &decision)?;
+    println!("{}", summary(config, &stored, &decision));
+    confirm(assume_yes, "farmctl recover --yes")?;
+    stored.decide(&store, &decision).map_err(|e| unreadable(config, &e))?;
+    record_recovery(config, &stored, &decision);
     println!(
         "Recovered. Start the daemon here, then on the others: they rejoin automatically.\n  next: systemctl start farmd"
     );
@@ -52,10 +52,14 @@ pub fn recover(config: &Path, sure: bool) -> Result<(), Problem> {
 
 /// A server that responds may be serving, and this node may be the one that is cut off: continuing without that server would
 /// split the cluster.
-fn refuse_beside_others(config: &Config, held: &StoredState, decision: &TakeOver) -> Result<(), Problem> {
-    let others = decision.overruled.iter().filter_map(|id| held.state.nodes.get(id));
-    let doors = others.flat_map(|node| node.addresses.values().map(move |ip| (node, *ip)));
-    let asked = doors.map(async |(node, ip)| {
+fn refuse_if_peer_responds(
+    config: &Config,
+    stored: &StoredState,
+    decision: &TakeOver,
+) -> Result<(), Problem> {
+    let others = decision.overruled.iter().filter_map(|id| stored.state.nodes.get(id));
+    let addresses = others.flat_map(|node| node.addresses.values().map(move |ip| (node, *ip)));
+    let asked = addresses.map(async |(node, ip)| {
         matches!(farm_doctor::port_open(ip, node.peer_port).await, Ok(Ok(()))).then_some((&node.name, ip))
     });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -75,20 +79,20 @@ fn unreadable(config: &Config, error: &std::io::Error) -> Problem {
 }
 
 /// Everything that the operator must know for this decision.
-fn shown(config: &Config, held: &StoredState, decision: &TakeOver) -> String {
-    let state = &held.state;
+fn summary(config: &Config, stored: &StoredState, decision: &TakeOver) -> String {
+    let state = &stored.state;
     let names = |ids: &BTreeSet<NodeId>| state.names(ids).join(", ");
     let others = names(&decision.overruled);
-    let unsure = held.last.index.saturating_sub(held.agreed);
+    let unsure = stored.last.index.saturating_sub(stored.agreed);
     let mut lines = vec![
         format!("{} of cluster {} will continue alone with what is on its disk.", config.name, state.name),
         String::new(),
         format!("  members         {}", names(&state.nodes.keys().copied().collect())),
-        format!("  voters          {}", names(&held.voters)),
-        format!("  last entry      {} (epoch {})", held.last.index, state.epoch),
+        format!("  voters          {}", names(&stored.voters)),
+        format!("  last entry      {} (epoch {})", stored.last.index, state.epoch),
         format!(
             "  generation      {} now, {} afterwards",
-            held.generation.number, decision.generation.number
+            stored.generation.number, decision.generation.number
         ),
         String::new(),
     ];
@@ -96,13 +100,13 @@ fn shown(config: &Config, held: &StoredState, decision: &TakeOver) -> String {
         lines
             .push(format!("  * {unsure} entries of its log may not have been agreed on. They will be kept."));
     }
-    if !held.votes() {
+    if !stored.votes() {
         lines.push(format!(
             "  * {} does not vote: the last changes that {others} agreed on may be missing. Recover one of those servers instead, if one can start.",
             config.name
         ));
     }
-    if held.voters.len() > 2 {
+    if stored.voters.len() > 2 {
         lines.push(format!(
             "  * Changes that {others} agreed on without {} are lost: those since it was cut off or stopped.",
             config.name
@@ -116,9 +120,9 @@ fn shown(config: &Config, held: &StoredState, decision: &TakeOver) -> String {
     lines.join("\n")
 }
 
-/// Asks for confirmation, unless the operator is `sure`; `cure` is the command that does not ask.
-pub(crate) fn confirm(sure: bool, cure: &str) -> Result<(), Problem> {
-    if sure || confirmed() {
+/// Asks for confirmation unless `assume_yes` is set. `cure` is the command that skips the prompt.
+pub(crate) fn confirm(assume_yes: bool, cure: &str) -> Result<(), Problem> {
+    if assume_yes || confirmed() {
         return Ok(());
     }
     Err(Problem::new("not_confirmed", "not confirmed: nothing was changed", cure))
@@ -135,15 +139,15 @@ fn confirmed() -> bool {
     std::io::stdin().lock().read_line(&mut line).is_ok() && line.trim() == YES
 }
 
-/// For who asks later what happened.
-fn note(config: &Config, held: &StoredState, decision: &TakeOver) {
-    let others = held.state.names(&decision.overruled);
+/// Records the recovery in the journal.
+fn record_recovery(config: &Config, stored: &StoredState, decision: &TakeOver) {
+    let others = stored.state.names(&decision.overruled);
     let text = format!(
         "an operator let {} continue without {} (farmctl recover): generation {} begins at entry {}",
         config.name,
         others.join(" and "),
         decision.generation.number,
-        held.last.index
+        stored.last.index
     );
-    Journal::open(&config.data_dir, &config.name).of(held.me).note_about("recovered", "cluster", text, "");
+    Journal::open(&config.data_dir, &config.name).of(stored.me).note_about("recovered", "cluster", text, "");
 }

@@ -17,11 +17,11 @@ use crate::operations::recover::confirm;
 use crate::secret::{Secret, random};
 use crate::store::{open, options, set_aside};
 
-/// From the backup in `file`, on the machine that `config` configures: shows what will be there, asks unless `sure`.
+/// Restores the backup in `file`. Shows the result first, and asks for confirmation unless `assume_yes` is set.
 ///
 /// # Errors
-/// Why nothing was restored; nothing was changed then.
-pub fn restore(config: &Path, file: &Path, sure: bool) -> Result<(), Problem> {
+/// Why the restore was refused or failed. Nothing was changed in that case.
+pub fn restore(config: &Path, file: &Path, assume_yes: bool) -> Result<(), Problem> {
     let config = &Config::load(config, None)?;
     let backup = Backup::read(file)?;
     refuse_member(config)?;
@@ -30,10 +30,10 @@ pub fn restore(config: &Path, file: &Path, sure: bool) -> Result<(), Problem> {
     let founder = farm_core::model::Node { id: me, ..config.described(Vec::new()) };
     let (cluster, nonce) = (ClusterId(random()?), u64::from_le_bytes(random()?));
     let state = backup.state.restored_as(NewCluster { cluster, nonce, founder })?;
-    println!("{}", shown(config, &backup, &state));
-    confirm(sure, "farmctl restore FILE --yes")?;
+    println!("{}", summary(config, &backup, &state));
+    confirm(assume_yes, "farmctl restore FILE --yes")?;
     Secret::load_or_create(&config.secret_file)?;
-    found(config, me, &state)?;
+    create_store(config, me, &state)?;
     let text = format!("cluster {} was restored from {}, made {}", state.name, file.display(), backup.made());
     Journal::open(&config.data_dir, &config.name).of(me).note_about("restored", "cluster", text, "");
     println!("Restored. Start the daemon.\n  next: systemctl restart farmd");
@@ -58,7 +58,7 @@ fn refuse_member(config: &Config) -> Result<(), Problem> {
 }
 
 /// Everything that the operator must know for this decision.
-fn shown(config: &Config, backup: &Backup, state: &ClusterState) -> String {
+fn summary(config: &Config, backup: &Backup, state: &ClusterState) -> String {
     let list = |names: Vec<String>| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
     let vips = state.modules.values().flat_map(|m| m.vips.keys()).map(|vip| vip.ip.to_string()).collect();
     [
@@ -78,8 +78,8 @@ fn shown(config: &Config, backup: &Backup, state: &ClusterState) -> String {
     .join("\n")
 }
 
-/// The store of the new cluster, whole or not at all.
-fn found(config: &Config, me: NodeId, state: &ClusterState) -> Result<(), Problem> {
+/// Creates the store of the new cluster atomically.
+fn create_store(config: &Config, me: NodeId, state: &ClusterState) -> Result<(), Problem> {
     let (dir, fresh) = (config.store_dir(), config.data_dir.join("log.restored"));
     let failed = |e: &dyn std::fmt::Display| {
         Problem::new(
@@ -89,7 +89,7 @@ fn found(config: &Config, me: NodeId, state: &ClusterState) -> Result<(), Proble
         )
     };
     if fresh.exists() {
-        // Of a run that was interrupted.
+        // An interrupted restore left this directory.
         std::fs::remove_dir_all(&fresh).map_err(|e| failed(&e))?;
     }
     let (store, _) = Store::open(&fresh, &options()).map_err(|e| failed(&e))?;

@@ -1,5 +1,5 @@
-//! What support needs to know of a node, piece by piece: each bounded in size and time, and without secrets. A piece that
-//! cannot be had says why and costs no other.
+//! Collects this node's part of a support snapshot. Each piece (one file) is limited in size and time, and has its secrets
+//! removed. A piece that fails reports the cause and does not affect the others.
 
 mod machine;
 mod redact;
@@ -21,16 +21,16 @@ use serde::Serialize;
 use crate::config::Config;
 use crate::operations::doctor::Doctor;
 
-/// Bytes of a piece; of a longer one the end is told, which is the newest of a log.
+/// Maximum bytes of a piece. A longer one keeps its end, because that is the newest part of a log.
 const PIECE_MAX: usize = 2 << 20;
 /// Lines of the log of an application.
-const LINES: u64 = 10_000;
+const APPLOG_LINES: u64 = 10_000;
 
-/// What it needs of a member.
+/// Reads the pieces of this node.
 pub struct Collector {
     /// The daemon's configuration.
     pub config: Config,
-    /// What happened here.
+    /// The events of this node.
     pub journal: Journal,
     /// The agreed state, and the leader.
     pub cluster: Cluster,
@@ -65,7 +65,7 @@ impl Collector {
         own.map(str::to_owned).into_iter().chain(of_modules).chain(machine).collect()
     }
 
-    /// A piece or, without a name, the names of all, as the wire has it.
+    /// Handles the peer call `Piece`: returns one piece, or the list of all pieces if `name` is empty.
     pub async fn answer(&self, name: &str) -> v1::PieceResponse {
         if name.is_empty() {
             return v1::PieceResponse { names: self.names(), ..Default::default() };
@@ -76,18 +76,18 @@ impl Collector {
         }
     }
 
-    /// A piece.
+    /// Reads a piece, truncates it and removes secrets.
     ///
     /// # Errors
-    /// Why it is not there.
+    /// Why the piece is unavailable.
     pub async fn read(&self, name: &str) -> Result<Vec<u8>, String> {
-        let whole = self.whole(name).await?;
+        let whole = self.read_raw(name).await?;
         let from = whole.len().saturating_sub(PIECE_MAX);
         let text = String::from_utf8_lossy(&whole[from..]);
         Ok(redact(&text).into_bytes())
     }
 
-    async fn whole(&self, name: &str) -> Result<Vec<u8>, String> {
+    async fn read_raw(&self, name: &str) -> Result<Vec<u8>, String> {
         let state = self.cluster.snapshot().state.clone();
         match name {
             "events.jsonl" => Ok(self.events()),
@@ -104,19 +104,19 @@ impl Collector {
                 Some(("machine", name)) => machine::read(name)
                     .await
                     .unwrap_or_else(|| Err("there is no such part of a snapshot".into())),
-                Some(("modules", rest)) => self.of_module(&state, rest).await,
+                Some(("modules", rest)) => self.read_module_piece(&state, rest).await,
                 _ => Err("there is no such part of a snapshot".into()),
             },
         }
     }
 
-    async fn of_module(&self, state: &ClusterState, rest: &str) -> Result<Vec<u8>, String> {
+    async fn read_module_piece(&self, state: &ClusterState, rest: &str) -> Result<Vec<u8>, String> {
         let gone = || "there is no such part of a snapshot".to_owned();
         let (name, piece) = rest.split_once('/').ok_or_else(gone)?;
         let name = ModuleName(name.into());
         let module = state.modules.get(&name).ok_or_else(gone)?;
         if piece == "log.txt" {
-            let request = v1::LogRequest { module: name.0, last: LINES, ..v1::LogRequest::default() };
+            let request = v1::LogRequest { module: name.0, last: APPLOG_LINES, ..v1::LogRequest::default() };
             let log = farm_supervisor::log(&self.config.data_dir, request).await.map_err(|p| p.fact)?;
             return Ok((log.lines.join("\n") + "\n").into_bytes());
         }
@@ -127,7 +127,7 @@ impl Collector {
     fn events(&self) -> Vec<u8> {
         let line = |record| {
             let event = v1::Event::from(record);
-            // As above.
+            // Serialization cannot fail; see `json`.
             serde_json::to_string(&Stamped::new(&event)).unwrap_or_default() + "\n"
         };
         self.journal.tail(KEPT).0.into_iter().map(line).collect::<String>().into_bytes()
@@ -140,10 +140,10 @@ impl Collector {
     }
 }
 
-/// In lines: what looks like a secret takes the rest of its line with it.
+/// Pretty-prints `body`, because [`redact()`] removes the rest of the line after anything that looks like a secret.
 #[must_use]
 pub fn json<T: Serialize>(body: &T) -> Vec<u8> {
-    // These shapes have names for keys and nothing that can fail.
+    // Serialization cannot fail: all keys are strings, and no value is fallible.
     serde_json::to_vec_pretty(&Stamped::new(body)).unwrap_or_default()
 }
 
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_buckets_are_told_once() {
+    fn equal_buckets_share_a_line() {
         let mut module = Module::new(ModuleKind::Farm, 0, 8);
         module.assignment[3].current = Some(NodeId(7));
         let mut state = ClusterState::unfounded(8);

@@ -4,10 +4,10 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-/// Stands where something was.
+/// The replacement for a secret.
 pub const REMOVED: &str = "[removed]";
 
-/// A value behind a name that says what it is; names of files that hold one are none.
+/// The value of a key such as `password`. Keys that name a file, such as `password_file`, do not match.
 static NAMED: LazyLock<Regex> = LazyLock::new(|| {
     let word =
         r"pass(?:wo?r?d|phrase)?|pwd|secret|token|credentials?|api[_-]?key|private[_-]?key|access[_-]?key";
@@ -20,7 +20,7 @@ static OPTION: LazyLock<Regex> =
 static ADDRESS: LazyLock<Regex> = LazyLock::new(|| pattern(r"(://[^/\s:@]*:)([^/\s@]+)(@)"));
 /// `Authorization: Bearer …`.
 static HEADER: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?i)(\b(?:bearer|basic)\s+)([\w.~+/=-]{8,})"));
-/// Keys in text (RFC 7468).
+/// Private keys in PEM format (RFC 7468).
 static KEY: LazyLock<Regex> = LazyLock::new(|| {
     pattern(r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)")
 });
@@ -29,7 +29,7 @@ fn pattern(text: &str) -> Regex {
     Regex::new(text).expect("a pattern that is tested")
 }
 
-/// The text without them.
+/// Replaces the secrets in `text` with [`REMOVED`].
 #[must_use]
 pub fn redact(text: &str) -> String {
     let text = KEY.replace_all(text, REMOVED);
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_somebody_could_use_goes() {
+    fn secrets_are_removed() {
         for (text, left) in [
             ("password = \"hunter2\"", "password = [removed]"),
             ("  DB_PASSWORD: hunter2 # mine", "  DB_PASSWORD: [removed]"),
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_needed_to_help_stays() {
+    fn other_text_is_kept() {
         for text in [
             "secret_file = \"/etc/farm/secret\"",
             "password_file = \"/etc/farm/mail\"",
@@ -80,13 +80,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_value_behind_a_telling_name_never_stays(
+        fn the_value_of_a_secret_key_is_always_removed(
             before in "[a-z_]{0,8}", value in "[A-Z0-9]{12,20}", blank in "[ \t]{0,3}", sign in "[=:]",
         ) {
             for word in ["password", "PASSWD", "secret", "Token", "api_key", "private-key", "credentials"] {
-                let told = redact(&format!("one\n{before}{word}{blank}{sign}{blank}\"{value}\"\ntwo"));
-                prop_assert!(!told.contains(&value), "{told}");
-                prop_assert!(told.starts_with("one\n") && told.ends_with("\ntwo"), "{told}");
+                let redacted = redact(&format!("one\n{before}{word}{blank}{sign}{blank}\"{value}\"\ntwo"));
+                prop_assert!(!redacted.contains(&value), "{redacted}");
+                prop_assert!(redacted.starts_with("one\n") && redacted.ends_with("\ntwo"), "{redacted}");
             }
         }
     }

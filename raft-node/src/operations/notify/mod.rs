@@ -1,7 +1,7 @@
 //! Notifications by mail and by a program. The leader sends for the cluster; a node that knows no leader sends for itself.
 //! [`farm_core::notice`] decides what is reported, and when.
 //!
-//! Tasks owned: one, of the member, behind everything that keeps clients served.
+//! Each member runs one such task, at a lower priority than the tasks that keep clients served.
 
 mod told;
 
@@ -20,9 +20,9 @@ pub use self::told::Notified;
 use crate::channels::{Delivery, MailRetry, NotifyConfig};
 use crate::health::Health;
 
-/// How often it is looked whether something is not green.
-const EVERY: Duration = Duration::from_secs(1);
-/// Events of this node that are told by themselves: what they say is in no condition that lasts.
+/// Interval between checks of the conditions.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Local events that trigger a notification directly, because no lasting condition reflects them.
 const CRITICAL: [&str; 5] =
     ["keeper_failed", "restart_failed", "drill_began", "drill_failed", "module_unusable"];
 
@@ -45,73 +45,73 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    /// Sends a message for a test, and says what came of it.
+    /// Sends a test message, and returns the result of each channel.
     pub async fn test(&self) -> v1::NotifyTestResponse {
         let (node, cluster) = (&self.name, &self.cluster.snapshot().state.name);
         let subject = format!("[farm {cluster}] test message from {node}");
         let body =
             format!("{node} sends a message like this when something is not green.\nNothing is wrong.\n");
-        let said = self.config.deliver(&subject, &body).await;
-        let way = |(way, told): Delivery| v1::NotifyWay {
+        let deliveries = self.config.deliver(&subject, &body).await;
+        let way = |(way, result): Delivery| v1::NotifyWay {
             way: way.into(),
-            failed: told.err().map(|missed| missed.why).unwrap_or_default(),
+            failed: result.err().map(|missed| missed.why).unwrap_or_default(),
         };
-        v1::NotifyTestResponse { ways: said.into_iter().map(way).collect() }
+        v1::NotifyTestResponse { ways: deliveries.into_iter().map(way).collect() }
     }
 
-    /// Looks, and tells; ends with the member.
+    /// Checks the conditions and sends notifications while this node is a member.
     pub async fn run(self: Arc<Self>) {
         let config = self.config.clone();
-        if config.ways.is_empty() {
+        if config.channels.is_empty() {
             return;
         }
         let mut notices = Notices::new(config.patience);
-        let (_, mut happened) = self.journal.tail(0);
-        let mut ticks = interval(EVERY);
+        let (_, mut events) = self.journal.tail(0);
+        let mut ticks = interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut spoke = false;
-        let mut late: Option<MailRetry> = None;
+        let mut was_sender = false;
+        let mut retry: Option<MailRetry> = None;
         loop {
             ticks.tick().await;
             if !self.cluster.snapshot().state.is_founded() {
-                // It has just joined, and knows nothing yet.
+                // This node has just joined, and has not received the state yet.
                 continue;
             }
             loop {
-                match happened.try_recv() {
+                match events.try_recv() {
                     Ok(event) if CRITICAL.contains(&event.kind.as_str()) => notices.note(&event.text),
                     Ok(_) | Err(TryRecvError::Lagged(_)) => {}
                     Err(TryRecvError::Empty) => break,
                     Err(TryRecvError::Closed) => return,
                 }
             }
-            let speaks = self.cluster.role().leader.is_none_or(|leader| leader == self.cluster.me());
-            let open = self.open(speaks, config.yellow).await;
-            if speaks {
-                if !spoke {
-                    notices.adopt(self.told_by_others().await);
+            let is_sender = self.cluster.role().leader.is_none_or(|leader| leader == self.cluster.me());
+            let open = self.open(is_sender, config.yellow).await;
+            if is_sender {
+                if !was_sender {
+                    notices.adopt(self.notified_by_peers().await);
                 }
                 notices.look(farm_lease::now(), &open);
             } else {
                 notices.listen(&open);
             }
-            spoke = speaks;
+            was_sender = is_sender;
             if let Some(message) = notices.due(farm_lease::now()) {
-                self.tell(&mut notices, &message, &mut late).await;
+                self.send(&mut notices, &message, &mut retry).await;
             }
-            if let Some(due) = late.take_if(|late| late.is_due(farm_lease::now())) {
+            if let Some(due) = retry.take_if(|retry| retry.is_due(farm_lease::now())) {
                 let subject = due.subject().to_owned();
-                let (said, left) = due.again(farm_lease::now()).await;
-                self.report(&subject, &[said]);
-                late = left;
+                let (deliveries, left) = due.resend(farm_lease::now()).await;
+                self.report(&subject, &[deliveries]);
+                retry = left;
             }
-            self.told.put(notices.told().cloned().collect());
+            self.told.set_open(notices.told().cloned().collect());
         }
     }
 
-    /// What is not green: of the whole cluster where this node speaks for it, else what it needs to forget what it told.
-    async fn open(&self, speaks: bool, yellow: bool) -> Vec<Open> {
-        if !speaks && self.told.open().is_empty() {
+    /// The cluster's open conditions. A node that is not the sender needs them only to clear those that it reported earlier.
+    async fn open(&self, is_sender: bool, yellow: bool) -> Vec<Open> {
+        if !is_sender && self.told.open().is_empty() {
             return Vec::new();
         }
         let status = self.health.status().await;
@@ -127,7 +127,7 @@ impl Notifier {
     }
 
     /// What the other nodes have reported as open, as far as they respond: one of them may have been the sender before.
-    async fn told_by_others(&self) -> Vec<Open> {
+    async fn notified_by_peers(&self) -> Vec<Open> {
         let nodes: Vec<_> = self
             .cluster
             .snapshot()
@@ -149,32 +149,33 @@ impl Notifier {
         .collect()
     }
 
-    async fn tell(&self, notices: &mut Notices, message: &Message, late: &mut Option<MailRetry>) {
+    async fn send(&self, notices: &mut Notices, message: &Message, retry: &mut Option<MailRetry>) {
         let cluster = self.cluster.snapshot().state.name.clone();
         let about = message.new.first().or(message.over.first()).or(message.passed.first());
         let about = about.map(|open| open.resource.clone()).unwrap_or_default();
         let story = self.health.why(v1::WhyRequest { about, at_ms: 0 }).await.lines;
         let subject = message.subject(&cluster);
         let body = message.body(&self.name, &story);
-        let said = self.config.deliver(&subject, &body).await;
+        let deliveries = self.config.deliver(&subject, &body).await;
         let now = farm_lease::now();
         // One successful channel is enough; the others do not get everything twice.
-        if said.iter().any(|(_, told)| told.as_ref().err().is_none_or(|missed| !missed.wholly)) {
+        if deliveries.iter().any(|(_, result)| result.as_ref().err().is_none_or(|missed| !missed.all_failed))
+        {
             notices.delivered(now, message);
             self.journal.note("notify_sent", format!("sent: {subject}"));
-            // It lists what is still open, so an older message is not needed any more.
-            *late = MailRetry::of(&said, &subject, &body, now);
+            // This message lists everything that is still open, so it replaces any pending retry.
+            *retry = MailRetry::of(&deliveries, &subject, &body, now);
         } else {
             notices.failed(now);
         }
-        self.report(&subject, &said);
+        self.report(&subject, &deliveries);
     }
 
     /// Records which recipients did not get a message, if that has changed.
-    fn report(&self, subject: &str, said: &[Delivery]) {
-        let news = self.told.keep(said);
-        if !news.is_empty() {
-            let fact = format!("\"{subject}\" did not reach all recipients: {}", news.join("; "));
+    fn report(&self, subject: &str, deliveries: &[Delivery]) {
+        let new_failures = self.told.record_results(deliveries);
+        if !new_failures.is_empty() {
+            let fact = format!("\"{subject}\" did not reach all recipients: {}", new_failures.join("; "));
             self.journal.note("notify_failed", fact);
         }
     }

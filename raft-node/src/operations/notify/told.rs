@@ -1,4 +1,4 @@
-//! What people were told by this node, and who could not be reached.
+//! Tracks the notifications that this node has sent, and the deliveries that failed.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,29 +9,30 @@ use farm_wire::condition;
 
 use crate::channels::Delivery;
 
-/// What this node has told people.
+/// The conditions that were reported, and the last failure of each channel.
 #[derive(Debug, Default)]
 pub struct Notified {
     open: Mutex<Vec<Open>>,
-    trouble: Mutex<BTreeMap<&'static str, String>>,
+    failures: Mutex<BTreeMap<&'static str, String>>,
 }
 
 impl Notified {
-    /// What this node has told as open.
+    /// The conditions that this node has reported as open.
     #[must_use]
     pub fn open(&self) -> Vec<Open> {
         lock(&self.open).clone()
     }
 
-    /// From now on these are open.
-    pub fn put(&self, open: Vec<Open>) {
+    /// Replaces the list of open conditions.
+    pub fn set_open(&self, open: Vec<Open>) {
         *lock(&self.open) = open;
     }
 
     /// The condition of `node` if its last message did not reach all recipients.
     #[must_use]
     pub fn conditions(&self, node: &str) -> Vec<v1::Condition> {
-        let failed: Vec<_> = lock(&self.trouble).iter().map(|(way, why)| format!("{way}: {why}")).collect();
+        let failed: Vec<_> =
+            lock(&self.failures).iter().map(|(channel, why)| format!("{channel}: {why}")).collect();
         if failed.is_empty() {
             return Vec::new();
         }
@@ -39,21 +40,21 @@ impl Notified {
         vec![condition("notify_failed", node, cause, "farmctl notify test")]
     }
 
-    /// Keeps what came of a message; what is news of it.
-    pub fn keep(&self, said: &[Delivery]) -> Vec<String> {
-        let mut trouble = lock(&self.trouble);
-        let news = said.iter().filter_map(|(way, told)| match told {
-            Ok(()) => trouble.remove(way).and(None),
+    /// Records the result of each channel. Returns the failures that are new or have changed.
+    pub fn record_results(&self, deliveries: &[Delivery]) -> Vec<String> {
+        let mut failures = lock(&self.failures);
+        let new_failures = deliveries.iter().filter_map(|(channel, result)| match result {
+            Ok(()) => failures.remove(channel).and(None),
             Err(missed) => {
-                let known = trouble.insert(way, missed.why.clone());
-                (known.as_ref() != Some(&missed.why)).then(|| format!("{way}: {}", missed.why))
+                let known = failures.insert(channel, missed.why.clone());
+                (known.as_ref() != Some(&missed.why)).then(|| format!("{channel}: {}", missed.why))
             }
         });
-        news.collect()
+        new_failures.collect()
     }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every change is one step.
+    // A poisoned lock is safe to use, because every update is a single step.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
