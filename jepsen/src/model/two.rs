@@ -1,4 +1,4 @@
-//! Two nodes and a router: every reachable state of a contest. The machines are the core's own
+//! Two nodes and a router: every reachable state of a tie-break. The machines are the core's own
 //! [`farm_core::tiebreak::decide::Decider`]; around them are clocks that run at different rates, messages that are lost, wait as long
 //! as they like and overtake one another, nodes that stand still, crash and restart, and a router whose table has one place.
 //!
@@ -366,13 +366,13 @@ impl State {
     }
 
     fn met(&self, before: &Self, step: Step) -> Vec<Met> {
-        let contest = |n: &Node| matches!(n.decider.phase(), Phase::Claiming { .. });
+        let claiming = |n: &Node| matches!(n.decider.phase(), Phase::Claiming { .. });
         let lost = |n: &Node, was: &Node| match n.decider.phase() {
-            Phase::Spent { loss, .. } if contest(was) => Some(loss),
+            Phase::Spent { loss, .. } if claiming(was) => Some(loss),
             _ => None,
         };
         let mut met = Vec::new();
-        if self.nodes.iter().all(contest) {
+        if self.nodes.iter().all(claiming) {
             met.push(Met::BothClaim);
         }
         for (node, was) in self.nodes.iter().zip(&before.nodes) {

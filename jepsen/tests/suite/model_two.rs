@@ -77,7 +77,7 @@ macro_rules! planted {
 
         #[test]
         fn every_planted_bug_is_tried() {
-            assert_eq!([$(Bug::$bug),+], Bug::ARBITER);
+            assert_eq!([$(Bug::$bug),+], Bug::DECIDER);
         }
     };
 }

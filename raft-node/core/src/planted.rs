@@ -90,8 +90,8 @@ impl Bug {
         Self::JointWithoutSeal,
     ];
 
-    /// Those of [`crate::tiebreak::decide`] that two nodes and a router show with one answer under way.
-    pub const ARBITER: [Self; 4] = [Self::LateClaim, Self::ClaimAgain, Self::NoHold, Self::GapIgnored];
+    /// The bugs of [`crate::tiebreak::decide`] that show with two nodes, a router and one answer in flight.
+    pub const DECIDER: [Self; 4] = [Self::LateClaim, Self::ClaimAgain, Self::NoHold, Self::GapIgnored];
 
     /// The takeover bugs, which the model of two voters with a log detects.
     pub const ALONE: [Self; 7] = [

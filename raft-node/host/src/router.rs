@@ -1,12 +1,13 @@
-//! A router as a lock: its neighbour table has one link address for each address, so that its answers to an address that
-//! no host has reach only the last one that claimed it.
+//! Uses a router as a lock. Its neighbour table has one MAC per IP address, so its answers to an otherwise unused
+//! address reach only the host that claimed it last.
 //!
-//! The address is never the kernel's: what a machine that stands still answers must not look like a claim. All of it goes
-//! through frames of our own: claim (a unicast request *from* the address, which makes or overrides the router's entry at
-//! once, RFC 826 "merge"), echo request, and the answers to the router's own questions about the address.
+//! The address is never added to an interface, because the kernel's answers on a stalled machine would look like a
+//! claim. This module builds all frames itself: the claim (a unicast ARP request *from* the address, which creates or
+//! overrides the router's entry at once, RFC 826 "merge"), echo requests, and replies to the router's ARP requests for
+//! the address.
 //!
-//! A kernel that forwards IP would send the router's answers back to it: they are for an address that it does not have.
-//! They are taken before that, here, and what the kernel does with its copy harms nobody but the log.
+//! With IP forwarding on, the kernel sends the router's answers back to it, because the address is not local. The
+//! socket receives them before that, and the forwarded copy causes at most log messages.
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -22,7 +23,7 @@ use crate::{Mac, random};
 
 const ETHERTYPE_ARP: u16 = 0x0806;
 const ETHERTYPE_IPV4: u16 = 0x0800;
-/// ICMP echo header, and what tells one echo from all others.
+/// The ICMP echo header, a secret and a sequence number.
 const MESSAGE_LEN: usize = 8 + 16;
 /// Ethernet, IPv4 without options, the message.
 const ECHO_LEN: usize = 14 + 20 + MESSAGE_LEN;
@@ -30,22 +31,22 @@ const ICMP: u8 = 1;
 /// Hops that an echo to a router on the link needs.
 const TTL: u8 = 1;
 
-/// Where the lock is, and who asks for it.
+/// The interface and addresses with which this host uses one lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
     /// The link on which the router is.
     pub ifindex: u32,
-    /// Own link address there.
+    /// The MAC address of this host on that link.
     pub own: Mac,
     /// The address that is claimed.
     pub address: Ipv4Addr,
     /// The router.
     pub router: Ipv4Addr,
-    /// Its link address: from any other one nothing counts.
+    /// The router's MAC address. Answers from any other are ignored.
     pub router_mac: Mac,
 }
 
-/// What has come about the address.
+/// A received frame that concerns the claimed address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Heard {
     /// The router has answered the echo of this number.
@@ -56,34 +57,34 @@ pub enum Heard {
     Foreign(Mac),
 }
 
-/// A router's question, to be answered by the holder alone.
+/// A router's ARP request. Only the holder of the lock may answer it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Question {
     packet: ArpPacket,
 }
 
-/// A way to one lock, for a thread that polls. Nothing here waits.
+/// A non-blocking socket for one lock.
 #[derive(Debug)]
 pub struct Port {
     socket: Socket,
     place: Place,
-    /// Tells the echoes of this port from all others.
+    /// Identifies the pings of this port.
     secret: u64,
 }
 
 impl Port {
-    /// Opens it; nothing is sent yet, and nothing heard. Needs `CAP_NET_RAW`.
+    /// Opens the socket, which does not send or receive yet. Needs `CAP_NET_RAW`.
     ///
     /// # Errors
-    /// The system's.
+    /// The socket cannot be opened.
     pub fn open(place: Place) -> io::Result<Self> {
         let socket = sender()?;
-        socket.attach_filter(&about(place.address))?;
+        socket.attach_filter(&socket_filter(place.address))?;
         Ok(Self { socket, place, secret: u64::from_ne_bytes(random()?) })
     }
 
-    /// Listens from now on. Not before it is needed: every frame of the link then costs a look. Takes microseconds; to close
-    /// such a port takes tens of milliseconds.
+    /// Starts to receive. Call it only when needed, because the kernel then filters every frame of the link. It takes
+    /// microseconds, but closing a listening port takes tens of milliseconds.
     ///
     /// # Errors
     /// The link is gone.
@@ -91,7 +92,7 @@ impl Port {
         bind(&self.socket, self.place.ifindex, libc::ETH_P_ALL)
     }
 
-    /// Takes the lock, from whoever has it.
+    /// Takes the lock, even if another host holds it.
     ///
     /// # Errors
     /// The frame was not sent.
@@ -100,7 +101,7 @@ impl Port {
         self.send(&ArpPacket::ask(own, address, router_mac, router).to_bytes())
     }
 
-    /// Asks the router for an answer to the address.
+    /// Pings the router from the claimed address.
     ///
     /// # Errors
     /// The frame was not sent.
@@ -116,7 +117,7 @@ impl Port {
         self.send(&ArpPacket::answer(self.place.own, &question.packet).to_bytes())
     }
 
-    /// What has come; `None` when nothing is left.
+    /// The next relevant frame; `None` if none is pending.
     ///
     /// # Errors
     /// The link is gone, or down.
@@ -141,12 +142,12 @@ impl AsFd for Port {
     }
 }
 
-/// A way to one router that is no lock: whether it answers this host. For a thread that polls.
+/// A non-blocking socket that pings a router without using it as a lock.
 #[derive(Debug)]
 pub struct Plain {
     socket: Socket,
     router: IpAddr,
-    /// Tells these echoes from all others.
+    /// Identifies the pings of this socket.
     secret: u64,
 }
 
@@ -154,14 +155,14 @@ impl Plain {
     /// Opens it; nothing is sent yet. Needs `CAP_NET_RAW`.
     ///
     /// # Errors
-    /// The system's: no way to the router, for one.
+    /// The socket cannot be opened, or there is no route to the router.
     pub fn open(router: IpAddr) -> io::Result<Self> {
         let socket = Socket::new(domain(router), Type::RAW.nonblocking(), Some(protocol(router)))?;
         socket.connect(&SocketAddr::new(router, 0).into())?;
         Ok(Self { socket, router, secret: u64::from_ne_bytes(random()?) })
     }
 
-    /// Asks the router for an answer.
+    /// Pings the router.
     ///
     /// # Errors
     /// It was not sent.
@@ -172,12 +173,12 @@ impl Plain {
     /// The number of an echo that was answered; `None` when nothing is left.
     ///
     /// # Errors
-    /// The network's.
+    /// The socket reports an error.
     pub fn receive(&self) -> io::Result<Option<u64>> {
         let mut buffer = [0; FRAME_MAX];
         loop {
             let Some(length) = read(&self.socket, &mut buffer)? else { return Ok(None) };
-            // Behind an IPv4 header; of IPv6 the message alone comes.
+            // A raw IPv4 socket delivers the IP header too; an IPv6 socket only the message.
             let datagram = &buffer[..length];
             let message = if self.router.is_ipv4() { behind_ip_header(datagram) } else { Some(datagram) };
             if let Some(number) = message.and_then(|m| answered(m, types(self.router).1, self.secret)) {
@@ -202,7 +203,7 @@ fn read(mut socket: &Socket, buffer: &mut [u8; FRAME_MAX]) -> io::Result<Option<
     }
 }
 
-/// ICMP: header of an echo, secret, number (RFC 792). The kernel puts the checksum of IPv6 in its place.
+/// Builds an ICMP echo (RFC 792): header, secret, number. For IPv6 the kernel replaces the checksum.
 fn echo_message(kind: u8, secret: u64, number: u64) -> [u8; MESSAGE_LEN] {
     let mut message = [0; MESSAGE_LEN];
     message[0] = kind;
@@ -220,8 +221,8 @@ fn answered(message: &[u8], kind: u8, secret: u64) -> Option<u64> {
     ours.then(|| u64::from_be_bytes(message[16..24].try_into().expect("eight bytes")))
 }
 
-/// ARP, and IPv4 to the address.
-fn about(address: Ipv4Addr) -> [SockFilter; 8] {
+/// A socket filter that accepts ARP, and IPv4 packets to `address`.
+fn socket_filter(address: Ipv4Addr) -> [SockFilter; 8] {
     [
         load(BPF_H | BPF_ABS, 12),
         skip(ETHERTYPE_ARP as u32, 4, 0),
@@ -234,7 +235,7 @@ fn about(address: Ipv4Addr) -> [SockFilter; 8] {
     ]
 }
 
-/// A whole frame.
+/// Builds the Ethernet frame of an echo request.
 fn echo(place: &Place, secret: u64, number: u64) -> [u8; ECHO_LEN] {
     let mut frame = [0; ECHO_LEN];
     frame[..6].copy_from_slice(&place.router_mac);
@@ -251,13 +252,13 @@ fn parse(frame: &[u8], place: &Place, secret: u64) -> Option<Heard> {
         return None;
     }
     match u16::from_be_bytes([*frame.get(12)?, *frame.get(13)?]) {
-        ETHERTYPE_ARP => asked(ArpPacket::parse(frame)?, place),
-        ETHERTYPE_IPV4 => pong(frame, place, secret),
+        ETHERTYPE_ARP => parse_arp(ArpPacket::parse(frame)?, place),
+        ETHERTYPE_IPV4 => parse_pong(frame, place, secret),
         _ => None,
     }
 }
 
-fn asked(packet: ArpPacket, place: &Place) -> Option<Heard> {
+fn parse_arp(packet: ArpPacket, place: &Place) -> Option<Heard> {
     if packet.sender_ip == place.address {
         return Some(Heard::Foreign(packet.sender_mac));
     }
@@ -268,8 +269,8 @@ fn asked(packet: ArpPacket, place: &Place) -> Option<Heard> {
     ours.then_some(Heard::Asked(Question { packet }))
 }
 
-/// Only from the router, to this host and the address, and only to what this port has asked.
-fn pong(frame: &[u8], place: &Place, secret: u64) -> Option<Heard> {
+/// Accepts only a reply from the router, to this host and the claimed address, for a ping of this port.
+fn parse_pong(frame: &[u8], place: &Place, secret: u64) -> Option<Heard> {
     let header = usize::from(*frame.get(14)? & 0x0f) * 4;
     let (ip, message) = (frame.get(14..14 + header)?, frame.get(14 + header..14 + header + MESSAGE_LEN)?);
     let on_link = frame[..6] == place.own && frame[6..12] == place.router_mac;
@@ -295,7 +296,7 @@ mod tests {
         router_mac: ROUTER,
     };
 
-    /// As the router answers: addresses exchanged, another type.
+    /// The router's reply: the request with swapped addresses and another ICMP type.
     fn answer(number: u64) -> Vec<u8> {
         let mut frame = echo(&PLACE, 7, number).to_vec();
         frame[..6].copy_from_slice(&OWN);

@@ -38,7 +38,7 @@ pub(super) fn bind_peers(config: &Config) -> Result<Vec<TcpListener>, Problem> {
     config.addresses.values().map(bind).collect()
 }
 
-pub(super) fn draw_incarnation() -> Result<Incarnation, Problem> {
+pub(super) fn random_incarnation() -> Result<Incarnation, Problem> {
     random().map(Incarnation)
 }
 
@@ -72,7 +72,7 @@ pub(super) async fn start_raft(setup: &Setup, watch: Arc<Fencing>) -> Result<Han
         watch,
         on_thread_start: realtime::prefer,
         fatal: Arc::new(|reason| {
-            // The lease closes what this process served; a half-working Raft must not keep it open.
+            // Abort, so that the lease expires: a node with a broken Raft must not keep accepting clients.
             tracing::error!("{reason}");
             std::process::abort();
         }),
@@ -82,7 +82,7 @@ pub(super) async fn start_raft(setup: &Setup, watch: Arc<Fencing>) -> Result<Han
         .map_err(|e| Problem::new("raft_failed", e.to_string(), "farmctl node join PEER"))?;
     lease.give(Order::Generation(raft.gate().generation()));
     if let Some(own) = raft.gate().runs().own() {
-        // Opened once: a daemon that joins anew has another thread.
+        // This is set only once per lease thread. A node that rejoins starts a new thread.
         let own = own.clone();
         let _ = lease.store.set(Box::new(move || own.mark()));
     }

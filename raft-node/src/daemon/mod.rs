@@ -40,14 +40,14 @@ use crate::store::{set_aside, store_cure};
 
 /// Raft id of the node that founds a cluster.
 const FOUNDER: NodeId = NodeId(1);
-/// Between two tries of what the disk does not allow.
-const AGAIN: Duration = Duration::from_secs(1);
+/// Interval between retries of a failed disk operation.
+const DISK_RETRY: Duration = Duration::from_secs(1);
 /// How long a stop waits for a change of membership that is under way.
-const STOP_WAITS: Duration = Duration::from_secs(20);
-/// Port of the peer API where `node join` names none.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Port of the peer API if `node join` does not specify one.
 pub const DEFAULT_PEER_PORT: u16 = 7601;
 
-/// See the module.
+/// The running daemon, with or without a cluster.
 pub struct Daemon {
     config: Config,
     journal: Journal,
@@ -79,13 +79,13 @@ impl Daemon {
         Ok(Self { config, journal, member, program, replace, http: Arc::default(), rejoining, changing })
     }
 
-    /// What happened on this node.
+    /// The event journal of this node.
     #[must_use]
     pub fn journal(&self) -> Journal {
         self.journal.clone()
     }
 
-    /// Where the HTTP server listens; it writes this, conditions tell it.
+    /// Where the HTTP server listens. The server writes it, and conditions report it.
     #[must_use]
     pub fn http(&self) -> Arc<Listening> {
         self.http.clone()
@@ -110,7 +110,7 @@ impl Daemon {
     /// # Errors
     /// A store that cannot be trusted, or a part that cannot start.
     pub async fn resume(self: &Arc<Self>) -> Result<(), Problem> {
-        let _one = self.changing.lock().await;
+        let _guard = self.changing.lock().await;
         let store = if self.store_dir().exists() { Some(self.open_store()?) } else { None };
         let owner = store.as_ref().and_then(|store| farm_consensus::owner(store));
         let (Some(store), Some((node, cluster))) = (store, owner) else {
@@ -127,19 +127,20 @@ impl Daemon {
         Ok(())
     }
 
-    /// The same under `name`; `former`: the id that it had, if it comes back by itself, else 0.
+    /// Joins the cluster of `peer` under `name`. `former` is the previous id of a node that rejoins automatically,
+    /// otherwise 0.
     async fn join_as(
         self: &Arc<Self>,
         name: &str,
         peer: SocketAddr,
         former: NodeId,
     ) -> Result<v1::JoinClusterResponse, Problem> {
-        let _one = self.changing.lock().await;
-        self.refuse_member()?;
+        let _guard = self.changing.lock().await;
+        self.ensure_not_member()?;
         let host = farm_consensus::bracketed(peer.ip());
         let named = |problem: Problem| Problem { cure: problem.cure.replace("PEER", &host), ..problem };
         let secret = Secret::load(&self.config.secret_file).map_err(named)?;
-        // Before the cluster counts this node: what would keep it from starting.
+        // Check that this node can start before the cluster counts it as a member.
         let store = self.open_store()?;
         if farm_consensus::owner(&store).is_some() {
             let fact = format!("{} has the log of a previous membership", self.store_dir().display());
@@ -172,7 +173,7 @@ impl Daemon {
     /// Hands the buckets over and stops.
     pub async fn stop(&self) {
         // The task that holds it may wait for room on a full disk.
-        let Ok(_one) = tokio::time::timeout(STOP_WAITS, self.changing.lock()).await else { return };
+        let Ok(_guard) = tokio::time::timeout(STOP_TIMEOUT, self.changing.lock()).await else { return };
         let member = self.member.send_replace(None);
         if let Some(member) = member {
             member.hand_over().await;
@@ -195,7 +196,7 @@ impl Daemon {
             Setup { config, store, member_id, generation, timing, secret, journal, program, replace, http };
         let member = Member::start(setup).await?;
         self.member.send_replace(Some(member.clone()));
-        // Whichever way it became a member again: it is not on its way any more.
+        // The rejoin is over, whether the node joined automatically or by command.
         self.set_rejoining(None);
         if let Err(problem) = Rejoin::forget(&self.config.data_dir) {
             tracing::warn!("{}", problem.fact);
@@ -204,37 +205,38 @@ impl Daemon {
         Ok(member)
     }
 
-    /// A node that left is no member any more: its store is set aside, and it may join again under a new id. One whose
-    /// membership was ended by others does so by itself; its applications go on meanwhile, and are found again, but for those that
-    /// are to be stopped where there is no lease.
+    /// Waits until the membership ends, and sets the store aside. A node that left may join again under a new id. A
+    /// node whose membership was ended by others rejoins automatically. Its applications keep running and are adopted
+    /// again, except those that must stop without a lease.
     async fn follow_membership(self: Arc<Self>, member: Arc<Member>) {
         tokio::select! {
             () = member.handles.cluster.removed() => {
-                // Nothing else would stop them.
+                // Wait for the applications, because nothing stops them once the member is gone.
                 member.handles.modules.wait_stopped().await;
-                self.give_up(member, None).await;
+                self.end_membership(member, None).await;
             }
             why = member.handles.cluster.overruled() => {
                 member.handles.modules.wait_stopped_without_lease(&member.handles.cluster).await;
-                let teller = member.raft.gate().told_by().map(|ip| SocketAddr::new(ip, self.config.ports.peer));
-                let rejoin = Rejoin::of(&member.handles.cluster, &why, teller);
-                if self.give_up(member, Some(&rejoin)).await {
+                let reporter = member.raft.gate().told_by().map(|ip| SocketAddr::new(ip, self.config.ports.peer));
+                let rejoin = Rejoin::of(&member.handles.cluster, &why, reporter);
+                if self.end_membership(member, Some(&rejoin)).await {
                     self.rejoin(rejoin).await;
                 }
             }
         }
     }
 
-    /// Ends a membership and sets its log aside; `false` where it was not this node's any more.
-    async fn give_up(&self, member: Arc<Member>, rejoin: Option<&Rejoin>) -> bool {
-        let _one = self.changing.lock().await;
+    /// Stops `member` and sets its log aside. Returns `false` if it is no longer the current member.
+    async fn end_membership(&self, member: Arc<Member>, rejoin: Option<&Rejoin>) -> bool {
+        let _guard = self.changing.lock().await;
         let is_current = self.member.borrow().as_ref().is_some_and(|m| Arc::ptr_eq(m, &member));
         if !is_current {
             return false;
         }
-        // First: the next run of the daemon finds what is to be done.
+        // Save this first, so that the rejoin continues if the daemon restarts.
         if let Some(rejoin) = rejoin {
-            self.until_done(|| rejoin.save(&self.config.data_dir).map_err(|problem| problem.fact)).await;
+            self.retry_until_done(|| rejoin.save(&self.config.data_dir).map_err(|problem| problem.fact))
+                .await;
         }
         self.set_rejoining(
             rejoin.map(|rejoin| rejoin.condition(&self.name(), "its old membership is being ended")),
@@ -244,15 +246,15 @@ impl Daemon {
         drop(member);
         let (kind, why) = rejoin.map_or(("left", "this node left the cluster"), |r| ("rejoining", &r.why));
         let failed = |error| format!("the log of the previous membership cannot be set aside: {error}");
-        let aside = self.until_done(|| farm_store::quarantine(&self.store_dir()).map_err(failed)).await;
+        let aside = self.retry_until_done(|| farm_store::quarantine(&self.store_dir()).map_err(failed)).await;
         let text = format!("{why}; its log is kept in {}", aside.display());
         self.journal.note(kind, text);
         true
     }
 
-    /// Retries `step` until it succeeds, and reports the first failure: a full disk will have room again, and nothing but
-    /// this daemon would continue then.
-    async fn until_done<T>(&self, mut step: impl FnMut() -> Result<T, String>) -> T {
+    /// Retries `step` until it succeeds, and reports the first failure. A full disk may get free space again, and
+    /// nothing else would resume the work then.
+    async fn retry_until_done<T>(&self, mut step: impl FnMut() -> Result<T, String>) -> T {
         let mut told = false;
         loop {
             match step() {
@@ -261,13 +263,13 @@ impl Daemon {
                     if !std::mem::replace(&mut told, true) {
                         self.journal.note("data_dir", fact);
                     }
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(DISK_RETRY).await;
                 }
             }
         }
     }
 
-    fn refuse_member(&self) -> Result<(), Problem> {
+    fn ensure_not_member(&self) -> Result<(), Problem> {
         let Some(member) = self.member() else { return Ok(()) };
         let snapshot = member.handles.cluster.snapshot();
         let fact = format!("{} is already a member of cluster {}", self.config.name, snapshot.state.name);
@@ -286,7 +288,8 @@ impl Daemon {
 
     fn open_store(&self) -> Result<Store, Problem> {
         let fatal: farm_store::FatalHook = Arc::new(|error| {
-            // A store that failed once is not trusted again: the lease closes what this process served.
+            // A store that failed once is not trusted again. After the abort the lease expires, and the node stops
+            // accepting clients.
             tracing::error!(%error, "the store failed");
             std::process::abort();
         });
@@ -344,15 +347,15 @@ impl Daemon {
 #[tonic::async_trait]
 impl Lifecycle for Daemon {
     async fn found(self: Arc<Self>, request: v1::InitRequest) -> Result<v1::InitResponse, Problem> {
-        let _one = self.changing.lock().await;
-        self.refuse_member()?;
+        let _guard = self.changing.lock().await;
+        self.ensure_not_member()?;
         let (profile, reasons) = self.choose_profile(request.profile).await?;
         let node = Node { id: FOUNDER, ..self.describe().await? };
         let cluster = ClusterId(random()?);
         let name = if request.name.is_empty() { "farm".to_string() } else { request.name };
         let (hash_key, nonce) = (HashKey(random()?), u64::from_le_bytes(random()?));
         let body = Body::Found { cluster, name, hash_key, profile, node: node.clone(), nonce };
-        // A new cluster uses what this version knows.
+        // A new cluster starts at the highest feature level of this version.
         let command = Command { level: LEVEL, ..Command::any(body) };
         ClusterState::default().dry_run(&command)?;
         let secret = Secret::load_or_create(&self.config.secret_file)?;

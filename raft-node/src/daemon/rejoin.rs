@@ -10,13 +10,13 @@ use futures::future::BoxFuture;
 use super::Daemon;
 use crate::membership::rejoin::Rejoin;
 
-/// Between two rounds of asking. A member may have to wait for what the node held before.
+/// Interval between rounds of join requests. A member may refuse until what this node held before has been released.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 impl Daemon {
-    /// Asks the former fellow members in turn to add this node again, until one does or an operator lets it join.
+    /// Asks the former peers in turn to add this node again, until one does or an operator joins it to a cluster.
     pub(crate) fn rejoin(self: Arc<Self>, rejoin: Rejoin) -> BoxFuture<'static, ()> {
-        // What it ends in may begin it again.
+        // Boxed because it is recursive: the new membership may end in another rejoin.
         Box::pin(async move {
             self.set_rejoining(Some(rejoin.condition(&self.name(), "no member has been asked yet")));
             while let Err(last) = self.ask_all(&rejoin).await {
@@ -26,12 +26,13 @@ impl Daemon {
         })
     }
 
-    /// The last answer, if no member adds it.
+    /// Asks each peer once. Returns the last error if none adds this node.
     async fn ask_all(self: &Arc<Self>, rejoin: &Rejoin) -> Result<(), String> {
         let mut last = "it knows no other member: run farmctl node join PEER".to_owned();
         for peer in &rejoin.peers {
             let mut asked = self.join_as(&self.name(), *peer, NodeId(rejoin.former)).await;
-            // Renamed in farmd.toml, and known by the name that it had. A clone has addresses of its own.
+            // The node may have been renamed in farmd.toml, so retry with the name that the cluster knows. This does
+            // not apply to a clone, which has its own addresses.
             let other = |p: &Problem| matches!(p.code.as_ref(), "address_taken" | "mac_taken" | "let_go");
             if rejoin.name != self.name() && asked.as_ref().is_err_and(other) {
                 asked = self.join_as(&rejoin.name, *peer, NodeId(rejoin.former)).await;

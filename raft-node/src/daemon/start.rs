@@ -16,13 +16,13 @@ use farm_web::Listening;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
-use super::engines::{ModuleNetwork, bind_peers, draw_incarnation, new_host, start_lease, start_raft};
-use super::tasks::{Tasks, vital};
+use super::engines::{ModuleNetwork, bind_peers, new_host, random_incarnation, start_lease, start_raft};
+use super::tasks::{Tasks, abort_on_panic};
 use crate::api::look::SelfReport;
 use crate::api::peer::{Lost, PeerApi};
 use crate::config::Config;
 use crate::failover::driver::{Driver, INPUTS_MAX};
-use crate::failover::effects::{Effects, Feedback, Means};
+use crate::failover::effects::{EffectContext, Effects, Feedback};
 use crate::failover::election::campaign_on_leader_loss;
 use crate::failover::fencing::Fencing;
 use crate::failover::prober::{ProbeResults, ProberContext};
@@ -40,7 +40,7 @@ use crate::operations::notify::{Notified, Notifier};
 use crate::secret::Secret;
 use crate::tiebreak::{Routers, TieBreakStatus, TieBreaker};
 
-/// Alarms that may wait; one is as good as many.
+/// Capacity of the alarm queue. It is small because one alarm has the same effect as many.
 const ALARMS_MAX: usize = 4;
 
 /// The identity of this node in its cluster.
@@ -62,7 +62,7 @@ pub struct Setup {
     pub member_id: MemberId,
     /// Generation that the cluster named when this node joined.
     pub generation: Generation,
-    /// Election times until the log says which.
+    /// Election timing to use until the log provides the profile.
     pub timing: Option<farm_consensus::Timing>,
     /// The cluster secret.
     pub secret: Secret,
@@ -97,7 +97,7 @@ impl Member {
         let listeners = bind_peers(&setup.config)?;
         let disk = setup.store.gauge();
         setup.journal.write_only_while(move || disk.has_room());
-        let run = draw_incarnation()?;
+        let run = random_incarnation()?;
         let (lease, observations) = start_lease(&setup, run)?;
         let (on_append, appended) = watch::channel(0);
         let fencing = Arc::new(Fencing::new(lease, on_append));
@@ -172,7 +172,7 @@ impl Member {
         let following = follower.run(cluster.states(), alarms, announcements, self.stop.subscribe());
         let running = self.stop.subscribe();
         self.tasks.spawn_urgent(async move {
-            vital("follower", following).await;
+            abort_on_panic("follower", following).await;
             drop(running);
         });
         self.tasks.spawn(farm_traffic::watch_host(alarm));
@@ -197,21 +197,21 @@ impl Member {
     fn start_failover(
         &self,
         observations: mpsc::Receiver<Observation>,
-        (back, inputs): (mpsc::Sender<Feedback>, mpsc::Receiver<Feedback>),
+        (feedback, inputs): (mpsc::Sender<Feedback>, mpsc::Receiver<Feedback>),
         announce: mpsc::Sender<()>,
     ) {
         let (h, me) = (&self.handles, self.raft.me());
-        let effects = Effects::new(Means {
+        let effects = Effects::new(EffectContext {
             me,
             raft: self.raft.clone(),
             lease: h.lease.clone(),
             peers: h.peers.clone(),
             journal: h.journal.clone(),
-            back,
+            feedback,
             announce,
         });
         let driver = Driver::new(me, self.raft.clone(), effects, self.heard.clone());
-        self.tasks.spawn_urgent(vital("driver", driver.run(observations, inputs)));
+        self.tasks.spawn_urgent(abort_on_panic("driver", driver.run(observations, inputs)));
         self.tasks.spawn_urgent(campaign_on_leader_loss(h.cluster.clone(), self.raft.clone()));
     }
 
@@ -254,7 +254,7 @@ impl Member {
         self.tasks.spawn(self.presence().end_maintenance());
         self.tasks.spawn(self.presence().follow_macs());
         let (program, main) = (setup.program.clone(), setup.replace.clone());
-        self.tasks.spawn(Restarts { presence: self.presence(), program, main, found: last_at_start }.run());
+        self.tasks.spawn(Restarts { presence: self.presence(), program, main, last_at_start }.run());
     }
 
     fn start_supervisor(&self, setup: &Setup) {
@@ -290,10 +290,10 @@ impl Member {
         }
     }
 
-    /// Founds the cluster: this node alone votes, then the first command.
+    /// Creates the cluster: makes this node the only voter, then commits the first command.
     ///
     /// # Errors
-    /// When the log does not take it.
+    /// `init_failed` if the command is refused or cannot be committed.
     pub(super) async fn found(&self, node: &Node, command: Command) -> Result<(), Problem> {
         let failed = |e: &dyn std::fmt::Display| {
             Problem::new(

@@ -61,13 +61,13 @@ fn control_runtime() -> Result<Runtime, Problem> {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    // What these mutexes hold is whole at every step; a panic elsewhere does not spoil it.
+    // Every change is one step, so a panic cannot leave the value inconsistent.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A daemon that looks alive but no longer decides, or no longer applies, is worse than none: the lease closes what
-/// this process served.
-pub(super) async fn vital(what: &'static str, work: impl Future<Output = ()>) {
+/// Aborts the process if `work` panics, because the daemon would look alive but no longer decide or apply anything. The
+/// lease then expires, and the node stops accepting clients.
+pub(super) async fn abort_on_panic(what: &'static str, work: impl Future<Output = ()>) {
     if std::panic::AssertUnwindSafe(work).catch_unwind().await.is_err() {
         tracing::error!("the {what} panicked");
         std::process::abort();

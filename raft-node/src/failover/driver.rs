@@ -1,4 +1,4 @@
-//! The one caller of the core's controller: what is observed goes in, effects come out.
+//! The only caller of the core's controller: passes observations to it, and executes the effects that it returns.
 //!
 //! Runs on every member; a controller exists only while this node leads. It is dropped with the
 //! leadership, and all evidence with it. Tasks owned: none (effects are spawned by [`crate::failover::effects`], and
@@ -20,10 +20,11 @@ use tokio::sync::mpsc;
 
 use crate::failover::effects::{Effects, Feedback};
 
-/// Answers that may wait for the driver: expiry reports of five electors for a handful of entries, drains of all nodes.
+/// Capacity of the driver's input queue: enough for the expiry reports of five electors for a few entries, and the
+/// drain reports of all nodes.
 pub const INPUTS_MAX: usize = 1024;
 
-/// The driver.
+/// Collects observations on every node, and runs the controller on the leader.
 pub struct Driver {
     raft: Handle,
     effects: Effects,
@@ -32,14 +33,14 @@ pub struct Driver {
     controller: Option<Controller>,
     /// Shared with the API.
     heard: LastRenewals,
-    /// Since when no observation can have been missed, and when the last one was taken in.
+    /// Since when observations have arrived without a gap, and when the last one arrived.
     listening: (BootTime, BootTime),
-    /// A node heard again after this much silence is news: more than two renewals.
-    news: Span,
+    /// A gap of this length (more than two renewals) between observations counts as an interruption.
+    gap_limit: Span,
 }
 
 impl Driver {
-    /// Observes and acts for `me`.
+    /// Creates the driver of node `me`.
     #[must_use]
     pub fn new(me: NodeId, raft: Handle, effects: Effects, heard: LastRenewals) -> Self {
         let listening = (now(), now());
@@ -51,7 +52,7 @@ impl Driver {
             controller: None,
             heard,
             listening,
-            news: news(Profile::Standard),
+            gap_limit: gap_limit(Profile::Standard),
         }
     }
 
@@ -60,41 +61,42 @@ impl Driver {
         let mut state = self.raft.state();
         let mut role = self.raft.role();
         loop {
-            let wake = self.wake();
+            let wake = self.time_to_next_step();
             let mut input = tokio::select! {
-                Some(observation) = seen.recv() => self.heard(observation),
-                Some(feedback) = inputs.recv() => self.feedback(feedback),
+                Some(observation) = seen.recv() => self.on_observation(observation),
+                Some(feedback) = inputs.recv() => self.on_feedback(feedback),
                 changed = state.changed() => if changed.is_err() { return } else { Some(Input::Tick) },
-                changed = role.changed() => if changed.is_err() { return } else { self.lead(&role.borrow_and_update().clone()); Some(Input::Tick) },
+                changed = role.changed() => if changed.is_err() { return } else { self.on_role_change(&role.borrow_and_update().clone()); Some(Input::Tick) },
                 () = tokio::time::sleep(wake) => Some(Input::Tick),
             };
-            // What was heard meanwhile comes first: a driver that was not run for a while must not call anybody silent.
+            // Process queued observations first, so that a delayed driver does not consider a healthy node unreachable.
             while let Ok(observation) = seen.try_recv() {
-                input = input.or(self.heard(observation));
+                input = input.or(self.on_observation(observation));
             }
             let snapshot = state.borrow_and_update().clone();
-            self.news = news(snapshot.state.profile);
+            self.gap_limit = gap_limit(snapshot.state.profile);
             if let Some(input) = input {
                 self.step(&snapshot, input);
             }
         }
     }
 
-    fn wake(&self) -> Duration {
+    fn time_to_next_step(&self) -> Duration {
         /// Without a controller nothing is due; the sleep only bounds a select without other events.
         const IDLE: Duration = Duration::from_secs(3600);
         let at = self.controller.as_ref().and_then(Controller::wake_at);
         at.map_or(IDLE, |at| Duration::from_nanos(at.since(now()).0))
     }
 
-    /// An elector hears at least its own node every renewal: a longer break means that nothing was taken in.
+    /// Since when no observation was missed. An elector receives at least its own node's renewals, so a longer gap
+    /// means that it was not receiving.
     fn listening_since(&self) -> BootTime {
         let (since, last) = self.listening;
-        if now().since(last) < self.news { since } else { now() }
+        if now().since(last) < self.gap_limit { since } else { now() }
     }
 
-    /// Takes what an elector heard; asks for a step only when it can matter.
-    fn heard(&mut self, o: Observation) -> Option<Input> {
+    /// Records a renewal. Requests a controller step only if something relevant has changed.
+    fn on_observation(&mut self, o: Observation) -> Option<Input> {
         self.listening = (self.listening_since(), now());
         if let Some(mark) = o.aside.mark {
             self.raft.gate().runs().hear(Some(self.me), o.node, &mark);
@@ -112,12 +114,12 @@ impl Driver {
             b.applied != o.heard.applied
                 || b.leased != o.heard.leased
                 || b.incarnation != o.heard.incarnation
-                || b.at + self.news < o.heard.at
+                || b.at + self.gap_limit < o.heard.at
         });
         (news || reach_changed).then_some(Input::Tick)
     }
 
-    fn feedback(&mut self, feedback: Feedback) -> Option<Input> {
+    fn on_feedback(&mut self, feedback: Feedback) -> Option<Input> {
         match feedback {
             Feedback::Core(leadership, input) => {
                 let asked = self.controller.as_ref().is_some_and(|c| c.leadership() == leadership);
@@ -130,7 +132,7 @@ impl Driver {
         }
     }
 
-    fn lead(&mut self, role: &Role) {
+    fn on_role_change(&mut self, role: &Role) {
         self.observed.voters.clone_from(&role.voters);
         self.observed.learners.clone_from(&role.learners);
         self.observed.caught_up.clone_from(&role.caught_up);
@@ -162,6 +164,6 @@ fn takes_from(effect: &Effect) -> &[NodeId] {
     }
 }
 
-fn news(profile: Profile) -> Span {
+fn gap_limit(profile: Profile) -> Span {
     Span(Timing::of(profile).renewal.0 * 12 / 5)
 }

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 /// What reaches the driver besides state, role and observations.
 #[derive(Debug)]
 pub enum Feedback {
-    /// An answer that the controller of this leadership asked for; it means nothing to another one.
+    /// A result requested by the controller of this leadership. Any other controller ignores it.
     Core(Leadership, Input),
     /// A node's report of its sockets.
     Drain {
@@ -31,11 +31,11 @@ pub enum Feedback {
 /// The executor of effects.
 #[derive(Clone)]
 pub struct Effects {
-    inner: Arc<Means>,
+    inner: Arc<EffectContext>,
 }
 
-/// What effects are carried out with.
-pub struct Means {
+/// The handles that effects use.
+pub struct EffectContext {
     /// This node.
     pub me: NodeId,
     /// The log.
@@ -44,36 +44,36 @@ pub struct Means {
     pub lease: LeaseHandle,
     /// The other members.
     pub peers: Peers,
-    /// Where outcomes go.
-    pub back: mpsc::Sender<Feedback>,
-    /// Told when buckets were taken from a silent node.
+    /// Returns outcomes to the driver.
+    pub feedback: mpsc::Sender<Feedback>,
+    /// Notified when buckets were taken over from an unreachable node.
     pub announce: mpsc::Sender<()>,
     /// The journal.
     pub journal: Journal,
 }
 
 impl Effects {
-    /// Acts with `means`.
+    /// Creates the executor.
     #[must_use]
-    pub fn new(means: Means) -> Self {
-        Self { inner: Arc::new(means) }
+    pub fn new(context: EffectContext) -> Self {
+        Self { inner: Arc::new(context) }
     }
 
-    /// Starts `effect`, which takes over from a silent node or does not.
+    /// Starts `effect`. `takes_over` says whether it moves buckets away from an unreachable node.
     pub fn execute(&self, leadership: Leadership, effect: Effect, takes_over: bool) {
         let inner = self.inner.clone();
         tokio::spawn(async move {
             match effect {
                 Effect::Propose(command) => inner.propose(leadership, command, takes_over).await,
-                Effect::AskExpiry { elector, ask } => inner.ask(leadership, elector, ask).await,
+                Effect::AskExpiry { elector, ask } => inner.ask_expiry(leadership, elector, ask).await,
                 Effect::SetVoters(voters) => {
-                    log("voters", inner.raft.set_voters_as(leadership, voters).await);
-                    inner.tell(leadership, Input::VotersDone).await;
+                    log_failure("voters", inner.raft.set_voters_as(leadership, voters).await);
+                    inner.send_feedback(leadership, Input::VotersDone).await;
                 }
                 Effect::AddLearner(node) => inner.add_learner(node).await,
-                Effect::RemoveFromRaft(node) => log("removal", inner.raft.remove(node).await),
+                Effect::RemoveFromRaft(node) => log_failure("removal", inner.raft.remove(node).await),
                 Effect::TransferLeader(node) => {
-                    log("transfer", inner.raft.transfer(leadership, node).await);
+                    log_failure("transfer", inner.raft.transfer(leadership, node).await);
                 }
                 Effect::Notice(notice) => inner.notice(notice),
             }
@@ -81,44 +81,44 @@ impl Effects {
     }
 }
 
-impl Means {
-    async fn tell(&self, leadership: Leadership, input: Input) {
+impl EffectContext {
+    async fn send_feedback(&self, leadership: Leadership, input: Input) {
         // The driver is gone only when the daemon ends.
-        let _ = self.back.send(Feedback::Core(leadership, input)).await;
+        let _ = self.feedback.send(Feedback::Core(leadership, input)).await;
     }
 
     async fn propose(&self, leadership: Leadership, command: Command, takes_over: bool) {
         match self.raft.propose_as(leadership, command).await {
             Ok(applied) => {
                 if !applied.outcome.is_applied() {
-                    return self.tell(leadership, Input::ProposalFailed).await;
+                    return self.send_feedback(leadership, Input::ProposalFailed).await;
                 }
                 if takes_over {
-                    // Full: an announcement is already on its way.
+                    // If the queue is full, an announcement is already pending.
                     let _ = self.announce.try_send(());
                 }
-                self.tell(leadership, Input::ProposalDone).await;
+                self.send_feedback(leadership, Input::ProposalDone).await;
             }
             Err(error) => {
                 tracing::debug!(%error, "proposal failed");
-                self.tell(leadership, Input::ProposalFailed).await;
+                self.send_feedback(leadership, Input::ProposalFailed).await;
             }
         }
     }
 
-    async fn ask(&self, leadership: Leadership, elector: NodeId, ask: Ask) {
+    async fn ask_expiry(&self, leadership: Leadership, elector: NodeId, ask: Ask) {
         let answer = if elector == self.me {
             self.lease.expiry(ask).await
         } else {
             self.peers.expiry(elector, ask).await
         };
-        // Counted from receipt.
+        // The remaining time is counted from the receipt of the answer.
         let received = farm_lease::now();
         let input = match answer {
             Some(Expiry::Remaining(left)) => Input::Expiry { elector, ask, expires_at: received + left },
             Some(Expiry::NotFenced) | None => Input::ExpiryUnknown { elector, ask },
         };
-        self.tell(leadership, input).await;
+        self.send_feedback(leadership, input).await;
     }
 
     fn notice(&self, notice: Notice) {
@@ -129,11 +129,11 @@ impl Means {
     async fn add_learner(&self, node: NodeId) {
         let state = self.raft.state().borrow().clone();
         let Some(member) = state.state.nodes.get(&node) else { return };
-        log("learner", self.raft.add_learner(node, Endpoint::of(member)).await);
+        log_failure("learner", self.raft.add_learner(node, Endpoint::of(member)).await);
     }
 }
 
-fn log<E: std::fmt::Display>(what: &str, result: Result<(), E>) {
+fn log_failure<E: std::fmt::Display>(what: &str, result: Result<(), E>) {
     if let Err(error) = result {
         // The controller is level-triggered: it asks again.
         tracing::warn!(%error, "{what}: membership change failed");

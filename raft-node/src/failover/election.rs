@@ -1,7 +1,7 @@
-//! The first in line does not wait for its lot: when the leader is lost it stands for election at once.
+//! Speeds up elections: when the leader is lost, its designated successor campaigns at once.
 //!
-//! Raft's followers wait a random time beyond their leader's lease, so that seldom two of them stand. Here all know who
-//! is there, and so who is to stand; the lots decide only where that one cannot be elected.
+//! Raft followers wait for a random time after the leader's lease, to avoid split votes. Here all nodes know which
+//! nodes are alive, and so agree on one candidate. The random timeouts matter only if that node cannot be elected.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use farm_lease::now;
 /// Stands for election whenever it is this node's turn. Ends with Raft.
 pub async fn campaign_on_leader_loss(cluster: Cluster, raft: Handle) {
     let timing = raft.timing();
-    // The voters have heard the last heartbeat up to one renewal later than this node the last renewal: who asks too
-    // early asks again.
+    // The voters may have received the last heartbeat up to one renewal after this node received the last renewal. A
+    // campaign can therefore be too early, and is retried.
     let last_try = timing.election_max + timing.heartbeat * 2;
     loop {
         let silence = silence_of_leader(&cluster);
         let wait = match silence {
             Some(silence) if silence < timing.election_max => timing.election_max - silence,
-            Some(silence) if silence < last_try && is_heir(&cluster) => {
+            Some(silence) if silence < last_try && is_successor(&cluster) => {
                 if raft.campaign(cluster.role().term).await.is_err() {
                     return;
                 }
@@ -39,7 +39,7 @@ fn silence_of_leader(cluster: &Cluster) -> Option<Duration> {
     Some(Duration::from_nanos(now().since(heard.at).0))
 }
 
-fn is_heir(cluster: &Cluster) -> bool {
+fn is_successor(cluster: &Cluster) -> bool {
     let snapshot = cluster.snapshot();
     let silence = Timing::of(snapshot.state.profile).silence();
     let now = now();

@@ -1,4 +1,4 @@
-//! Fences are in force before an entry counts as durable.
+//! Installs the fences of a log entry before the entry is acknowledged as durable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use farm_lease::{LeaseHandle, Order};
 use farm_telemetry::histogram::SharedHistogram;
 use tokio::sync::watch;
 
-/// Bounds in seconds: what a good disk takes, up to where a leader loses its lead.
+/// Histogram bounds in seconds: from a fast disk to a delay that costs the leadership.
 const FLUSHES: [f64; 12] = [0.0001, 0.0003, 0.001, 0.003, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 3.0];
 
-/// How long the store takes.
+/// How long the store takes to make entries durable.
 pub type Flushes = SharedHistogram<{ FLUSHES.len() }>;
 
-/// Told by Raft of every change of the durable log, before it counts.
+/// Raft calls this for every change of the durable log, before it acknowledges the change.
 pub struct Fencing {
     pub lease: LeaseHandle,
     pub appended: watch::Sender<u64>,

@@ -12,9 +12,9 @@ use futures::future::join_all;
 
 use crate::tiebreak::TieBreaker;
 
-/// Between two tries to say it: a fraction of what a client notices.
-const SAY_AGAIN: Duration = Duration::from_millis(5);
-/// Between two calls to the overruled nodes.
+/// Interval between retries to propose a takeover; much shorter than clients notice.
+const PROPOSE_RETRY: Duration = Duration::from_millis(5);
+/// Interval between calls to peers.
 const CALL_EVERY: Duration = Duration::from_secs(1);
 
 /// Compares the generation and the store of this node with what its peers know.
@@ -35,14 +35,15 @@ pub struct Generations {
 }
 
 impl Generations {
-    /// A peer with a higher generation, or another one of the same number: what this node knows may be over.
+    /// Ends the lease when a peer has a higher generation, or a different one with the same number, because this node's
+    /// state may be outdated.
     pub async fn end_lease_on_conflict(self) {
         let mut trouble = self.raft.gate().trouble();
         let Ok(denied) = trouble.wait_for(Option::is_some).await.map(|d| d.as_ref().map(ToString::to_string))
         else {
             return;
         };
-        // For good: what was repaired here must not open it again.
+        // This is permanent: a local repair must not make the node accept clients again.
         self.lease.give(Order::End);
         self.journal.note_about("peers_at_odds", "cluster", denied.unwrap_or_default(), "");
     }
@@ -54,7 +55,7 @@ impl Generations {
         join_all(snapshot.state.awaited().map(|n| self.peers.look(n.id))).await;
     }
 
-    /// The same periodically, while there are any.
+    /// On the leader, calls the overruled nodes periodically while there are any.
     pub async fn poll_overruled(self) {
         let mut states = self.cluster.states();
         while states.wait_for(|s| s.state.awaited().next().is_some()).await.is_ok() {
@@ -65,8 +66,8 @@ impl Generations {
         }
     }
 
-    /// A run that found no lease in force asks for none before it knows who leads: what it has in its log may be long over,
-    /// and others that start with it may believe the same.
+    /// A daemon that started without a valid lease requests none until it knows the leader. Its log may be outdated,
+    /// and so may the logs of nodes that start with it.
     pub async fn renew_once_leader_known(self) {
         let led = self.cluster.roles().wait_for(|role| role.leader.is_some()).await.is_ok();
         if led && self.catch_up().await {
@@ -91,20 +92,20 @@ impl Generations {
     /// which nodes it must not grant one.
     pub async fn grant_once_verified(self) {
         tokio::select! {
-            () = self.believed_by_leader() => {}
-            () = self.believed_by_electors() => {}
+            () = self.verified_by_leader() => {}
+            () = self.verified_by_electors() => {}
         }
         self.lease.give(Order::StoreVerified);
     }
 
-    /// Returns when the leader, which knows most, accepts this run.
-    async fn believed_by_leader(&self) {
+    /// Returns when the leader, which has the newest state, accepts this run.
+    async fn verified_by_leader(&self) {
         let (mut role, mut verified_by) = (self.cluster.roles(), self.raft.gate().verified_by());
         loop {
             let leader = role.borrow_and_update().leader;
-            let believed =
+            let verified =
                 |by: NodeId| by == self.cluster.me() || verified_by.borrow_and_update().contains(&by);
-            if leader.is_some_and(believed) {
+            if leader.is_some_and(verified) {
                 return;
             }
             let changed = tokio::select! {
@@ -119,20 +120,20 @@ impl Generations {
     }
 
     /// Without a leader: returns when every other elector was asked, and none of those that answered refuses this run.
-    async fn believed_by_electors(&self) {
+    async fn verified_by_electors(&self) {
         loop {
             let mut others = self.cluster.snapshot().state.electors.all();
             others.remove(&self.cluster.me());
             join_all(others.iter().map(|id| self.peers.look(*id))).await;
-            let believed = !others.is_disjoint(&self.raft.gate().verified_by().borrow());
-            if believed && self.cluster.trouble().is_none() && self.cluster.role().leader.is_none() {
+            let verified = !others.is_disjoint(&self.raft.gate().verified_by().borrow());
+            if verified && self.cluster.trouble().is_none() && self.cluster.role().leader.is_none() {
                 return;
             }
             tokio::time::sleep(CALL_EVERY).await;
         }
     }
 
-    /// Whenever this node leads, and the state does not say yet by which decision, proposes it. It ends with Raft.
+    /// On the leader, proposes a takeover that is not in the agreed state yet. Ends with Raft.
     pub async fn propose_takeovers(self) {
         let (mut role, mut state, mut decided) =
             (self.cluster.roles(), self.cluster.states(), self.raft.decisions());
@@ -144,9 +145,9 @@ impl Generations {
             if let Some(command) = self.raft.pending_takeover().filter(|_| leads)
                 && let Err(error) = self.raft.propose(command).await
             {
-                // A leader that has just had no majority takes nothing until it knows that it has one again.
+                // A leader that has just lost its quorum rejects proposals until it knows that it has one again.
                 tracing::debug!(%error, "the take-over is not in the log yet; retrying");
-                tokio::time::sleep(SAY_AGAIN).await;
+                tokio::time::sleep(PROPOSE_RETRY).await;
                 continue;
             }
             let changed = tokio::select! {

@@ -1,9 +1,9 @@
-//! Tells the cluster when a service link of this node gets another MAC: a bond fails over, somebody sets it. The others
-//! send on to the MAC they know, and the former one is nobody's.
+//! Tells the cluster when the MAC of a service link changes, by a bond failover or by hand. Otherwise the other nodes
+//! would keep forwarding to the old MAC.
 //!
-//! Level-triggered: what the links say is compared with what the state knows, whenever either changes and now and then.
-//! Addresses and links that come and go are told at the next start: a link that is down for a moment has no address, and
-//! its virtual IPs must not go with it.
+//! Level-triggered: the links are compared with the agreed state when either changes, and periodically. Added and
+//! removed addresses and links are reported only at the next start, because a link that is briefly down has no address,
+//! and must not lose its virtual IPs.
 
 use std::time::Duration;
 
@@ -16,37 +16,37 @@ use tokio::time::sleep;
 
 use super::Presence;
 
-/// What was missed or refused is looked at again after this.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// Interval of the periodic check, which covers missed events and refused proposals.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 impl Presence {
     /// Runs until Raft has ended.
     pub async fn follow_macs(self) {
         let mut state = self.cluster.states();
-        let (mut events, mut said) = (LinkChanges::watch(), String::new());
+        let (mut events, mut reported) = (LinkChanges::watch(), String::new());
         loop {
             drop(state.borrow_and_update());
-            self.tell_macs(&mut said).await;
+            self.report_macs(&mut reported).await;
             tokio::select! {
                 changed = state.changed() => if changed.is_err() { return },
                 () = events.changed() => {}
-                () = sleep(LOOK_EVERY) => {}
+                () = sleep(CHECK_EVERY) => {}
             }
         }
     }
 
     /// Each change is noted once, and proposed until the cluster knows it.
-    async fn tell_macs(&self, said: &mut String) {
+    async fn report_macs(&self, reported: &mut String) {
         let snapshot = self.cluster.snapshot();
         let Some(known) = snapshot.state.nodes.get(&self.cluster.me()) else { return };
-        // A link that is gone is the filter's finding.
+        // A missing link is reported with the state of the filter.
         let Ok(links) = self.host.service_links().await else { return };
-        let Some((now, text)) = moved(known, &links) else { return said.clear() };
-        if *said != text {
+        let Some((now, text)) = changed_macs(known, &links) else { return reported.clear() };
+        if *reported != text {
             self.journal.note_about("link_changed", &known.name, &text, "");
-            *said = text;
+            *reported = text;
         }
-        // At this epoch: what somebody else changed of this node meanwhile must not be undone.
+        // Conditional on this epoch, so that it does not undo a concurrent change of this node.
         let command = Command::at(snapshot.state.epoch, Body::NodeUpdate(now));
         match self.proposer.propose_and_learn(command).await.map(|proposed| proposed.refused) {
             Ok(None) => {}
@@ -58,8 +58,8 @@ impl Presence {
     }
 }
 
-/// The node with the MACs that its links have, and in words what is new; `None` when it is known with them.
-fn moved(known: &Node, links: &[LinkInfo]) -> Option<(Node, String)> {
+/// The node with its current MACs, and a description of the changes; `None` if nothing has changed.
+fn changed_macs(known: &Node, links: &[LinkInfo]) -> Option<(Node, String)> {
     let (mut now, mut texts) = (known.clone(), Vec::new());
     for link in &mut now.links {
         let there = links.iter().find(|there| there.name == link.name && there.mac != link.mac);
@@ -122,8 +122,8 @@ mod tests {
     }
 
     #[test]
-    fn another_mac_is_told_and_nothing_else_of_the_link() {
-        let (now, text) = moved(&known(), &[there("eth1", NEW), there("eth0", OLD)]).unwrap();
+    fn only_the_changed_mac_is_reported() {
+        let (now, text) = changed_macs(&known(), &[there("eth1", NEW), there("eth0", OLD)]).unwrap();
         let mut expected = known();
         expected.links[1].mac = NEW;
         assert_eq!(now, expected);
@@ -134,9 +134,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_and_what_is_gone_is_not_told() {
-        assert!(moved(&known(), &[there("eth0", OLD), there("eth1", OLD)]).is_none());
-        assert!(moved(&known(), &[there("eth7", NEW)]).is_none());
-        assert!(moved(&known(), &[there("eth0", [0; 6])]).is_none());
+    fn unchanged_and_missing_links_are_not_reported() {
+        assert!(changed_macs(&known(), &[there("eth0", OLD), there("eth1", OLD)]).is_none());
+        assert!(changed_macs(&known(), &[there("eth7", NEW)]).is_none());
+        assert!(changed_macs(&known(), &[there("eth0", [0; 6])]).is_none());
     }
 }

@@ -1,5 +1,5 @@
-//! What this machine can promise: scheduling stalls, durable writes, the clock source. `cluster init` proposes
-//! a timing profile from it, with its reasons.
+//! Measures scheduling stalls and durable writes, and reads the clock source. `cluster init` proposes a timing profile
+//! from the results, with its reasons.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use farm_core::lease::Timing;
 use farm_core::model::Profile;
 use farm_doctor::measure::{durable_writes, longest_stall};
 
-/// How long stalls are looked for.
+/// How long stalls are measured.
 const STALL_WATCH: Duration = Duration::from_secs(2);
-/// Durable writes tried.
+/// The number of durable writes that are measured.
 const WRITES: usize = 50;
 /// A stall or write beyond this share of a profile's lease would cost renewals: three may be lost, so a quarter.
 const SHARE_OF_LEASE: u32 = 4;
-/// The profiles that ask something of the machine, the most demanding first.
+/// The profiles that have requirements for the machine, the strictest first.
 const DEMANDING: [Profile; 2] = [Profile::Fast, Profile::Standard];
 
 /// What was measured.
@@ -38,7 +38,7 @@ pub fn measure(dir: &Path) -> std::io::Result<Measured> {
     let sync = durable_writes(dir, WRITES)?.slowest;
     let clock = std::fs::read_to_string("/sys/devices/system/clocksource/clocksource0/current_clocksource");
     Ok(Measured {
-        // A thread that panicked measured nothing: the safest reading.
+        // If the thread panicked, assume the worst.
         stall: stall.join().unwrap_or(Duration::MAX),
         sync,
         clock: clock.map_or_else(|_| "unknown".into(), |c| c.trim().into()),

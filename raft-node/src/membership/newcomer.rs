@@ -1,4 +1,4 @@
-//! Nodes that cannot become members, whatever the cluster says.
+//! Checks that a joining node is compatible with the cluster.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use farm_core::id::FeatureLevel;
 use farm_core::model::Node;
 use farm_core::state::ClusterState;
 
-/// Why `node`, whose build knows `level`, would be none that the members can work with.
+/// Why `node`, which supports feature level `level`, cannot work with the members; `None` if it can.
 #[must_use]
 pub fn refuse(state: &ClusterState, node: &Node, level: FeatureLevel) -> Option<Problem> {
     let (name, needs) = (&node.name, state.level);

@@ -1,4 +1,4 @@
-//! How a member comes back, and how it goes for a while.
+//! How a member hands over before a planned stop, and announces its return.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,18 +14,18 @@ use farm_telemetry::journal::{Journal, now_ms};
 use farm_traffic::HostView;
 use tokio::time::Instant;
 
-/// How long a planned stop waits for its buckets and flows to go elsewhere; then it stops anyway and says so. Shorter
-/// than the service manager waits before it kills.
+/// How long a planned stop waits for its buckets and flows to move. Then it stops anyway, and records an event. This is
+/// shorter than the stop timeout of the service manager.
 pub const HAND_OVER_MAX: Duration = Duration::from_secs(110);
 
-/// How long it then waits for another leader; electing one takes as long as not to wait.
-const HEIR_MAX: Duration = Duration::from_secs(1);
+/// How long it then waits for another leader. Waiting longer would be no faster than an election.
+const LEADER_WAIT: Duration = Duration::from_secs(1);
 
-/// How often the wall clock is looked at while something waits for it: it may be set.
+/// Interval for reading the wall clock while waiting for a time, because the clock may be set.
 const CLOCK_EVERY: Duration = Duration::from_secs(10);
 
 /// Interval at which a stopping node checks whether the others still respond.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// How long a node that is being stopped waits until the others have a quorum without its vote: longer than they need to
 /// remove the vote of a node that has just died.
@@ -36,7 +36,7 @@ const UNNEEDED_MAX: Duration = Duration::from_secs(15);
 const ALONE_MAX: Duration = Duration::from_secs(5);
 
 /// A role with its article.
-const fn words(role: Role) -> &'static str {
+const fn with_article(role: Role) -> &'static str {
     match role {
         Role::Server => "a server",
         Role::Witness => "a witness",
@@ -62,13 +62,13 @@ impl Presence {
     /// After a restart: reports the current addresses of this node, and that it is back. It must be cancelled before
     /// [`Presence::hand_over`], which it would undo.
     pub async fn announce_return(self, now: Node) {
-        if self.say_where(now).await.is_some() {
-            self.stay_back().await;
+        if self.update_own_entry(now).await.is_some() {
+            self.clear_away_mark().await;
         }
     }
 
-    /// `None` when Raft has ended.
-    async fn say_where(&self, now: Node) -> Option<()> {
+    /// Updates this node's entry in the agreed state. Returns `None` when Raft has ended.
+    async fn update_own_entry(&self, now: Node) -> Option<()> {
         let known = self.own_entry(|_| true).await?;
         if known.name != now.name {
             let text = format!(
@@ -78,7 +78,7 @@ impl Presence {
             self.journal.note_about("name_changed", &known.name, text, "");
         }
         if known.role != now.role {
-            let (told, known) = (words(now.role), words(known.role));
+            let (told, known) = (with_article(now.role), with_article(known.role));
             let text = format!(
                 "this daemon was started as {told}, but the cluster knows it as {known}: it keeps that role until it leaves"
             );
@@ -100,15 +100,15 @@ impl Presence {
         Some(())
     }
 
-    /// Says that this node is back whenever the cluster thinks it is away: what it said before it stopped may reach
+    /// Proposes `NodeBack` whenever this node is marked as away, because a `NodeAway` from before the stop may reach
     /// the log late.
-    async fn stay_back(&self) {
+    async fn clear_away_mark(&self) {
         while self.own_entry(|me| me.membership == Membership::Away).await.is_some() {
             self.proposer.insist(Body::NodeBack(self.cluster.me())).await;
         }
     }
 
-    /// Ends the maintenance of this node when its end has come, also when that was while the daemon was down.
+    /// Ends the maintenance of this node when it expires, also if it expired while the daemon was down.
     pub async fn end_maintenance(self) {
         let mut state = self.cluster.states();
         loop {
@@ -121,7 +121,7 @@ impl Presence {
                         .insist(Body::MaintenanceOff { node: self.cluster.me(), due: Some(due) })
                         .await;
                 }
-                // The wall clock may be set meanwhile: it is looked at again.
+                // Wake up periodically, because the wall clock may be set.
                 (_, left) => {
                     let wait = left.map_or(Duration::MAX, |left| left.min(CLOCK_EVERY));
                     if tokio::time::timeout(wait, state.changed()).await.is_ok_and(|seen| seen.is_err()) {
@@ -139,14 +139,14 @@ impl Presence {
         known.ok().and_then(|s| s.state.nodes.get(&self.cluster.me()).cloned())
     }
 
-    /// Before a planned stop: the buckets go elsewhere, the flows end or time out, the leadership is handed on.
+    /// Before a planned stop: moves the buckets, waits until the flows end or time out, and transfers the leadership.
     pub async fn hand_over(&self) {
-        if !self.has_heir() || self.cluster.trouble().is_some() {
+        if !self.has_successor() || self.cluster.trouble().is_some() {
             return;
         }
         let complete = tokio::select! {
-            done = tokio::time::timeout(HAND_OVER_MAX, self.give_all_away()) => done.is_ok(),
-            () = self.left_alone() => false,
+            done = tokio::time::timeout(HAND_OVER_MAX, self.drain()) => done.is_ok(),
+            () = self.wait_until_alone() => false,
         };
         if !complete {
             self.journal.note(
@@ -157,47 +157,47 @@ impl Presence {
     }
 
     /// Whether another server can take over the clients of this node: one that stays, while a majority grants leases.
-    fn has_heir(&self) -> bool {
+    fn has_successor(&self) -> bool {
         let snapshot = self.cluster.snapshot();
         let state = &snapshot.state;
         let Some(own) = state.nodes.get(&self.cluster.me()) else { return false };
-        let heir = |n: &Node| {
+        let successor = |n: &Node| {
             n.role == Role::Server
                 && n.id != self.cluster.me()
                 && state.takes_part(n)
                 && !matches!(self.cluster.absence_in(state, n.id), Some(Absence::Silent(_)))
         };
-        (own.role == Role::Witness || self.lease.is_valid()) && state.nodes.values().any(heir)
+        (own.role == Role::Witness || self.lease.is_valid()) && state.nodes.values().any(successor)
     }
 
     /// Returns when no other server could take over for a while.
-    async fn left_alone(&self) {
+    async fn wait_until_alone(&self) {
         let mut last = Instant::now();
         while last.elapsed() < ALONE_MAX {
-            tokio::time::sleep(LOOK_EVERY).await;
-            if self.has_heir() {
+            tokio::time::sleep(CHECK_EVERY).await;
+            if self.has_successor() {
                 last = Instant::now();
             }
         }
     }
 
-    async fn give_all_away(&self) {
+    async fn drain(&self) {
         self.proposer.insist(Body::NodeAway(self.cluster.me())).await;
-        // The leadership and the vote go first, by the controllers: the others do not need this node from then on.
+        // The controller first moves the leadership and the vote, so that the others no longer need this node.
         let mut state = self.cluster.states();
-        // Without a filter it has no clients, whatever it owns while no other server can serve either.
+        // A node without a filter has no clients, even if it keeps buckets because no other server can serve either.
         let free =
             |s: &Snapshot| self.host.unattached().is_some() || !s.state.may_have_clients(self.cluster.me());
         // An error means Raft has ended: then there is nothing to wait for.
         let _ = state.wait_for(|s| free(s)).await;
         self.wait_for_other_leader().await;
-        if tokio::time::timeout(UNNEEDED_MAX, self.unneeded()).await.is_err() {
+        if tokio::time::timeout(UNNEEDED_MAX, self.wait_until_vote_unneeded()).await.is_err() {
             tracing::warn!("the others may not have a quorum without the vote of this node");
         }
     }
 
-    /// Returns when the others can go on without the vote of this node.
-    async fn unneeded(&self) {
+    /// Returns when the others no longer need the vote of this node.
+    async fn wait_until_vote_unneeded(&self) {
         let (mut state, mut role) = (self.cluster.states(), self.cluster.roles());
         loop {
             let now = state.borrow_and_update().clone();
@@ -213,7 +213,7 @@ impl Presence {
                 changed = state.changed() => changed,
                 changed = role.changed() => changed,
                 // No event reports that a node has become silent.
-                () = tokio::time::sleep(LOOK_EVERY) => Ok(()),
+                () = tokio::time::sleep(CHECK_EVERY) => Ok(()),
             };
             if changed.is_err() {
                 return;
@@ -225,7 +225,7 @@ impl Presence {
     pub async fn wait_for_other_leader(&self) {
         let mut role = self.cluster.roles();
         let led = role.wait_for(|r| r.leader.is_some_and(|leader| leader != self.cluster.me()));
-        if tokio::time::timeout(HEIR_MAX, led).await.is_err() {
+        if tokio::time::timeout(LEADER_WAIT, led).await.is_err() {
             tracing::warn!("the leadership was not handed over");
         }
     }

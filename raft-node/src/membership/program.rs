@@ -1,7 +1,7 @@
-//! The daemon replaces itself by the program on disk: an upgrade without a gap.
+//! Replaces the daemon with the program on disk, for an upgrade without downtime.
 //!
-//! The process calls `execve`: it keeps its pid, so that whoever supervises it sees no end. What it holds in the kernel
-//! by pins (filter, table, lease) goes on; the new program takes it up as after any restart.
+//! The process calls `execve` and keeps its pid, so the service manager sees no exit. The pinned filter, table and
+//! lease stay in the kernel, and the new program adopts them as after any restart.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use farm_core::id::FeatureLevel;
 
-/// A program that has not judged its configuration within this hangs. It also has the kernel take the filter, for a trial: that
-/// takes seconds on a busy machine, and the running daemon goes on meanwhile.
+/// Timeout of `--check`. The check also loads the filter as a self-test, which takes seconds on a busy machine. The
+/// running daemon keeps working meanwhile.
 const CHECK_WAIT: Duration = Duration::from_secs(20);
 
 /// How this process was started.
@@ -25,12 +25,12 @@ pub struct Program {
 }
 
 impl Program {
-    /// The running one. To be asked at the start: once a package has replaced the file, the kernel no longer knows its
-    /// path. Where it was started by an absolute path, as service managers do, it is that one: a link that leads to
-    /// another version by now is followed anew.
+    /// The running program. Call this at startup, because the kernel no longer knows the path once a package has
+    /// replaced the file. An absolute `argv[0]`, as service managers use, is preferred, so that a symlink to a new
+    /// version is resolved again.
     ///
     /// # Errors
-    /// When the kernel does not say.
+    /// The path of the executable cannot be determined.
     pub fn running() -> io::Result<Self> {
         let mut arguments = std::env::args_os();
         let called = arguments.next().map(PathBuf::from).filter(|path| path.is_absolute());
@@ -38,17 +38,17 @@ impl Program {
         Ok(Self { path, arguments: arguments.collect() })
     }
 
-    /// Where it lies.
+    /// The path of the executable.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Asks what lies there now whether it would start in a cluster of that feature level: a broken upgrade must not
-    /// cost the node its daemon.
+    /// Asks the installed program whether it would start in a cluster at feature level `needs`, so that a broken
+    /// upgrade does not leave the node without a daemon.
     ///
     /// # Errors
-    /// Its own words, or the system's.
+    /// The program's error output, or why it could not be run.
     pub async fn check(&self, needs: FeatureLevel) -> Result<(), String> {
         let mut command = tokio::process::Command::new(&self.path);
         command
@@ -67,8 +67,8 @@ impl Program {
         Err(format!("{} --check failed ({}): {said}", self.path.display(), output.status))
     }
 
-    /// Becomes what lies there now. All other threads end where they are, as in a crash, which everything on disk and
-    /// in the kernel is made for.
+    /// Executes the installed program. All other threads end abruptly, which is safe because everything on disk and in
+    /// the kernel is designed to survive a crash.
     ///
     /// # Errors
     /// Returns only when the system refused.

@@ -1,5 +1,5 @@
-//! How a node rejoins whose membership has ended although it did not leave: a survivor has continued without it, or its
-//! store is a copy. It sets its log aside and joins again automatically, under a new id, with nothing of what it knew.
+//! A membership can end although the node did not leave: a peer has continued without it, or its store is a copy. The
+//! node then sets its log aside and rejoins automatically, with a new id and an empty store.
 //!
 //! A file says that it is rejoining, so that it continues after a restart.
 
@@ -15,14 +15,14 @@ use farm_telemetry::journal::now_ms;
 use farm_wire::condition;
 use serde::{Deserialize, Serialize};
 
-/// A node on its way back.
+/// A rejoin in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rejoin {
     /// Why its membership is over.
     pub why: String,
     /// Since when, Unix time in ms.
     pub since_ms: u64,
-    /// What the cluster called it.
+    /// The name of the node in the cluster.
     #[serde(default)]
     pub name: String,
     /// Its id when others continued without it: it rejoins only if it is still missed. Otherwise 0.
@@ -34,12 +34,12 @@ pub struct Rejoin {
 }
 
 impl Rejoin {
-    /// Of a member that has been told `why`, by the node at `teller`.
+    /// The rejoin of a member that the node at `reporter` has rejected for the reason `why`.
     #[must_use]
-    pub fn of(cluster: &Cluster, why: &Denied, teller: Option<SocketAddr>) -> Self {
+    pub fn of(cluster: &Cluster, why: &Denied, reporter: Option<SocketAddr>) -> Self {
         let snapshot = cluster.snapshot();
         let others = snapshot.state.nodes.values().filter(|n| n.id != cluster.me());
-        let peers: BTreeSet<SocketAddr> = others.flat_map(|n| Endpoint::of(n).0).chain(teller).collect();
+        let peers: BTreeSet<SocketAddr> = others.flat_map(|n| Endpoint::of(n).0).chain(reporter).collect();
         Self {
             why: why.to_string(),
             since_ms: now_ms(),
@@ -49,7 +49,7 @@ impl Rejoin {
         }
     }
 
-    /// The one that was under way below `data_dir`, if any.
+    /// Loads the rejoin that is saved in `data_dir`, if any.
     ///
     /// # Errors
     /// `data_dir`: there is one, and it cannot be read.
@@ -63,7 +63,7 @@ impl Rejoin {
         serde_json::from_slice(&bytes).map(Some).map_err(|error| unusable(&path, &error))
     }
 
-    /// Notes that it is under way.
+    /// Saves the rejoin, so that it continues after a restart.
     ///
     /// # Errors
     /// `data_dir`.
@@ -72,7 +72,7 @@ impl Rejoin {
         file::replace(&path, &text).map_err(|error| unusable(&path, &error))
     }
 
-    /// Notes that it is over.
+    /// Removes the saved rejoin.
     ///
     /// # Errors
     /// `data_dir`.
@@ -81,7 +81,7 @@ impl Rejoin {
         file::remove(&path).map_err(|error| unusable(&path, &error))
     }
 
-    /// What is not green about it; `last`: what came of the last try.
+    /// The condition `rejoining`. `last` is the result of the last attempt.
     #[must_use]
     pub fn condition(&self, name: &str, last: &str) -> v1::Condition {
         let cause = format!("{name} is rejoining: {}; {last}", self.why);
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_under_way_is_found_again_until_it_is_over() {
+    fn a_saved_rejoin_is_loaded_until_it_is_removed() {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(Rejoin::load(directory.path()).unwrap(), None);
         let peers = vec!["192.0.2.1:7601".parse().unwrap()];

@@ -1,10 +1,10 @@
 //! This node's part in a planned restart of its daemon (docs/protocol.md, L8), as the state asks for it.
 //!
 //! ```text
-//! RestartBegin of this run ─▶ check the program ─▶ the lease is long ─▶ somebody else leads ─▶ become the program
+//! RestartBegin of this run ─▶ check the program ─▶ the lease is long ─▶ another node leads ─▶ exec
 //! RestartBegin of an earlier run ─▶ the filter works with the newest table, under a lease of this run ─▶ RestartEnd
 //! ```
-//! What goes wrong before the last step of the first line ends the restart and is told; nothing has changed then.
+//! A failure before the exec ends the restart with an event, and changes nothing.
 
 use std::convert::Infallible;
 use std::io;
@@ -19,34 +19,34 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Presence;
 use crate::membership::program::Program;
 
-/// A lease that has not grown within so long is not granted by a majority.
+/// How long to wait for a majority to grant the longer lease.
 const LEASE_WAIT: Duration = Duration::from_secs(2);
-/// How often the own lease is looked at.
+/// Interval for polling the lease.
 const LEASE_EVERY: Duration = Duration::from_millis(5);
 
-/// A request to become the program on disk; answered only when that failed.
+/// A request to execute the program on disk. It is answered only if that fails.
 pub type Replace = oneshot::Sender<io::Error>;
 
 /// Carries out the restarts of one node.
 pub struct Restarts {
     /// The node.
     pub presence: Presence,
-    /// What to become.
+    /// The program to execute.
     pub program: Program,
-    /// Callers that can end this process.
+    /// Asks the main task to replace this process.
     pub main: mpsc::Sender<Replace>,
     /// Last entry of the log when this run began.
-    pub found: u64,
+    pub last_at_start: u64,
 }
 
 impl Restarts {
     /// Runs until Raft ends.
     pub async fn run(self) {
         while let Some(restart) = self.next().await {
-            if restart.entry.index <= self.found {
-                self.be_back(&restart).await;
+            if restart.entry.index <= self.last_at_start {
+                self.wait_until_serving(&restart).await;
             } else {
-                // Where it succeeds this process is another one by now.
+                // On success the process is replaced, so this returns only errors.
                 let Err(why) = self.carry_out(&restart).await;
                 self.presence.journal.note("restart_failed", why);
             }
@@ -67,12 +67,12 @@ impl Restarts {
     async fn carry_out(&self, restart: &Restart) -> Result<Infallible, String> {
         self.program.check(self.presence.cluster.snapshot().state.level).await?;
         let least = Span(restart.lease.0 / 2);
-        if timeout(LEASE_WAIT, self.lease_of(least)).await.is_err() {
+        if timeout(LEASE_WAIT, self.wait_for_lease(least)).await.is_err() {
             return Err(format!("no majority of the electors grants a lease of {}", restart.lease));
         }
-        // A node that does not ask for it in time accepts no clients while this elector is away; that does not prevent the
-        // restart.
-        if restart.everybody && timeout(LEASE_WAIT, self.all_have(restart.lease)).await.is_err() {
+        // A node that does not request the longer lease in time accepts no clients while this elector is away. That
+        // does not prevent the restart.
+        if restart.everybody && timeout(LEASE_WAIT, self.wait_for_peer_leases(restart.lease)).await.is_err() {
             self.presence.journal.note("restart_hasty", "not every node has a longer lease yet");
         }
         self.presence.wait_for_other_leader().await;
@@ -83,15 +83,15 @@ impl Restarts {
         Err(format!("{} cannot be run: {error}", self.program.path().display()))
     }
 
-    /// Returns when the lease lasts for at least so long.
-    async fn lease_of(&self, least: Span) {
+    /// Returns when the lease remains valid for at least `least`.
+    async fn wait_for_lease(&self, least: Span) {
         while BootTime(self.presence.lease.deadline()).since(farm_lease::now()) < least {
             sleep(LEASE_EVERY).await;
         }
     }
 
-    /// Returns when every node that is heard has asked this elector for a lease of that length, which it grants by now.
-    async fn all_have(&self, lease: Span) {
+    /// Returns when every available node has requested a lease of that length from this elector, which now grants it.
+    async fn wait_for_peer_leases(&self, lease: Span) {
         let (presence, since) = (&self.presence, farm_lease::now());
         let has = |node| presence.cluster.heard(node).is_some_and(|h| h.at > since && h.lease >= lease);
         let waits =
@@ -101,8 +101,8 @@ impl Restarts {
         }
     }
 
-    /// Returns when this run serves as the one before did, or cannot within the lease of that one.
-    async fn be_back(&self, restart: &Restart) {
+    /// Returns when the restarted daemon serves again, or after the length of the restart's lease.
+    async fn wait_until_serving(&self, restart: &Restart) {
         let end = Instant::now() + Duration::from_nanos(restart.lease.0);
         let serves = || {
             let presence = &self.presence;

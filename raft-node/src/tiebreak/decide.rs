@@ -1,4 +1,4 @@
-//! What decides between this node and the one other voter: set up while they are two, carried out when they lose each other.
+//! Arms the tie-break while there are exactly two voters, and carries out its decision when they lose contact.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,16 +27,16 @@ use crate::tiebreak::watch::{Decision, Router, TieBreakWatch};
 
 /// Interval between two checks of the links to the routers: an interface may come up late, be created again, or get another
 /// MAC address.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-/// What a contest is made from.
+/// The settings with which the tie-break is armed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Plan {
     pub(super) peer: NodeId,
     rules: Rules,
     kind: Kind,
     routers: Vec<(IpAddr, Mac)>,
-    /// As many as there are with those that are not asked.
+    /// The number of configured routers, including unused ones.
     all: usize,
     address: Option<IpAddr>,
     later: bool,
@@ -56,10 +56,10 @@ impl Plan {
     }
 }
 
-/// The link on which `router` is, with the own link address there.
+/// The index and MAC address of the local interface in the network of `router`.
 ///
 /// # Errors
-/// That there is none.
+/// No interface is in that network.
 pub async fn link_to(router: IpAddr) -> io::Result<(u32, Mac)> {
     let netlink = Netlink::open().map_err(io::Error::other)?;
     let all = links::list(&netlink).await.map_err(io::Error::other)?;
@@ -71,48 +71,48 @@ pub async fn link_to(router: IpAddr) -> io::Result<(u32, Mac)> {
     })
 }
 
-/// The way to a router, as it is now.
+/// How a router is currently reached.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Way {
+enum Route {
     Lock(Place),
     Plain(IpAddr),
 }
 
-/// A contest that the lease thread has.
-struct Open {
+/// A tie-break that is installed in the lease thread.
+struct Armed {
     plan: Plan,
-    ways: Vec<Way>,
-    /// What it decides; of an earlier one nothing comes here.
+    routes: Vec<Route>,
+    /// Its decisions. Each armed tie-break has its own channel, so none comes from an earlier one.
     decided: mpsc::UnboundedReceiver<Decision>,
-    /// Written down for it, and neither acted by nor taken back.
+    /// A decision that is on disk, but neither acted on nor withdrawn yet.
     written: Option<TakeOver>,
 }
 
-/// Who is silent though no contest was begun, and at how many looks in a row.
+/// A peer that is unreachable although no tie-break has started, and in how many consecutive checks.
 #[derive(Clone, Copy, Default)]
 struct Missed {
     peer: Option<NodeId>,
-    looks: u32,
+    checks: u32,
 }
 
-/// The next decision of an open contest; never returns without one.
-async fn next(open: &mut Option<Open>) -> Decision {
-    if let Some(open) = open
-        && let Some(decision) = open.decided.recv().await
+/// Waits for the next decision; never returns if the tie-break is not armed.
+async fn next(armed: &mut Option<Armed>) -> Decision {
+    if let Some(armed) = armed
+        && let Some(decision) = armed.decided.recv().await
     {
         return decision;
     }
     std::future::pending().await
 }
 
-/// Those that there are, and why there is none to the others: who is left may decide without them.
-async fn ways(plan: &Plan) -> (Vec<Way>, Option<String>) {
+/// The routes to the routers, and the error if one has none. The remaining routers may be enough to decide.
+async fn routes(plan: &Plan) -> (Vec<Route>, Option<String>) {
     let (mut found, mut trouble) = (Vec::new(), None);
     for (router, mac) in &plan.routers {
         match plan.address {
-            None => found.push(Way::Plain(*router)),
+            None => found.push(Route::Plain(*router)),
             Some(address) => match place(address, *router, *mac).await {
-                Ok(place) => found.push(Way::Lock(place)),
+                Ok(place) => found.push(Route::Lock(place)),
                 Err(error) => trouble = Some(error.to_string()),
             },
         }
@@ -120,17 +120,17 @@ async fn ways(plan: &Plan) -> (Vec<Way>, Option<String>) {
     (found, trouble)
 }
 
-fn open_router(way: &Way) -> io::Result<Router> {
-    Ok(match way {
-        Way::Lock(place) => Router::Lock(Port::open(*place)?),
-        Way::Plain(router) => Router::Plain(Plain::open(*router)?),
+fn open_router(route: &Route) -> io::Result<Router> {
+    Ok(match route {
+        Route::Lock(place) => Router::Lock(Port::open(*place)?),
+        Route::Plain(router) => Router::Plain(Plain::open(*router)?),
     })
 }
 
-/// Where the lock of a router is, seen from this machine.
+/// The interface and addresses with which this machine claims `address` at `router`.
 ///
 /// # Errors
-/// It is not on a link of it, or not of IPv4.
+/// The router is not on a local link, or an address is not IPv4.
 pub async fn place(address: IpAddr, router: IpAddr, router_mac: Mac) -> io::Result<Place> {
     let (IpAddr::V4(address), IpAddr::V4(v4)) = (address, router) else {
         return Err(io::Error::other("only IPv4 addresses can be claimed"));
@@ -140,64 +140,66 @@ pub async fn place(address: IpAddr, router: IpAddr, router_mac: Mac) -> io::Resu
 }
 
 impl TieBreaker {
-    /// Keeps the contest as the state wants it, and carries out what it decides. Ends with Raft.
+    /// Arms and disarms the tie-break as the agreed state requires, and carries out its decisions. Ends with Raft.
     pub async fn decide(self: Arc<Self>) {
         let (mut state, mut role) = (self.cluster.states(), self.cluster.roles());
-        let mut open: Option<Open> = None;
-        let mut looks = tokio::time::interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut armed: Option<Armed> = None;
+        let mut checks = tokio::time::interval(CHECK_EVERY);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut due, mut missed) = (false, Missed::default());
         loop {
             state.mark_unchanged();
             role.mark_unchanged();
             let plan = self.plan();
             let planned = plan.is_some();
-            // A contest keeps the settings with which it began.
-            if plan.as_ref() != open.as_ref().map(|open| &open.plan) || (due && !self.status.is_open()) {
-                open = self.renew(open, plan).await;
+            // A tie-break in progress keeps the routes with which it began.
+            if plan.as_ref() != armed.as_ref().map(|armed| &armed.plan) || (due && !self.status.in_progress())
+            {
+                armed = self.rearm(armed, plan).await;
             }
             if due {
-                missed = self.tell_missed(open.as_ref().map(|open| open.plan.peer), missed);
+                missed = self.report_missed(armed.as_ref().map(|armed| armed.plan.peer), missed);
             }
             due = false;
             tokio::select! {
                 biased;
-                decision = next(&mut open) => self.carry_out(decision, open.as_mut()).await,
+                decision = next(&mut armed) => self.carry_out(decision, armed.as_mut()).await,
                 changed = state.changed() => if changed.is_err() { return },
                 changed = role.changed() => if changed.is_err() { return },
-                _ = looks.tick(), if planned => due = true,
+                _ = checks.tick(), if planned => due = true,
             }
         }
     }
 
-    /// Tells once that `peer` is lost and nothing decides: this node was not in touch with it shortly before, as it has to be to
-    /// claim anything. Who is silent at one look only may just have started; who asks for no leases may still grant them.
-    fn tell_missed(&self, peer: Option<NodeId>, before: Missed) -> Missed {
+    /// Reports once that `peer` is lost and no tie-break can start, because a claim requires recent contact. It waits
+    /// for two checks, because the peer may just have started, and for this node's lease to expire, because a peer that
+    /// does not renew may still grant leases.
+    fn report_missed(&self, peer: Option<NodeId>, before: Missed) -> Missed {
         let snapshot = self.cluster.snapshot();
         let silent =
             |id: &NodeId| matches!(self.cluster.absence_in(&snapshot.state, *id), Some(Absence::Silent(_)));
         let together = *self.status.phase.borrow() == Phase::Together;
         let waits = together && !self.lease.is_valid();
         let Some(peer) = peer.filter(silent).filter(|_| waits) else { return Missed::default() };
-        let looks = if before.peer == Some(peer) { before.looks.saturating_add(1) } else { 1 };
-        if looks == 2 {
+        let checks = if before.peer == Some(peer) { before.checks.saturating_add(1) } else { 1 };
+        if checks == 2 {
             let peer = snapshot.state.name_of(peer);
             let text = format!(
                 "{peer} was already unreachable, so the tie-break cannot be used; waiting for {peer}"
             );
             self.journal.note("contest_missed", text);
         }
-        Missed { peer: Some(peer), looks }
+        Missed { peer: Some(peer), checks }
     }
 
     /// `None` if nothing can decide: there are other voters, no tie-break, or none that passed its self-test; or a planned
     /// restart has a longer lease than this node could wait for.
     pub(super) fn plan(&self) -> Option<Plan> {
-        self.plan_beside(Span::ZERO)
+        self.plan_allowing_restart(Span::ZERO)
     }
 
-    /// The same, while planned restarts have leases of at most this length.
-    pub(super) fn plan_beside(&self, lease: Span) -> Option<Plan> {
+    /// Like [`Self::plan`], but tolerates planned restarts with leases up to `lease`.
+    pub(super) fn plan_allowing_restart(&self, lease: Span) -> Option<Plan> {
         let snapshot = self.cluster.snapshot();
         let state = &snapshot.state;
         let peer = state.peer_of(self.cluster.me())?;
@@ -210,32 +212,34 @@ impl TieBreaker {
             .then(|| Plan::new(self.cluster.me(), peer, &Timing::of(state.profile), tie_break))
     }
 
-    /// What is planned, on the ways that there are now.
-    async fn renew(&self, open: Option<Open>, plan: Option<Plan>) -> Option<Open> {
-        let ways = self.ways(plan.as_ref()).await;
-        let wanted = plan.zip(ways);
-        if wanted.as_ref().map(|(plan, ways)| (plan, ways)) == open.as_ref().map(|o| (&o.plan, &o.ways)) {
-            return open;
+    /// Arms the tie-break again if the plan or the routes have changed.
+    async fn rearm(&self, armed: Option<Armed>, plan: Option<Plan>) -> Option<Armed> {
+        let routes = self.routes(plan.as_ref()).await;
+        let wanted = plan.zip(routes);
+        if wanted.as_ref().map(|(plan, routes)| (plan, routes))
+            == armed.as_ref().map(|o| (&o.plan, &o.routes))
+        {
+            return armed;
         }
-        self.close(open).await;
-        wanted.and_then(|(plan, ways)| self.open(plan, ways))
+        self.disarm(armed).await;
+        wanted.and_then(|(plan, routes)| self.arm(plan, routes))
     }
 
-    /// The way to the routers of `plan`; what is in it is shown.
-    async fn ways(&self, plan: Option<&Plan>) -> Option<Vec<Way>> {
+    /// The routes to the routers of `plan`. An error is shown in the status.
+    async fn routes(&self, plan: Option<&Plan>) -> Option<Vec<Route>> {
         let (found, trouble) = match plan {
-            Some(plan) => ways(plan).await,
+            Some(plan) => routes(plan).await,
             None => Default::default(),
         };
-        self.status.say(trouble);
+        self.status.set_trouble(trouble);
         (!found.is_empty()).then_some(found)
     }
 
-    /// Sets up what is planned; what keeps it from that is shown.
-    fn open(&self, plan: Plan, ways: Vec<Way>) -> Option<Open> {
-        let routers: io::Result<Vec<Router>> = ways.iter().map(open_router).collect();
+    /// Installs the tie-break in the lease thread. An error is shown in the status.
+    fn arm(&self, plan: Plan, routes: Vec<Route>) -> Option<Armed> {
+        let routers: io::Result<Vec<Router>> = routes.iter().map(open_router).collect();
         if let Err(error) = &routers {
-            self.status.say(Some(error.to_string()));
+            self.status.set_trouble(Some(error.to_string()));
         }
         let routers = routers.ok()?;
         let decider = Decider::new(plan.rules, plan.kind, routers.len(), plan.later).of(plan.all);
@@ -243,14 +247,15 @@ impl TieBreaker {
         let mute = Arc::new(move |muted| gate.mute(muted));
         let (decide, decided) = mpsc::unbounded_channel();
         let phase = self.status.phase.clone();
-        let contest = TieBreakWatch::new(plan.peer, decider, routers, mute, decide, phase);
+        let watch = TieBreakWatch::new(plan.peer, decider, routers, mute, decide, phase);
         tracing::info!(peer = %plan.peer, "if the peer is lost, the routers decide");
-        self.replace(Some(Box::new(contest)));
-        Some(Open { plan, ways, decided, written: None })
+        self.replace_watch(Some(Box::new(watch)));
+        Some(Armed { plan, routes, decided, written: None })
     }
 
-    /// Neither the real-time thread nor the assignment of clients may wait for the kernel.
-    fn replace(&self, next: Option<Box<dyn PeerWatch>>) {
+    /// Replaces the watch of the lease thread. The old one is dropped on a blocking thread, because closing its sockets
+    /// is slow and must delay neither the lease thread nor a failover.
+    fn replace_watch(&self, next: Option<Box<dyn PeerWatch>>) {
         let (back, former) = oneshot::channel();
         self.lease.give(Order::Watch(next, back));
         tokio::task::spawn(async move {
@@ -260,23 +265,24 @@ impl TieBreaker {
         });
     }
 
-    /// Ends a contest. A decision that it recorded but did not act by is taken back, because nothing else would do that.
-    async fn close(&self, open: Option<Open>) {
-        let Some(open) = open else { return };
-        tracing::info!(peer = %open.plan.peer, "if the peer is lost, no router decides any more");
-        // The end of the contest lets answers leave for the peer again.
-        if open.written.is_some() {
-            self.take_back().await;
+    /// Disarms the tie-break. A decision that was recorded but not acted on is withdrawn, because nothing else would do
+    /// that.
+    async fn disarm(&self, armed: Option<Armed>) {
+        let Some(armed) = armed else { return };
+        tracing::info!(peer = %armed.plan.peer, "if the peer is lost, no router decides any more");
+        // Withdraw first, because removing the watch lets this node answer its peer again.
+        if armed.written.is_some() {
+            self.withdraw_decision().await;
         }
-        self.replace(None);
+        self.replace_watch(None);
     }
 
-    async fn carry_out(&self, decision: Decision, open: Option<&mut Open>) {
-        let Some(open) = open else { return };
+    async fn carry_out(&self, decision: Decision, armed: Option<&mut Armed>) {
+        let Some(armed) = armed else { return };
         match decision {
-            Decision::Record => match self.write_down(open.plan.peer, Decided::TieBreak).await {
+            Decision::Record => match self.record_decision(armed.plan.peer, Decided::TieBreak).await {
                 Ok(decision) => {
-                    open.written = Some(decision);
+                    armed.written = Some(decision);
                     self.lease.give(Order::Recorded);
                 }
                 Err(why) => {
@@ -285,27 +291,27 @@ impl TieBreaker {
                 }
             },
             Decision::TakeOver => {
-                let Some(decision) = open.written.take() else { return };
-                self.go_on_alone(decision).await;
+                let Some(decision) = armed.written.take() else { return };
+                self.continue_alone(decision).await;
             }
             Decision::Withdraw => {
-                open.written = None;
-                self.take_back().await;
+                armed.written = None;
+                self.withdraw_decision().await;
                 self.lease.give(Order::Refused);
             }
         }
     }
 
-    /// A record that stayed would be acted by after a restart.
-    pub(super) async fn take_back(&self) {
+    /// Removes the recorded decision, which this node would otherwise act on after a restart.
+    pub(super) async fn withdraw_decision(&self) {
         if let Err(error) = self.raft.withdraw().await {
             tracing::error!(%error, "cannot remove the record of a decision that does not hold");
             std::process::abort();
         }
     }
 
-    /// Acts by what is written down.
-    pub(super) async fn go_on_alone(&self, decision: TakeOver) {
+    /// Acts on the recorded decision.
+    pub(super) async fn continue_alone(&self, decision: TakeOver) {
         self.begin_licence();
         self.lease.give(Order::Generation(decision.generation));
         if let Err(error) = self.raft.act(decision).await {
@@ -313,8 +319,8 @@ impl TieBreaker {
         }
     }
 
-    /// The decision to go on without `peer`, durable. No answer may leave for it any more.
-    pub(super) async fn write_down(&self, peer: NodeId, by: Decided) -> Result<TakeOver, String> {
+    /// Makes the decision to continue without `peer` durable. Answers to the peer must already be muted.
+    pub(super) async fn record_decision(&self, peer: NodeId, by: Decided) -> Result<TakeOver, String> {
         self.raft.eligible(peer).await.map_err(|e| e.to_string())?;
         let nonce = u64::from_le_bytes(random().map_err(|p| p.fact)?);
         let generation = self.raft.gate().generation().next(by, self.cluster.me(), nonce);
@@ -323,7 +329,7 @@ impl TieBreaker {
         Ok(decision)
     }
 
-    /// Records the results of contests as events.
+    /// Records the results of tie-breaks as events.
     pub async fn record_results(self: Arc<Self>) {
         let mut phases = self.status.phase.subscribe();
         let mut begun = false;
@@ -336,7 +342,7 @@ impl TieBreaker {
                 .state
                 .peer_of(self.cluster.me())
                 .map_or_else(|| "its peer".into(), peer);
-            // A contest may be over before this task sees that it has begun.
+            // A tie-break may be over before this task sees that it has begun.
             if phase != Phase::Together && !begun {
                 self.journal.note(
                     "contest_begun",

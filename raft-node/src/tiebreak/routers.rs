@@ -20,12 +20,12 @@ use super::TieBreaker;
 /// One packet may be lost.
 const DAMPING: Damping = Damping { rise: 1, fall: 2 };
 
-/// What was found, by router.
+/// The health of each router.
 #[derive(Debug, Default)]
 pub struct Routers(Mutex<BTreeMap<IpAddr, Resource>>);
 
 impl Routers {
-    /// Those that do not answer.
+    /// The routers that do not answer.
     #[must_use]
     pub fn silent(&self) -> Vec<v1::SilentRouter> {
         let silent = |(router, found): (&IpAddr, &Resource)| {
@@ -36,7 +36,7 @@ impl Routers {
         self.lock().iter().filter_map(silent).collect()
     }
 
-    /// When the last one of those that answer began to.
+    /// The last time at which one of the reachable routers started to answer.
     #[must_use]
     pub fn last_back(&self) -> UnixTime {
         let all = self.lock();
@@ -49,7 +49,8 @@ impl Routers {
         self.lock().retain(|router, _| routers.contains(router));
     }
 
-    /// What there is to tell of `router` now: that it has fallen silent, and why, or that it answers again.
+    /// Records the result of a ping. Returns `Err` with the reason if `router` has just become unreachable, and `Ok` if
+    /// it answers again.
     pub fn judge(&self, router: IpAddr, verdict: Verdict) -> Option<Result<(), String>> {
         let now = UnixTime(now_ms());
         let mut all = self.lock();
@@ -64,13 +65,13 @@ impl Routers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, Resource>> {
-        // Every change leaves it whole.
+        // Every change is one step, so a panic cannot leave the map inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Between two questions.
-const ASK_EVERY: Duration = Duration::from_secs(5);
+/// Interval between pings.
+const PING_EVERY: Duration = Duration::from_secs(5);
 /// A router on the link answers at once.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
@@ -91,12 +92,12 @@ impl TieBreaker {
             let routers: Vec<IpAddr> =
                 state.state.tie_break.iter().flat_map(|t| t.routers.keys().copied()).collect();
             self.routers.keep(&routers);
-            join_all(routers.into_iter().map(|router| self.ask_router(router))).await;
-            tokio::time::sleep(ASK_EVERY).await;
+            join_all(routers.into_iter().map(|router| self.ping_router(router))).await;
+            tokio::time::sleep(PING_EVERY).await;
         }
     }
 
-    async fn ask_router(&self, router: IpAddr) {
+    async fn ping_router(&self, router: IpAddr) {
         let found = check::ping(router, ANSWER_WITHIN).await;
         match self.routers.judge(router, verdict(found)) {
             Some(Err(why)) => {

@@ -1,4 +1,4 @@
-//! The tie-break outside of a contest: what is looked at before it is set, and the trials that show that it would decide.
+//! Validates a tie-break before it is set, and runs the self-tests that show that it can decide.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -30,29 +30,29 @@ use super::TieBreaker;
 use super::decide::{link_to, place};
 use super::watch::{Router, TieBreakWatch};
 
-/// A router on the link answers at once, or is not there.
+/// Timeout for resolving an address. A router on the link answers at once.
 const RESOLVE_WITHIN: Duration = Duration::from_secs(1);
-/// During a self-test: no server continues alone before it is over.
+/// The timeout during a self-test. It is shorter because no server continues alone before the test is over.
 const RESOLVE_AGAIN_WITHIN: Duration = Duration::from_millis(300);
-/// What is tried may have been set only just now: the log tells the others a little later.
+/// How long a node waits to learn the tested settings from the log; they may have been set just now.
 const LEARNT_WITHIN: Duration = Duration::from_secs(1);
-/// Between two turns of a contest that is tried.
+/// Interval between steps of the decider during a self-test.
 const TURN: Duration = Duration::from_millis(1);
 /// Pings of a server that has not claimed the address: none may be answered.
 const PINGS: u64 = 4;
-/// Between two of them.
+/// Interval between those pings.
 const PING_EVERY: Duration = Duration::from_millis(20);
-/// After the last one.
+/// How long to wait for an answer after the last ping.
 const ANSWER_WITHIN: Duration = Duration::from_millis(100);
 /// How often the self-test runs: routers are replaced without notice.
-const REHEARSE_EVERY: Duration = Duration::from_hours(24);
-/// Between two looks at whether it is time.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// After a trial that failed, unless a router answers again.
+const TEST_EVERY: Duration = Duration::from_hours(24);
+/// Interval between checks whether a self-test is due.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// Retry interval after a failed self-test, unless a router answers again sooner.
 const AFTER_FAILURE: Duration = Duration::from_mins(1);
-/// After one that some of the routers were left out of: enough are left.
+/// Retry interval after a self-test that passed, but excluded some routers.
 const AFTER_UNFIT: Duration = Duration::from_mins(10);
-/// Then the leader before has ended the turn that it was at.
+/// How long a new leader waits, so that the previous one has finished its current test step.
 const SETTLED: Duration = Duration::from_millis(500);
 
 const CURE: &str = "farmctl cluster tie-break --help";
@@ -63,29 +63,29 @@ async fn who_has(ip: IpAddr, within: Duration) -> io::Result<BTreeSet<Mac>> {
     probe::holders(ifindex, own, ip, within).await.map_err(io::Error::other)
 }
 
-/// The link address of `router`, as this machine sees it.
+/// The MAC address of `router`, as this machine sees it.
 async fn mac_of(router: IpAddr) -> Result<Mac, Problem> {
     let problem = |fact: String| Problem::new("router_unknown", fact, format!("ip neigh show {router}"));
     let found = who_has(router, RESOLVE_WITHIN).await.map_err(|e| problem(e.to_string()))?;
     if found.len() > 1 {
-        return Err(Problem::new("tie_break", several(router, &found), CURE));
+        return Err(Problem::new("tie_break", shared_address_error(router, &found), CURE));
     }
     found.first().copied().ok_or_else(|| problem(format!("no host on the link answers for {router}")))
 }
 
-/// Each of them would be a lock of its own.
-fn several(router: IpAddr, macs: &BTreeSet<Mac>) -> String {
+/// The error for an address that several routers share: each of them would be a separate lock.
+fn shared_address_error(router: IpAddr, macs: &BTreeSet<Mac>) -> String {
     let macs: Vec<String> = macs.iter().map(format_mac).collect();
     format!("{} all answer for {router}: use an address that only one router has", macs.join(" and "))
 }
 
-/// Why what answers for `router` is not, or not only, the one that is pinned.
-async fn displaced(router: IpAddr, pinned: Mac) -> Option<String> {
-    // One that cannot be asked now is a matter of the echoes.
+/// Returns the reason if a host other than the pinned one answers for `router`.
+async fn mac_mismatch(router: IpAddr, pinned: Mac) -> Option<String> {
+    // A router that cannot be resolved now is judged by the pings.
     let found = who_has(router, RESOLVE_AGAIN_WITHIN).await.ok()?;
     (found.len() > 1 || found.first().is_some_and(|mac| *mac != pinned)).then(|| {
         if found.len() > 1 {
-            return several(router, &found);
+            return shared_address_error(router, &found);
         }
         let now = found.first().map(format_mac).unwrap_or_default();
         format!(
@@ -98,7 +98,7 @@ async fn displaced(router: IpAddr, pinned: Mac) -> Option<String> {
 /// The tie-break that is asked for, with the MAC addresses that the routers have now.
 ///
 /// # Errors
-/// An address that is none, a router that does not answer, an address that somebody has.
+/// An address is invalid, a router does not answer, or the address to claim is in use.
 pub async fn prepare(
     kind: Kind,
     routers: &[String],
@@ -133,12 +133,12 @@ async fn refuse_used(address: IpAddr) -> Result<(), Problem> {
     }
 }
 
-/// One turn of a trial: a node sends echoes to a router as the address, having claimed it or not.
+/// One step of a self-test: a node pings a router from the arbitration address, with or without claiming it first.
 #[derive(Clone, Debug)]
 pub struct RouterTest {
-    /// What is tried, without an earlier trial.
+    /// The settings under test, without an earlier result.
     pub tie_break: TieBreak,
-    /// The timing that goes with it.
+    /// The timing profile under test.
     pub profile: Profile,
     /// The router.
     pub router: IpAddr,
@@ -147,10 +147,10 @@ pub struct RouterTest {
 }
 
 impl RouterTest {
-    /// Parses what was sent.
+    /// Parses a request.
     ///
     /// # Errors
-    /// What is missing or unknown.
+    /// A field is missing or invalid.
     pub fn from_wire(request: v1::EchoesRequest) -> Result<Self, WireError> {
         Ok(Self {
             tie_break: required("EchoesRequest.tie_break", request.tie_break)?,
@@ -169,14 +169,14 @@ impl RouterTest {
         }
     }
 
-    /// Whether this machine would win a contest here; or, without a claim, whether it is answered at all. What this node knows
-    /// must be what is tried: from then on it goes by nothing older.
+    /// Whether this machine would win a tie-break at the router or, without a claim, gets any answer. The node must
+    /// have applied the tested settings, which proves that it never uses older ones again.
     ///
     /// # Errors
-    /// It knows something else, it may have to go on alone, or nothing can be sent.
+    /// The node has other settings, a real tie-break is in progress, or sending fails.
     pub async fn run(&self, raft: &Handle) -> io::Result<bool> {
         if raft.gate().is_muted() {
-            // A trial must not take the lock from a contest.
+            // A self-test must not take the lock from a real tie-break.
             return Err(io::Error::other("it is deciding whether to continue alone"));
         }
         let mut states = raft.state();
@@ -196,13 +196,13 @@ impl RouterTest {
             return is_answered(&port).await;
         }
         let rules = Rules::of(&Timing::of(self.profile));
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         std::thread::Builder::new().name("farm-trial".into()).spawn(move || {
-            // As the thread that has real ones.
+            // The same priority as the lease thread, which runs real tie-breaks.
             realtime::first();
-            let _ = tell.send(would_win(port, rules));
+            let _ = sender.send(would_win(port, rules));
         })?;
-        told.await.map_err(io::Error::other)
+        receiver.await.map_err(io::Error::other)
     }
 }
 
@@ -221,26 +221,31 @@ async fn is_answered(port: &Port) -> io::Result<bool> {
     Ok(false)
 }
 
-/// A contest that begins now, and without consequences.
+/// Runs a tie-break now, and discards its decision.
 fn would_win(port: Port, rules: Rules) -> bool {
     let mut decider = Decider::new(rules, Kind::Exclusive, 1, false);
     decider.answered(now());
     let (decide, _decided) = mpsc::unbounded_channel();
     let phase = tokio::sync::watch::Sender::new(decider.phase());
     let routers = vec![Router::Lock(port)];
-    let mut contest =
-        TieBreakWatch::new(NodeId::default(), decider, routers, Arc::new(|_| {}), decide, phase);
+    let mut watch = TieBreakWatch::new(NodeId::default(), decider, routers, Arc::new(|_| {}), decide, phase);
     loop {
-        contest.step(now());
-        match contest.decider.phase() {
+        watch.step(now());
+        match watch.decider.phase() {
             Phase::Claiming { .. } => std::thread::sleep(TURN),
             phase => return matches!(phase, Phase::Recording { .. }),
         }
     }
 }
 
-/// Tries what is set with every server in turn. Routers that are no locks are left out, where the others decide.
-async fn rehearse(breaker: &TieBreaker, tried: &TieBreak, profile: Profile, servers: &[NodeId]) -> SelfTest {
+/// Tests every router with every server. Routers that do not work as locks are excluded; the test passes if the others
+/// are enough to decide.
+async fn test_routers(
+    breaker: &TieBreaker,
+    tried: &TieBreak,
+    profile: Profile,
+    servers: &[NodeId],
+) -> SelfTest {
     let mut found = SelfTest {
         at: UnixTime(now_ms()),
         nodes: servers.iter().copied().collect(),
@@ -253,8 +258,8 @@ async fn rehearse(breaker: &TieBreaker, tried: &TieBreak, profile: Profile, serv
     for (router, mac) in &tried.routers {
         *breaker.status.test.lock().await = Some(*router);
         let test = RouterTest { tie_break: tried.clone(), profile, router: *router, claim: true };
-        let examined = match displaced(*router, *mac).await {
-            None => examine(breaker, address, &test, servers).await,
+        let examined = match mac_mismatch(*router, *mac).await {
+            None => test_router(breaker, address, &test, servers).await,
             Some(why) => Err(why),
         };
         if let Err(why) = examined {
@@ -269,12 +274,12 @@ async fn rehearse(breaker: &TieBreaker, tried: &TieBreak, profile: Profile, serv
     found
 }
 
-/// Whether the router of `trial` is a lock: each server in turn claims the address and is to be answered, and the one before
-/// it is not any more.
+/// Checks that the router of `test` works as a lock. Each server in turn claims the address and must get answers, and
+/// the previous server must get none.
 ///
 /// # Errors
-/// Why it is none, or a server could not try.
-async fn examine(
+/// Why the router does not work as a lock, or why a server could not run the test.
+async fn test_router(
     breaker: &TieBreaker,
     address: IpAddr,
     test: &RouterTest,
@@ -291,7 +296,7 @@ async fn examine(
     let mut before: Option<NodeId> = None;
     // Once around, and the first one again.
     for node in servers.iter().chain(servers.first()) {
-        // What a busy link loses now and then does not make it unfit.
+        // Retry once, because occasional loss on a busy link does not make a router unfit.
         if !asked(*node, true).await? && !asked(*node, true).await? {
             return Err(format!(
                 "{router} does not answer {} at {address} as steadily as a failover needs: it is down or slow, ignores the claim, or limits pings",
@@ -313,20 +318,14 @@ async fn examine(
 }
 
 impl TieBreaker {
-    /// Tries `tried` with `servers`, now, and has everybody know what came of it. Two trials at once would take the lock from
-    /// each other: the leader alone makes them, and stops when it leads no more.
-    async fn rehearse_tie_break(
-        &self,
-        tried: TieBreak,
-        profile: Profile,
-        servers: &[NodeId],
-        led: Leadership,
-    ) {
+    /// Runs a self-test of `tried` with `servers`, and commits the result. Two concurrent tests would take the lock
+    /// from each other, so only the leader runs them, and stops when it loses the leadership.
+    async fn run_self_test(&self, tried: TieBreak, profile: Profile, servers: &[NodeId], led: Leadership) {
         let mut roles = self.cluster.roles();
         let rehearsal = tokio::select! {
             biased;
             _ = roles.wait_for(|role| role.leadership != Some(led)) => None,
-            rehearsal = rehearse(self, &tried, profile, servers) => Some(Box::new(rehearsal)),
+            rehearsal = test_routers(self, &tried, profile, servers) => Some(Box::new(rehearsal)),
         };
         *self.status.test.lock().await = None;
         if let Some(rehearsal) = rehearsal {
@@ -334,8 +333,8 @@ impl TieBreaker {
         }
     }
 
-    /// The servers that are heard, if all that vote are among them: one that is gone for good must not keep the others from
-    /// trying.
+    /// The available servers, if they include all that vote. A non-voter that is gone permanently must not block the
+    /// self-test.
     fn present_servers(&self, state: &ClusterState) -> Option<Vec<NodeId>> {
         let voters = self.cluster.role().voters;
         let present = |id: &NodeId| *id == self.cluster.me() || self.cluster.absence_in(state, *id).is_none();
@@ -343,13 +342,13 @@ impl TieBreaker {
         (here.len() > 1 && gone.iter().all(|id| !voters.contains(id))).then_some(here)
     }
 
-    /// While this node leads: tries the tie-break when it is new, when other servers have come, and every day.
+    /// On the leader, runs a self-test when the tie-break is new, when servers have joined, and every day.
     pub(crate) async fn run_self_tests(self: Arc<Self>) {
         let mut states = self.cluster.states();
         let mut led: Option<(Leadership, Instant)> = None;
         loop {
-            // Nothing tells that a day has passed, or that all are heard again.
-            if tokio::time::timeout(LOOK_EVERY, states.changed()).await.is_ok_and(|changed| changed.is_err())
+            // Poll, because no event reports that a day has passed or that all servers respond again.
+            if tokio::time::timeout(CHECK_EVERY, states.changed()).await.is_ok_and(|changed| changed.is_err())
             {
                 return;
             }
@@ -363,7 +362,7 @@ impl TieBreaker {
                 && let Some(servers) = self.present_servers(state)
                 && let Some(due) = due(state, &servers, self.routers.last_back())
             {
-                self.rehearse_tie_break(due.untested(), state.profile, &servers, leadership).await;
+                self.run_self_test(due.untested(), state.profile, &servers, leadership).await;
             }
         }
     }
@@ -373,8 +372,8 @@ fn servers(state: &ClusterState) -> impl Iterator<Item = NodeId> + '_ {
     state.nodes.values().filter(|n| n.role == Role::Server && n.membership.stays()).map(|n| n.id)
 }
 
-/// What is to be tried now with `servers`; a router that was silent is `back` since then. Only the clock says when a day has
-/// passed, and it may be set: then a trial comes too often or too rarely, but never one after the other.
+/// The tie-break, if a self-test with `servers` is due. `back` is when a router last became reachable. This uses the
+/// wall clock: if that is set, a test runs early or late, but never in a loop.
 fn due<'a>(state: &'a ClusterState, servers: &[NodeId], back: UnixTime) -> Option<&'a TieBreak> {
     let tie_break = state.tie_break.as_ref().filter(|t| t.kind == Kind::Exclusive)?;
     let now = UnixTime(now_ms());
@@ -382,11 +381,11 @@ fn due<'a>(state: &'a ClusterState, servers: &[NodeId], back: UnixTime) -> Optio
         let pause = match (last.failure.is_empty(), last.unfit.is_empty()) {
             (false, _) => AFTER_FAILURE,
             (true, false) => AFTER_UNFIT,
-            (true, true) => REHEARSE_EVERY,
+            (true, true) => TEST_EVERY,
         };
         let other = last.profile != state.profile || servers.iter().any(|id| !last.nodes.contains(id));
-        let mended = pause < REHEARSE_EVERY && last.at < back && back <= now;
-        other || last.again || mended || u128::from(now.0.abs_diff(last.at.0)) > pause.as_millis()
+        let recovered = pause < TEST_EVERY && last.at < back && back <= now;
+        other || last.again || recovered || u128::from(now.0.abs_diff(last.at.0)) > pause.as_millis()
     });
     is_due.then_some(tie_break)
 }

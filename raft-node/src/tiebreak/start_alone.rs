@@ -19,21 +19,21 @@ use farm_lease::now;
 use super::TieBreaker;
 use super::decide::place;
 
-/// Between two turns.
+/// Interval between turns.
 const TURN: Duration = Duration::from_secs(1);
-/// Between two looks at the answers of the routers: they ask for the address now and then, and forget a host that does not
+/// Interval for reading from the routers. They resolve the address periodically, and forget a host that does not
 /// answer.
 const LISTEN_EVERY: Duration = Duration::from_millis(100);
 
-/// Time limit for writing down that this node serves. A server that serves takes the lock back within that time.
+/// Time limit for recording that this node serves. A serving peer reclaims the lock within that time.
 const WRITTEN_WITHIN: Span = Span::seconds(1);
 
-/// What this node has to do with it.
+/// What this node currently has to do about the lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Part {
+enum Duty {
     /// It is the leader, and a server that it does not know any more might start alone.
     Leads,
-    /// The only other voter is silent.
+    /// The only other voter is unreachable.
     Waits { peer: NodeId, hold: Span },
     /// It continued without its peer, and then was away for so long that the peer may have started alone, and serve.
     Returns { peer: NodeId, hold: Span },
@@ -42,7 +42,7 @@ enum Part {
 /// The locks of the routers.
 struct Locks {
     ports: Vec<Port>,
-    /// As many as there are with those that are not asked.
+    /// The number of configured routers, including unused ones.
     all: usize,
     number: u64,
     answered: Vec<bool>,
@@ -54,7 +54,7 @@ impl Locks {
             tie_break.address.ok_or_else(|| io::Error::other("the tie-break has no address to claim"))?;
         let mut ports = Vec::new();
         for (router, mac) in tie_break.fit() {
-            // Who is left may decide without a router that is on no link any more.
+            // Skip a router that is no longer on any link; the others may be enough to decide.
             match place(address, router, mac).await.and_then(Port::open) {
                 Ok(port) => ports.push(port),
                 Err(error) => tracing::debug!(%error, %router, "this router cannot be used"),
@@ -63,20 +63,20 @@ impl Locks {
         ports.iter().try_for_each(Port::listen)?;
         let (answered, all) = (vec![false; ports.len()], tie_break.routers.len());
         if !Kind::Exclusive.suffices(ports.len(), all) {
-            // A link may come up yet.
+            // The caller retries, because a link may still come up.
             return Err(io::Error::other("too few routers are on a link of this machine"));
         }
         Ok(Self { ports, all, number: 0, answered })
     }
 
-    /// A router that cannot be reached does not answer: enough others may.
+    /// Claims the address at every router. Errors are only logged, because enough other routers may answer.
     fn claim(&self) {
         for error in self.ports.iter().filter_map(|port| port.claim().err()) {
             tracing::debug!(%error, "the address was not claimed");
         }
     }
 
-    fn ask(&mut self) {
+    fn ping(&mut self) {
         self.number += 1;
         self.answered.fill(false);
         for error in self.ports.iter().filter_map(|port| port.ping(self.number).err()) {
@@ -84,8 +84,8 @@ impl Locks {
         }
     }
 
-    /// Reads what has come, and answers for the address if this node `claims` it. Another host's claim is one that is not
-    /// answered here.
+    /// Reads pending frames, and answers ARP requests for the address if this node `claims` it. A claim by another host
+    /// is an error, and counts as a miss.
     fn listen(&mut self, claims: bool) -> io::Result<()> {
         for (port, answered) in self.ports.iter().zip(&mut self.answered) {
             while let Some(heard) = port.receive()? {
@@ -102,12 +102,12 @@ impl Locks {
         Ok(())
     }
 
-    /// The kernel takes its time to close them.
+    /// Closes the sockets on a blocking thread, because that is slow.
     fn close(self) {
         tokio::task::spawn_blocking(move || drop(self));
     }
 
-    /// Whether enough of the routers have answered the last question.
+    /// Whether enough routers have answered the last ping.
     fn held(&self) -> bool {
         Kind::Exclusive.suffices(self.answered.iter().filter(|answered| **answered).count(), self.all)
     }
@@ -119,21 +119,21 @@ impl TieBreaker {
         let mut states = self.cluster.states();
         let limited = || self.lease.licence.end().is_some();
         while states.wait_for(|s| s.state.start_alone().is_some() || limited()).await.is_ok() {
-            if self.survives().is_none() {
+            if self.overruled_peer().is_none() {
                 self.lease.licence.set(None);
             }
-            match self.part() {
+            match self.duty() {
                 None => {}
-                Some(Part::Leads) => {
+                Some(Duty::Leads) => {
                     let at = now();
-                    self.defend().await;
-                    if let Some((_, hold)) = self.survives() {
+                    self.reclaim_lock().await;
+                    if let Some((_, hold)) = self.overruled_peer() {
                         self.extend_licence(at, hold);
                     }
                 }
-                Some(part @ (Part::Waits { peer, hold } | Part::Returns { peer, hold })) => {
-                    let answered = self.is_answered_alone(part, peer, hold).await;
-                    if answered && matches!(part, Part::Waits { .. }) {
+                Some(duty @ (Duty::Waits { peer, hold } | Duty::Returns { peer, hold })) => {
+                    let answered = self.hold_lock(duty, peer, hold).await;
+                    if answered && matches!(duty, Duty::Waits { .. }) {
                         self.serve_alone(peer, hold).await;
                     } else if answered {
                         self.extend_licence(now(), hold);
@@ -146,7 +146,7 @@ impl TieBreaker {
 
     /// The node without which this one continued, and how long this one must be answered alone before it serves. A decision
     /// of an operator needs no such wait.
-    fn survives(&self) -> Option<(NodeId, Span)> {
+    fn overruled_peer(&self) -> Option<(NodeId, Span)> {
         let snapshot = self.cluster.snapshot();
         let state = &snapshot.state;
         let hold = state.start_alone()?;
@@ -164,18 +164,21 @@ impl TieBreaker {
         }
     }
 
-    /// This node has the lock `at` that time.
+    /// Records that this node held the lock at `at`, which lets it serve for longer.
     fn extend_licence(&self, at: BootTime, hold: Span) {
         self.lease.licence.set(Some(at + StartAlone::licence(hold)));
-        // For the next run. Without it that waits for as long as after a start of the machine.
+        // Saved for the next run of the daemon, which otherwise waits as long as after a reboot.
         if let Err(error) = std::fs::write(&self.last_held, at.0.to_string()) {
             tracing::debug!(%error, "the time of the last claim was not saved");
         }
     }
 
-    /// Before a run that found no lease in force asks for one.
+    /// Restores the licence after a restart. Must be called before a daemon that started without a valid lease requests
+    /// one.
     pub fn resume_licence(&self) {
-        let Some((_, hold)) = self.survives().filter(|_| self.lease.licence.end().is_none()) else { return };
+        let Some((_, hold)) = self.overruled_peer().filter(|_| self.lease.licence.end().is_none()) else {
+            return;
+        };
         let held = std::fs::read_to_string(&self.last_held).ok().and_then(|text| text.parse().ok());
         let held = if self.lease.is_valid() { Some(now()) } else { held.map(BootTime) };
         let end =
@@ -186,48 +189,49 @@ impl TieBreaker {
     /// The node for which this one waits although it is the leader, and how long it must be answered alone before it serves
     /// again.
     pub(crate) fn returns_after(&self) -> Option<(NodeId, Span)> {
-        self.survives().filter(|_| self.lease.licence.is_over(now()))
+        self.overruled_peer().filter(|_| self.lease.licence.is_over(now()))
     }
 
-    /// How long it has to be answered alone before it serves without its peer, if that is allowed.
+    /// How long this node must hold the lock before it serves without its peer, if that is allowed.
     pub(crate) fn serves_alone_after(&self) -> Option<Span> {
         self.cluster.snapshot().state.start_alone().filter(|hold| self.lone_peer(*hold).is_some())
     }
 
-    /// The one whose silence keeps this node from serving. What restarts as planned has a lease of half of `hold` at most.
+    /// The peer without which this node has no quorum. The lease of a planned restart may be at most half of `hold`.
     fn lone_peer(&self, hold: Span) -> Option<NodeId> {
-        self.plan_beside(Span(hold.0 / 2)).map(|plan| plan.peer)
+        self.plan_allowing_restart(Span(hold.0 / 2)).map(|plan| plan.peer)
     }
 
-    fn part(&self) -> Option<Part> {
+    fn duty(&self) -> Option<Duty> {
         let snapshot = self.cluster.snapshot();
         let state = &snapshot.state;
         let hold = state.start_alone()?;
-        if self.status.is_open() {
-            // What is being decided goes by its own claims.
+        if self.status.in_progress() {
+            // A tie-break in progress sends its own claims.
             return None;
         }
         if self.cluster.leads() {
             if let Some((peer, hold)) = self.returns_after() {
-                return Some(Part::Returns { peer, hold });
+                return Some(Duty::Returns { peer, hold });
             }
             if self.lease.licence.end().is_some() || self.lease.is_valid() {
-                return Some(Part::Leads);
+                return Some(Duty::Leads);
             }
-            if self.survives().is_some() {
-                // It does not know its place yet.
+            if self.overruled_peer().is_some() {
+                // The licence has not been restored yet.
                 return None;
             }
         }
         let Some(peer) = self.lone_peer(hold) else {
-            // Its filter may be shut while it leads.
-            return (self.cluster.leads()).then_some(Part::Leads);
+            // A leader defends the lock even while its own filter accepts no clients.
+            return (self.cluster.leads()).then_some(Duty::Leads);
         };
         // Raft remembers the last leader, also this node, while no other one can be elected.
-        (self.is_lost(peer) && !self.lease.is_valid()).then_some(Part::Waits { peer, hold })
+        (self.is_lost(peer) && !self.lease.is_valid()).then_some(Duty::Waits { peer, hold })
     }
 
-    /// Whether `peer` is silent for longer than it could contest the lock, and did not take it from this node's own contest.
+    /// Whether `peer` has been unreachable for longer than its tie-break could last, and did not take the lock during
+    /// this node's tie-break.
     fn is_lost(&self, peer: NodeId) -> bool {
         let silent = |at| now().since(at) >= START_ALONE_MIN;
         let silent = matches!(self.cluster.absence(peer), Some(Absence::Silent(at)) if silent(at));
@@ -242,8 +246,8 @@ impl TieBreaker {
 
     /// A server that starts alone in the meantime must not hold the lock of any router for long. It may not know yet which
     /// routers are unfit, so all are claimed.
-    async fn defend(&self) {
-        // A contest with the one other voter must find the lock where it left it.
+    async fn reclaim_lock(&self) {
+        // The peer may be running a tie-break, and a claim would disturb it.
         if let Some(plan) = self.plan()
             && self.peers.look(plan.peer).await.is_none()
         {
@@ -261,8 +265,9 @@ impl TieBreaker {
         }
     }
 
-    /// Returns when this node was answered alone for `hold`, or has no such `part` any more.
-    async fn is_answered_alone(&self, part: Part, peer: NodeId, hold: Span) -> bool {
+    /// Returns `true` when this node has held the lock for `hold`, and `false` if its `duty` changes or the routers
+    /// cannot be used.
+    async fn hold_lock(&self, duty: Duty, peer: NodeId, hold: Span) -> bool {
         let mut locks = match self.locks().await {
             Ok(locks) => locks,
             Err(error) => {
@@ -273,20 +278,20 @@ impl TieBreaker {
         let mut start_alone = StartAlone::new(hold, self.cluster.me() < peer);
         let mut answered = false;
         let held = loop {
-            if self.part() != Some(part) {
+            if self.duty() != Some(duty) {
                 break false;
             }
             let turn = start_alone.turn(now(), answered);
             match turn {
                 Turn::Claim => {
                     locks.claim();
-                    locks.ask();
+                    locks.ping();
                 }
-                Turn::Ask => locks.ask(),
+                Turn::Ask => locks.ping(),
                 Turn::Rest => {}
                 Turn::Serve => break true,
             }
-            answered = heard(&mut locks, turn != Turn::Rest).await.is_ok() && locks.held();
+            answered = listen_for_turn(&mut locks, turn != Turn::Rest).await.is_ok() && locks.held();
         };
         locks.close();
         held
@@ -296,9 +301,9 @@ impl TieBreaker {
         let gate = self.raft.gate();
         gate.mute_for_start_alone(true);
         let held = now();
-        match self.write_down(peer, Decided::StartAlone).await {
+        match self.record_decision(peer, Decided::StartAlone).await {
             Ok(_) if now().since(held) > WRITTEN_WITHIN => {
-                self.take_back().await;
+                self.withdraw_decision().await;
                 let text = "writing the decision to disk took too long: another server may have claimed the address by now";
                 self.journal.note("take_over_refused", text);
             }
@@ -308,7 +313,7 @@ impl TieBreaker {
                     "this node started without {peer}, and the routers answered only this node for {hold}: it serves with the settings that it has"
                 );
                 self.journal.note("served_alone", text);
-                self.go_on_alone(decision).await;
+                self.continue_alone(decision).await;
             }
             Err(why) => self.journal.note("take_over_refused", why),
         }
@@ -319,13 +324,13 @@ impl TieBreaker {
 async fn claim(address: IpAddr, router: IpAddr, mac: Mac) -> io::Result<()> {
     let port = Port::open(place(address, router, mac).await?)?;
     let claimed = port.claim();
-    // The kernel takes its time to close it.
+    // Closing the socket is slow.
     tokio::task::spawn_blocking(move || drop(port));
     claimed
 }
 
 /// Listens for one turn.
-async fn heard(locks: &mut Locks, claims: bool) -> io::Result<()> {
+async fn listen_for_turn(locks: &mut Locks, claims: bool) -> io::Result<()> {
     let end = tokio::time::Instant::now() + TURN;
     while tokio::time::Instant::now() < end {
         tokio::time::sleep(LISTEN_EVERY).await;

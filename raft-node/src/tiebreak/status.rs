@@ -6,20 +6,20 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use farm_core::tiebreak::decide::Phase;
 
-/// How contests end: this node continues alone, or does not, or its peer responds again.
+/// How a tie-break can end: this node continues alone, or does not, or its peer responds again.
 const RESULTS: [&str; 3] = [WON, LOST, OVER];
 pub(super) const WON: &str = "won";
 pub(super) const LOST: &str = "lost";
 pub(super) const OVER: &str = "over";
 
-/// How the contest stands, for people.
+/// The current phase of the tie-break, and past results.
 #[derive(Debug)]
 pub struct TieBreakStatus {
-    /// Where it is.
+    /// The current phase.
     pub phase: tokio::sync::watch::Sender<Phase>,
     trouble: Mutex<Option<String>>,
     counts: Mutex<BTreeMap<&'static str, u64>>,
-    /// The router that a trial is at. Held while the others are claimed.
+    /// The router that a self-test is using. The mutex is held while the other routers are claimed.
     pub(crate) test: tokio::sync::Mutex<Option<IpAddr>>,
 }
 
@@ -35,7 +35,7 @@ impl Default for TieBreakStatus {
 }
 
 impl TieBreakStatus {
-    /// In one word, and why.
+    /// The phase in one word, with the reason for a loss.
     #[must_use]
     pub fn summary(&self) -> String {
         match *self.phase.borrow() {
@@ -46,12 +46,12 @@ impl TieBreakStatus {
         }
     }
 
-    /// Whether it is being decided.
-    pub(super) fn is_open(&self) -> bool {
+    /// Whether a tie-break is in progress.
+    pub(super) fn in_progress(&self) -> bool {
         matches!(*self.phase.borrow(), Phase::Claiming { .. } | Phase::Recording { .. })
     }
 
-    pub(super) fn say(&self, trouble: Option<String>) {
+    pub(super) fn set_trouble(&self, trouble: Option<String>) {
         *lock(&self.trouble) = trouble;
     }
 
@@ -59,7 +59,7 @@ impl TieBreakStatus {
         *lock(&self.counts).entry(result).or_default() += 1;
     }
 
-    /// How many contests of this run ended how: [`RESULTS`].
+    /// The number of tie-breaks since the daemon started, by result ([`RESULTS`]).
     #[must_use]
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
         lock(&self.counts).clone()

@@ -1,5 +1,5 @@
-//! The contest with the one other voter, as the real-time thread carries it out: routers are asked, their answers and the
-//! peer's go into the arbiter, and what it decides goes to who can write it down.
+//! The part of the tie-break that runs on the lease thread. It pings the routers, passes their answers and the peer's
+//! to the [`Decider`], and sends the decisions to the task that records them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,44 +13,44 @@ use farm_host::router::{Heard, Plain, Port};
 use farm_lease::PeerWatch;
 use tokio::sync::{mpsc, watch};
 
-/// Pings to a router whose answers are of use: what is answered after a gap is not.
+/// Pings remembered per router. An answer to an older ping is too late to count.
 const REMEMBERED: usize = 64;
 /// Answers that are read at once from one router.
 const BATCH: usize = 16;
 
-/// A way to a router.
+/// A socket to a router.
 #[derive(Debug)]
 pub enum Router {
     /// Its neighbour table is a lock.
     Lock(Port),
-    /// It answers or not.
+    /// It only answers pings.
     Plain(Plain),
 }
 
-/// What the arbiter wants of those who can do it.
+/// A request of the decider that the lease thread cannot carry out itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Decision {
-    /// Write it down; then [`farm_lease::Order::Recorded`] or [`farm_lease::Order::Refused`].
+    /// Record the decision, then send [`farm_lease::Order::Recorded`] or [`farm_lease::Order::Refused`].
     Record,
-    /// Act by it.
+    /// Act on the recorded decision.
     TakeOver,
-    /// Take it back; then [`farm_lease::Order::Refused`].
+    /// Withdraw the decision, then send [`farm_lease::Order::Refused`].
     Withdraw,
 }
 
-/// See the module.
+/// Connects a [`Decider`] to the routers and to the lease thread.
 pub struct TieBreakWatch {
     /// The one other voter.
     peer: NodeId,
-    /// Who decides.
+    /// The state machine.
     pub decider: Decider,
-    /// Whom it asks, in the order of its numbers.
+    /// The routers, indexed as in the decider.
     routers: Vec<Router>,
-    /// Told when answers of Raft's may leave and when not.
+    /// Mutes and unmutes Raft's answers to the peer.
     mute: Arc<dyn Fn(bool) + Send + Sync>,
-    /// Who carries out what is decided.
+    /// Sends decisions to the task that carries them out.
     decided: mpsc::UnboundedSender<Decision>,
-    /// Where it stands, for people.
+    /// Publishes the phase for status and events.
     phase: watch::Sender<Phase>,
     pings: VecDeque<(u64, BootTime)>,
     number: u64,
@@ -58,7 +58,7 @@ pub struct TieBreakWatch {
 }
 
 impl TieBreakWatch {
-    /// Nothing is asked before the peer falls silent.
+    /// Creates the watch. It sends nothing until the peer stops responding.
     #[must_use]
     pub fn new(
         peer: NodeId,
@@ -81,11 +81,11 @@ impl TieBreakWatch {
         }
     }
 
-    fn listen(&mut self, now: BootTime) {
+    fn receive_answers(&mut self, now: BootTime) {
         for number in 0..self.routers.len() {
             for _ in 0..BATCH {
                 match self.routers[number].receive() {
-                    Ok(Some(heard)) => self.take(number, heard, now),
+                    Ok(Some(heard)) => self.on_frame(number, heard, now),
                     Ok(None) => break,
                     Err(error) => {
                         tracing::debug!(%error, router = number, "cannot receive the answers of a router");
@@ -96,7 +96,7 @@ impl TieBreakWatch {
         }
     }
 
-    fn take(&mut self, router: usize, heard: Heard, now: BootTime) {
+    fn on_frame(&mut self, router: usize, heard: Heard, now: BootTime) {
         match heard {
             Heard::Pong(ping) => {
                 if let Some((_, sent)) = self.pings.iter().find(|(number, _)| *number == ping) {
@@ -108,21 +108,21 @@ impl TieBreakWatch {
                 if let Router::Lock(port) = &self.routers[router]
                     && self.decider.holds(router, now)
                 {
-                    // It asks again.
+                    // If this fails, the router asks again.
                     let _ = port.answer(&question);
                 }
             }
         }
-        self.settle();
+        self.publish_phase();
     }
 
     fn carry_out(&mut self, acts: &[Act], now: BootTime) {
-        // Before the first claim leaves.
-        self.settle();
+        // Mute answers to the peer before the first claim is sent.
+        self.publish_phase();
         for act in acts {
             let done = match *act {
-                Act::Claim(router) => self.ask(router, true, now),
-                Act::Ping(router) => self.ask(router, false, now),
+                Act::Claim(router) => self.ping(router, true, now),
+                Act::Ping(router) => self.ping(router, false, now),
                 Act::Record => self.decide(Decision::Record),
                 Act::TakeOver => self.decide(Decision::TakeOver),
                 Act::Withdraw => self.decide(Decision::Withdraw),
@@ -133,8 +133,8 @@ impl TieBreakWatch {
         }
     }
 
-    /// Before the first question, and from then on.
-    fn hear_routers(&mut self) -> io::Result<()> {
+    /// Starts to receive from the routers, once, before the first ping.
+    fn start_listening(&mut self) -> io::Result<()> {
         if std::mem::replace(&mut self.listening, true) {
             return Ok(());
         }
@@ -144,9 +144,9 @@ impl TieBreakWatch {
         })
     }
 
-    /// The time of a ping is read before it leaves.
-    fn ask(&mut self, router: usize, claim: bool, now: BootTime) -> io::Result<()> {
-        self.hear_routers()?;
+    /// Pings `router`, after a claim if requested. `now` must be read before the ping is sent.
+    fn ping(&mut self, router: usize, claim: bool, now: BootTime) -> io::Result<()> {
+        self.start_listening()?;
         self.number += 1;
         if self.pings.len() == REMEMBERED * self.routers.len() {
             self.pings.pop_front();
@@ -167,7 +167,7 @@ impl TieBreakWatch {
         self.decided.send(decision).map_err(|_| io::Error::other("the receiver of the decision is gone"))
     }
 
-    fn settle(&self) {
+    fn publish_phase(&self) {
         (self.mute)(self.decider.muted());
         let phase = self.decider.phase();
         self.phase.send_if_modified(|shown| std::mem::replace(shown, phase) != phase);
@@ -192,20 +192,20 @@ impl PeerWatch for TieBreakWatch {
     }
 
     fn step(&mut self, now: BootTime) {
-        self.listen(now);
+        self.receive_answers(now);
         let acts = self.decider.tick(now, true);
         self.carry_out(&acts, now);
     }
 
     fn heard(&mut self, now: BootTime) {
         self.decider.heard(now);
-        self.settle();
+        self.publish_phase();
     }
 
     fn answered(&mut self, sent: BootTime, now: BootTime) {
         self.decider.heard(now);
         self.decider.answered(sent);
-        self.settle();
+        self.publish_phase();
     }
 
     fn mutes_peer(&self) -> bool {
@@ -213,15 +213,15 @@ impl PeerWatch for TieBreakWatch {
     }
 
     fn recorded(&mut self, now: BootTime) {
-        // What routers have answered meanwhile comes first.
-        self.listen(now);
+        // First process the answers that arrived during the write.
+        self.receive_answers(now);
         let acts = self.decider.recorded(now);
         self.carry_out(&acts, now);
     }
 
     fn refused(&mut self) {
         self.decider.refused();
-        self.settle();
+        self.publish_phase();
     }
 
     fn end(&self) {

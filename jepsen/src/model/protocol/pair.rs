@@ -4,7 +4,7 @@
 //! again. [`crate::model::two`] checks that. This model checks the effect on entries, votes and leases.
 //!
 //! ```text
-//! Together ─ claims ─▶ Contest ─ wins, is eligible ─▶ Writing ─ durable ─▶ Written ─ holds still ─▶ Alone
+//! Together ─ claims ─▶ Claiming ─ wins, eligible ───▶ Writing ─ durable ─▶ Written ─ holds still ─▶ Alone
 //!    ▲                    │ loses                                             │ loses
 //!    ├────────────────────┘                                                   ▼
 //!    └─────────────────────────────── taken back ───────────────────────── Undoing
@@ -76,11 +76,11 @@ impl Pair {
     #[must_use]
     pub fn is_silent(&self, node: u8, elector: u8) -> bool {
         let between = node != elector && node < 2 && elector < 2;
-        between && (self.contests(node) || self.contests(elector))
+        between && (self.in_tie_break(node) || self.in_tie_break(elector))
     }
 
     /// Whether `node` has claimed the lock and not yet given up.
-    fn contests(&self, node: u8) -> bool {
+    fn in_tie_break(&self, node: u8) -> bool {
         match self.stage(node) {
             Stage::Claiming | Stage::Writing | Stage::Written => true,
             Stage::Undoing => !is_planted(Bug::AnswerBeforeWithdrawn),
@@ -90,7 +90,7 @@ impl Pair {
 
     /// Whether no answer of Raft's may leave `node`.
     fn is_muted(&self, node: u8) -> bool {
-        self.contests(node) && !is_planted(Bug::NoMute)
+        self.in_tie_break(node) && !is_planted(Bug::NoMute)
     }
 
     /// The generation that `node` speaks for.
@@ -143,7 +143,7 @@ impl Pair {
         self.stages[place] = stage;
         let silent = self.is_muted(node) || (self.is_alone(node) && !is_planted(Bug::OldGeneration));
         self.told[place] = if silent { self.told[place].min(len) } else { u8::MAX };
-        let free = !self.contests(node) && !self.is_alone(node);
+        let free = !self.in_tie_break(node) && !self.is_alone(node);
         self.lock = self.lock.filter(|holder| *holder != node || !free);
     }
 }

@@ -1,4 +1,4 @@
-//! Commands about what decides between two voters.
+//! Commands that set the tie-break and record its self-tests.
 
 use core::net::IpAddr;
 
@@ -13,8 +13,8 @@ use crate::tiebreak::{ROUTERS_MAX, START_ALONE_MIN, SelfTest, TieBreak};
 
 const CURE: &str = "farmctl cluster tie-break --help";
 
-/// Link addresses that more than one device answers to: VRRP (RFC 9568 §7.3), HSRP versions 1 and 2 and for IPv6, GLBP.
-/// Each device would be a lock of its own.
+/// Prefixes of MAC addresses that several devices share: VRRP (RFC 9568 §7.3), HSRP versions 1 and 2 and for IPv6,
+/// GLBP. Each device would be a separate lock.
 const SHARED: [&[u8]; 6] = [
     &[0x00, 0x00, 0x5e, 0x00, 0x01],
     &[0x00, 0x00, 0x5e, 0x00, 0x02],
@@ -29,16 +29,16 @@ impl ClusterState {
         if let Some(to) = to {
             self.check_tie_break(to)?;
         }
-        self.refuse_behind_a_back()?;
+        self.ensure_none_can_start_alone()?;
         let before = self.tie_break.take();
         self.tie_break = to.map(|to| to.set_after(before));
         happened(event::Kind::TieBreakSet { to: self.tie_break.clone() })
     }
 
-    /// Who is off goes by what it knew when it starts alone.
-    fn refuse_behind_a_back(&self) -> Result<(), Problem> {
-        let lonely = self.tie_break.as_ref().is_some_and(|now| now.start_alone.is_some());
-        let off = self.awaited().find(|_| lonely);
+    /// Refuses a change while a node is off that could start alone, because it would use the old settings.
+    fn ensure_none_can_start_alone(&self) -> Result<(), Problem> {
+        let may_start_alone = self.tie_break.as_ref().is_some_and(|now| now.start_alone.is_some());
+        let off = self.awaited().find(|_| may_start_alone);
         off.map_or(Ok(()), |n| {
             let fact = format!(
                 "{} is off, and could start alone with the tie-break that it knows: bring it back or remove it first",
@@ -48,7 +48,7 @@ impl ClusterState {
         })
     }
 
-    pub(super) fn tie_break_rehearsed(&mut self, tried: &TieBreak, rehearsal: &SelfTest) -> Done {
+    pub(super) fn tie_break_rehearsed(&mut self, tried: &TieBreak, result: &SelfTest) -> Done {
         let same = |now: &&mut TieBreak| now.untested() == *tried;
         let now = self.tie_break.as_mut().filter(same).ok_or_else(|| {
             Problem::new(
@@ -57,12 +57,12 @@ impl ClusterState {
                 "farmctl cluster tie-break",
             )
         })?;
-        let before = now.rehearsed.replace(rehearsal.clone());
+        let before = now.rehearsed.replace(result.clone());
         // The self-test is repeated: only a new result is an event.
-        if before.is_some_and(|before| SelfTest { at: rehearsal.at, ..before } == *rehearsal) {
+        if before.is_some_and(|before| SelfTest { at: result.at, ..before } == *result) {
             return Ok((Vec::new(), None));
         }
-        let SelfTest { failure, unfit, .. } = rehearsal.clone();
+        let SelfTest { failure, unfit, .. } = result.clone();
         happened(event::Kind::TieBreakTested { failure, unfit: unfit.into_values().collect() })
     }
 

@@ -1,8 +1,8 @@
 //! Decides which of exactly two voters continues when they lose contact (docs/protocol.md): the one that a router answers.
 //!
-//! In `exclusive` mode the router's neighbour table is a lock: it holds one link address for the arbitration address, so
-//! that answers reach only the last node that claimed it. Possession is measured by when pings that were answered had been
-//! *sent*: whatever a pause, a queue or a late answer pretends, the sending lies before.
+//! In `exclusive` mode the router's neighbour table is a lock: it holds one MAC address for the arbitration address, so
+//! answers reach only the node that claimed it last. Possession is measured by when the answered pings were *sent*,
+//! because a pause, a queue or a late answer cannot make that time appear later.
 //!
 //! Both cannot win. A claim starts within `back` of the sending of the last message that the other server answered, and its
 //! first answer comes within `gap` of that. The winner has received nothing for `quiet` before its claim, answers nothing
@@ -13,33 +13,33 @@ use crate::lease::Timing;
 use crate::lease::timing::{EPSILON, RATE_ERROR_PERCENT};
 use crate::time::{BootTime, Span};
 
-/// Renewals within which a claim must start, from the last one that was answered: [`Timing::silence`], one renewal between
-/// that answer and the last word of the peer, and one for the node that waits.
+/// Renewals within which a claim must start, counted from the last answered one: [`Timing::silence`], one renewal
+/// between that answer and the peer's last message, and one for the node that claims later.
 const BACK_RENEWALS: u64 = 5;
-/// Gap between two answers, in tenths of a renewal (fast: 40 ms): for so long a machine may keep this node waiting.
+/// Longest gap between two answers, in tenths of a renewal (fast: 40 ms). A stall of this length is tolerated.
 const GAP_TENTHS: u64 = 16;
-/// Pings in the shortest gap: one may be lost, and the next one leave or be answered late.
+/// Pings within the shortest gap: one may be lost, and the next may be sent or answered late.
 const PINGS: u64 = 3;
-/// Between two pings.
+/// Interval between pings.
 const PING: Span = Span(Span::millis(40).0 / PINGS);
 
-/// Lengths of time of a contest.
+/// The timing of a tie-break.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Rules {
-    /// The peer is not heard for so long before a claim.
+    /// How long nothing must arrive from the peer before a claim.
     pub quiet: Span,
-    /// A claim starts so long after the last round trip at the latest.
+    /// Longest time from the last round trip to the start of a claim.
     pub back: Span,
-    /// Between two pings that were answered, and since the last one, at most.
+    /// Longest time between two answered pings, and since the last one.
     pub gap: Span,
-    /// How long the lock is held before anything is done by it.
+    /// How long the lock must be held to win.
     pub hold: Span,
-    /// Between two pings.
+    /// Interval between pings.
     pub ping: Span,
 }
 
 impl Rules {
-    /// Those of a timing.
+    /// Derives the rules from the lease timing.
     #[must_use]
     pub fn of(timing: &Timing) -> Self {
         let gap = Span(timing.renewal.0 * GAP_TENTHS / 10);
@@ -51,17 +51,17 @@ impl Rules {
     }
 }
 
-/// What makes the decision.
+/// How the routers decide.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Kind {
-    /// A router answers a ping. Both sides may reach one and not each other: then both go on.
+    /// A node wins if a router answers its pings. If both nodes reach a router but not each other, both continue.
     Plain,
     /// A router answers only the one that claimed an address last.
     Exclusive,
 }
 
 impl Kind {
-    /// Whether `count` answers of `all` routers let a node go on. Two nodes never have a majority each.
+    /// Whether answers from `count` of `all` routers let a node continue. Two nodes cannot both have a majority.
     #[must_use]
     pub fn suffices(self, count: usize, all: usize) -> bool {
         match self {
@@ -71,66 +71,66 @@ impl Kind {
     }
 }
 
-/// What is to be done.
+/// An action that the caller must carry out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Act {
     /// Claim the address at this router, then ping it.
     Claim(usize),
     /// Ping this router.
     Ping(usize),
-    /// Write the decision down.
+    /// Record the decision on disk.
     Record,
-    /// Go on alone: it is written down, and still holds.
+    /// Continue alone: the decision is durable, and the lock is still held.
     TakeOver,
-    /// Take back what was written down: nothing was done by it. Then [`Decider::refused`].
+    /// Remove the record, which was never acted on. Then call [`Decider::refused`].
     Withdraw,
 }
 
-/// Why a contest was lost, or none begun.
+/// Why a tie-break was lost, or did not start.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Loss {
     /// No router answered in time: it is down, cut off, or the peer has the address.
     Unanswered,
-    /// A router answered, and then no more: most likely the peer has claimed the address.
+    /// A router stopped answering, most likely because the peer has claimed the address.
     Interrupted,
     /// The peer claims the address.
     Claimed,
-    /// The peer was heard after all.
+    /// The peer responds again.
     Heard,
-    /// Others vote, or are about to.
+    /// There are other voters, or a node is about to become one.
     Ineligible,
 }
 
-/// Where a contest stands.
+/// The phase of a tie-break.
 ///
 /// ```text
-///  Together ── silence, soon after a round trip ─▶ Contest ── held ─▶ Recording ── durable, still held ─▶ Alone
-///     ▲                                              │ lost             │ lost, and taken back
+///  Together ── silence, soon after a round trip ─▶ Claiming ─ held ─▶ Recording ── durable, still held ─▶ Alone
+///     ▲                                              │ lost             │ lost, and withdrawn
 ///     └────────────── a later round trip ─────────── Spent ◀────────────┘
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Phase {
     /// There is nothing to decide, or it is too late to begin.
     Together,
-    /// Since then nothing is answered to the peer, and the routers are asked.
+    /// This node pings the routers, and does not answer its peer.
     Claiming {
         /// When it began.
         since: BootTime,
     },
-    /// The decision is being written down.
+    /// The decision is being written to disk.
     Recording {
-        /// When the contest began.
+        /// When the claim began.
         since: BootTime,
-        /// Why it must be taken back.
+        /// Why the decision must be withdrawn, if it must.
         lost: Option<Loss>,
     },
     /// This node continues without its peer.
     Alone,
-    /// The one claim of this loss of contact is used up.
+    /// The tie-break was lost. Only one claim is allowed per loss of contact.
     Spent {
-        /// When it began.
+        /// When the claim began.
         since: BootTime,
-        /// Why.
+        /// Why it was lost.
         loss: Loss,
     },
 }
@@ -145,7 +145,7 @@ struct Possession {
     lost: bool,
 }
 
-/// The contest of one node with one peer over one or more routers.
+/// The state machine of one node for a tie-break with its peer, over one or more routers.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Decider {
     rules: Rules,
@@ -157,13 +157,13 @@ pub struct Decider {
     contact: Option<BootTime>,
     heard: BootTime,
     routers: Vec<Possession>,
-    /// As many as there are with those that are not asked.
+    /// The number of configured routers, including unused ones.
     all: usize,
     next_ping: BootTime,
 }
 
 impl Decider {
-    /// A node that has heard nothing yet: it has to, before it can claim anything. `routers`: how many are asked.
+    /// Creates a decider that pings `routers` routers. It cannot claim before it has had contact with the peer.
     #[must_use]
     pub fn new(rules: Rules, kind: Kind, routers: usize, later: bool) -> Self {
         Self {
@@ -179,19 +179,19 @@ impl Decider {
         }
     }
 
-    /// There are `all` routers, of which some are not asked: it takes a majority of all of them.
+    /// Sets the number of configured routers. A majority is counted among `all`, including unused ones.
     #[must_use]
     pub fn of(self, all: usize) -> Self {
         Self { all, ..self }
     }
 
-    /// Where it stands.
+    /// The current phase.
     #[must_use]
     pub fn phase(&self) -> Phase {
         self.phase
     }
 
-    /// Whether no answer may leave for the peer.
+    /// Whether this node must not answer its peer.
     #[must_use]
     pub fn muted(&self) -> bool {
         match self.phase {
@@ -214,7 +214,7 @@ impl Decider {
     pub fn due(&self, now: BootTime) -> Option<BootTime> {
         match self.phase {
             Phase::Together => {
-                let (begin, latest) = (self.heard + self.patience(), self.contact? + self.rules.back);
+                let (begin, latest) = (self.heard + self.claim_delay(), self.contact? + self.rules.back);
                 (begin.max(now) <= latest).then_some(begin)
             }
             Phase::Claiming { .. } | Phase::Recording { .. } => Some(self.next_ping),
@@ -222,7 +222,7 @@ impl Decider {
         }
     }
 
-    /// The peer answered what was sent to it then.
+    /// The peer has answered a message that was sent at `sent`.
     pub fn answered(&mut self, sent: BootTime) {
         self.contact = self.contact.max(Some(sent));
         if let Phase::Spent { since, .. } = self.phase
@@ -232,7 +232,7 @@ impl Decider {
         }
     }
 
-    /// Something of the peer's came, of this generation.
+    /// A message of the current generation has arrived from the peer.
     pub fn heard(&mut self, now: BootTime) {
         self.heard = self.heard.max(now);
         self.lose(Loss::Heard);
@@ -243,12 +243,12 @@ impl Decider {
         if let Some(router) = self.routers.get_mut(router) {
             router.lost = true;
         }
-        if !self.possible() {
+        if !self.can_still_win() {
             self.lose(Loss::Claimed);
         }
     }
 
-    /// `router` answered the ping that was sent to it then.
+    /// `router` has answered the ping that was sent at `sent`.
     pub fn pong(&mut self, router: usize, sent: BootTime, now: BootTime) {
         let (Some(since), gap) = (self.since(), self.rules.gap) else { return };
         let sent = if planted!(PossessionByReceipt) { now } else { sent };
@@ -257,32 +257,34 @@ impl Decider {
             // Claims are repeated, and one of them may have taken the lock back from a peer that holds it.
             None if now.since(since) > gap && !planted!(GapIgnored) => router.lost = true,
             None => router.first = Some(sent),
-            // An answer to a ping that was sent too long after the one before proves nothing of what lay between.
+            // The gap between the two pings is too long to prove that the lock was held in between.
             Some(_) if sent.since(router.last) > gap && !planted!(GapIgnored) => router.lost = true,
             Some(_) => {}
         }
         router.last = router.last.max(sent);
     }
 
-    /// What is due. `eligible`: exactly this node and its peer vote, and the routers are known to work as locks.
+    /// Returns the actions that are due. `eligible`: only this node and its peer vote, and the routers are known to
+    /// work as locks.
     pub fn tick(&mut self, now: BootTime, eligible: bool) -> Vec<Act> {
         match self.phase {
             Phase::Together if eligible && self.may_begin(now) => self.begin(now),
-            Phase::Claiming { since } => self.contest(now, since),
+            Phase::Claiming { since } => self.tick_claiming(now, since),
             Phase::Recording { .. } => {
-                self.forfeit(now);
+                self.expire_routers(now);
                 self.ping(now)
             }
             Phase::Together | Phase::Alone | Phase::Spent { .. } => Vec::new(),
         }
     }
 
-    /// The decision is written down: it holds, or is taken back. Until that is durable ([`Decider::refused`]), the peer gets
-    /// no answer, because this node acts by the record after a restart, and the peer must not have won in the meantime.
+    /// The decision is durable: takes over, or withdraws it. The peer gets no answer until a withdrawal is durable
+    /// ([`Decider::refused`]), because this node would act on the record after a restart, and the peer must not have
+    /// won in the meantime.
     pub fn recorded(&mut self, now: BootTime) -> Vec<Act> {
         let Phase::Recording { since, lost } = self.phase else { return Vec::new() };
-        self.forfeit(now);
-        let Some(loss) = lost.or((!self.wins(now)).then(|| self.silence())) else {
+        self.expire_routers(now);
+        let Some(loss) = lost.or((!self.wins(now)).then(|| self.timeout_reason())) else {
             self.phase = Phase::Alone;
             return vec![Act::TakeOver];
         };
@@ -293,7 +295,7 @@ impl Decider {
         vec![Act::Withdraw]
     }
 
-    /// Nothing is written down: the decision must not be made, for others vote, too, or it is taken back.
+    /// No record is on disk: the decision was refused because there are other voters, or it was withdrawn.
     pub fn refused(&mut self) {
         self.phase = match self.phase {
             Phase::Claiming { since } | Phase::Recording { since, lost: None } => {
@@ -304,13 +306,13 @@ impl Decider {
         };
     }
 
-    fn patience(&self) -> Span {
+    fn claim_delay(&self) -> Span {
         self.rules.quiet + if self.later { self.rules.ping } else { Span::ZERO }
     }
 
     fn may_begin(&self, now: BootTime) -> bool {
         let in_time = self.contact.is_some_and(|at| now.since(at) <= self.rules.back || planted!(LateClaim));
-        in_time && now.since(self.heard) >= self.patience()
+        in_time && now.since(self.heard) >= self.claim_delay()
     }
 
     fn begin(&mut self, now: BootTime) -> Vec<Act> {
@@ -320,10 +322,10 @@ impl Decider {
         self.ping(now)
     }
 
-    fn contest(&mut self, now: BootTime, since: BootTime) -> Vec<Act> {
-        self.forfeit(now);
-        if !self.possible() {
-            self.phase = Phase::Spent { since, loss: self.silence() };
+    fn tick_claiming(&mut self, now: BootTime, since: BootTime) -> Vec<Act> {
+        self.expire_routers(now);
+        if !self.can_still_win() {
+            self.phase = Phase::Spent { since, loss: self.timeout_reason() };
             return Vec::new();
         }
         let mut acts = self.ping(now);
@@ -341,7 +343,7 @@ impl Decider {
         self.next_ping = now + self.rules.ping;
         let asked = self.routers.iter().enumerate().filter(|(_, router)| !router.lost);
         let act = |(number, router): (usize, &Possession)| {
-            // A node that was answered once and is not any more has lost the lock, and must not take it back.
+            // If a router stops answering, this node has lost the lock, and must not claim it again.
             let claims = self.kind == Kind::Exclusive && (router.first.is_none() || planted!(ClaimAgain));
             if claims { Act::Claim(number) } else { Act::Ping(number) }
         };
@@ -349,7 +351,7 @@ impl Decider {
     }
 
     /// A router that did not answer in time counts as lost.
-    fn forfeit(&mut self, now: BootTime) {
+    fn expire_routers(&mut self, now: BootTime) {
         let (Some(since), gap) = (self.since(), self.rules.gap) else { return };
         for router in self.routers.iter_mut().filter(|_| !planted!(GapIgnored)) {
             let last = router.first.map_or(since, |_| router.last);
@@ -366,12 +368,12 @@ impl Decider {
         self.suffices((0..self.routers.len()).filter(held).count())
     }
 
-    fn possible(&self) -> bool {
+    fn can_still_win(&self) -> bool {
         self.suffices(self.routers.iter().filter(|r| !r.lost).count())
     }
 
-    /// What it means that too few routers answer.
-    fn silence(&self) -> Loss {
+    /// The reason for a loss when too few routers answer.
+    fn timeout_reason(&self) -> Loss {
         let answered = self.routers.iter().any(|router| router.first.is_some());
         if answered { Loss::Interrupted } else { Loss::Unanswered }
     }
@@ -397,7 +399,7 @@ impl Decider {
 }
 
 impl Loss {
-    /// Why the contest of `phase` was lost, if it was.
+    /// Why the tie-break was lost, if `phase` says that it was.
     #[must_use]
     pub const fn of(phase: Phase) -> Option<Self> {
         match phase {
@@ -406,7 +408,7 @@ impl Loss {
         }
     }
 
-    /// In words.
+    /// The reason, for messages.
     #[must_use]
     pub const fn text(self) -> &'static str {
         match self {

@@ -12,14 +12,14 @@ use crate::state::ClusterState;
 use crate::tiebreak::decide::Kind;
 use crate::time::{Span, UnixTime};
 
-/// A link address.
+/// A MAC address.
 pub type Mac = [u8; 6];
 
 /// Shortest time for which a server that started alone must hold the lock before it serves: a server that already serves
 /// takes it back once a second.
 pub const START_ALONE_MIN: Span = Span::seconds(5);
 
-/// Most routers that are asked.
+/// The maximum number of routers.
 pub const ROUTERS_MAX: usize = 5;
 
 /// The split-brain checker of a cluster (docs/protocol.md).
@@ -27,42 +27,42 @@ pub const ROUTERS_MAX: usize = 5;
 pub struct TieBreak {
     /// How it decides.
     pub kind: Kind,
-    /// The routers that are asked, with their link addresses, which are not to change.
+    /// The routers, with their pinned MAC addresses.
     pub routers: BTreeMap<IpAddr, Mac>,
     /// The address that is claimed, which no host has; `None` for [`Kind::Plain`].
     pub address: Option<IpAddr>,
-    /// A server that starts alone serves what it has once the routers have answered it alone for so long; `None`: it waits for
-    /// the other one.
+    /// How long a server that starts alone must hold the lock before it serves with the state that it has. With `None`
+    /// it waits for its peer.
     pub start_alone: Option<Span>,
-    /// Whether it was tried, with every node claiming in turn.
+    /// The result of the last self-test, in which every server claims in turn.
     pub rehearsed: Option<SelfTest>,
 }
 
-/// What a trial came to.
+/// The result of a self-test.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SelfTest {
-    /// When.
+    /// When it ran.
     pub at: UnixTime,
     /// The servers that took part, and knew what was tested.
     pub nodes: BTreeSet<NodeId>,
     /// The timing that they all knew.
     pub profile: Profile,
-    /// Why it would not decide; empty: it does.
+    /// Why it failed; empty if it passed.
     pub failure: String,
-    /// Routers that did not answer or are no locks, and why: they are not used.
+    /// Routers that did not answer or do not work as locks, with the reason. They are not used.
     pub unfit: BTreeMap<IpAddr, String>,
-    /// Another trial was asked for; until it is over this one holds.
+    /// Another self-test was requested. This result stays valid until that one ends.
     pub again: bool,
 }
 
 impl TieBreak {
-    /// The same without an earlier trial.
+    /// These settings without the result of a self-test.
     #[must_use]
     pub fn untested(&self) -> Self {
         Self { rehearsed: None, ..self.clone() }
     }
 
-    /// The same, to be tried once more. What an earlier trial of it showed holds until then.
+    /// These settings, due for a self-test. If they equal `before`, its result stays valid until then.
     #[must_use]
     pub(crate) fn set_after(&self, before: Option<Self>) -> Self {
         let same = before.filter(|before| before.untested() == self.untested());
@@ -70,7 +70,7 @@ impl TieBreak {
         Self { rehearsed, ..self.clone() }
     }
 
-    /// The routers that are asked: those that the last trial found fit.
+    /// The routers in use: all except those that failed the last self-test.
     pub fn fit(&self) -> impl Iterator<Item = (IpAddr, Mac)> + '_ {
         let unfit = |router| self.rehearsed.as_ref().is_some_and(|last| last.unfit.contains_key(router));
         self.routers.iter().filter(move |(router, _)| !unfit(router)).map(|(router, mac)| (*router, *mac))
@@ -83,8 +83,8 @@ impl TieBreak {
         self.kind.suffices(count, self.routers.len())
     }
 
-    /// Why it does not decide between `nodes`; `None` when it does. Two that went by different locks, or by different
-    /// lengths of time, could both win: each goes by what the other one is known to know.
+    /// Why the tie-break cannot decide between `nodes`; `None` if it can. Two nodes with different locks or timings
+    /// could both win, so each uses only settings that a self-test has shown its peer to know.
     #[must_use]
     pub fn idle(&self, nodes: &BTreeSet<NodeId>, profile: Profile) -> Option<String> {
         match (self.kind, &self.rehearsed) {
@@ -103,7 +103,7 @@ impl TieBreak {
 }
 
 impl ClusterState {
-    /// How long a server that started alone has to hold the lock before it serves; `None`: it waits for the other one.
+    /// How long a server that started alone must hold the lock before it serves. With `None` it waits for its peer.
     #[must_use]
     pub fn start_alone(&self) -> Option<Span> {
         self.tie_break.as_ref()?.start_alone
@@ -120,7 +120,7 @@ impl ClusterState {
         (nodes.len() == 2).then_some(nodes)
     }
 
-    /// The other one of exactly two electors, where `me` is one of them and no change is open.
+    /// The peer of `me`, if they are the only two electors and no change of electors is in progress.
     #[must_use]
     pub fn peer_of(&self, me: NodeId) -> Option<NodeId> {
         let current = &self.electors.current;

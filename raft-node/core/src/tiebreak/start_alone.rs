@@ -1,10 +1,10 @@
-//! A server that started alone, and whether it may serve what it has (docs/protocol.md).
+//! Decides whether a server that started alone may serve with the state that it has (docs/protocol.md).
 //!
-//! It cannot know whether the other one serves. That one, if it does and reaches the same router, takes the lock back every
-//! second: who was answered without a miss for long enough has nobody beside it there.
+//! The server cannot ask whether its peer is serving. But a serving peer that reaches the same router reclaims the lock
+//! every second. So if the router answers for long enough without a miss, there is no such peer.
 //!
-//! Where both wait, and reach the router and not each other, they take the lock from each other. Then the second in line leaves it
-//! to the first for as long as that needs.
+//! If both servers wait, and reach the router but not each other, they take the lock from each other. The second one
+//! then backs off for as long as the first one needs to win.
 //!
 //! ```text
 //!            ┌──────── not answered ◀──────┐
@@ -14,30 +14,30 @@
 
 use crate::time::{BootTime, Span};
 
-/// After a miss of the first in line: who serves has its lock back long before.
+/// Back-off of the first server after a miss. A serving peer reclaims the lock much sooner.
 const REST: Span = Span::seconds(10);
 
-/// What was answered before a longer pause says nothing: who serves has had the time to take the lock back.
+/// After a longer pause earlier answers do not count, because a serving peer has had time to reclaim the lock.
 const PAUSE_MAX: Span = Span::seconds(3);
 
 /// What to do in this turn. Turns are a second apart.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Turn {
-    /// Claim the lock, and ask whether that was noticed.
+    /// Claim the lock, and ping the routers.
     Claim,
-    /// Ask whether it is still held.
+    /// Ping the routers to check that the lock is still held.
     Ask,
-    /// Leave it to whoever has it.
+    /// Back off, and send nothing.
     Rest,
-    /// It was held for long enough.
+    /// The lock was held for long enough.
     Serve,
 }
 
-/// The vigil of one server that waits.
+/// The state machine of a server that waits to start alone.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StartAlone {
     hold: Span,
-    /// After a miss.
+    /// Back-off after a miss.
     rest: Span,
     phase: Phase,
 }
@@ -49,21 +49,22 @@ enum Phase {
 }
 
 impl StartAlone {
-    /// It may serve when it has held the lock for `hold`. Of two that wait one is the `first`.
+    /// The server may serve after it has held the lock for `hold`. `first` must be true on exactly one of the two
+    /// servers.
     #[must_use]
     pub fn new(hold: Span, first: bool) -> Self {
         let rest = if first { REST } else { REST + hold };
         Self { hold, rest, phase: Phase::Resting { until: BootTime(0) } }
     }
 
-    /// How long who serves may go on without taking the lock back: by then nobody can have held it for `hold`, whose clock
-    /// is the faster one.
+    /// How long a server may keep serving without reclaiming the lock. Its peer cannot have held the lock for `hold` by
+    /// then, even with a faster clock.
     #[must_use]
     pub fn licence(hold: Span) -> Span {
         Span(hold.0 / 4 * 3)
     }
 
-    /// Takes a turn. `answered`: whether what was asked in the last one was answered, and nobody else has claimed the lock.
+    /// Takes a turn. `answered`: the pings of the last turn were answered, and no other host has claimed the lock.
     pub fn turn(&mut self, now: BootTime, answered: bool) -> Turn {
         match self.phase {
             Phase::Resting { until } if now < until => Turn::Rest,
@@ -93,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_answered_all_the_time_serves() {
+    fn serves_after_uninterrupted_answers() {
         let mut start_alone = StartAlone::new(Span::seconds(60), false);
         assert_eq!(start_alone.turn(at(100), false), Turn::Claim);
         assert!((101..160).all(|second| start_alone.turn(at(second), true) == Turn::Ask));
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn one_miss_begins_it_anew_and_claims_nothing_for_a_while() {
+    fn one_miss_restarts_the_wait_after_a_back_off() {
         let mut start_alone = StartAlone::new(Span::seconds(60), true);
         start_alone.turn(at(100), false);
         assert!((101..159).all(|second| start_alone.turn(at(second), true) == Turn::Ask));
@@ -113,15 +114,15 @@ mod tests {
     }
 
     #[test]
-    fn what_was_answered_before_a_pause_does_not_count() {
+    fn answers_before_a_pause_do_not_count() {
         let mut start_alone = StartAlone::new(Span::seconds(5), true);
         start_alone.turn(at(100), false);
         assert_eq!(start_alone.turn(at(101), true), Turn::Ask);
         assert_eq!(start_alone.turn(at(200), true), Turn::Rest);
     }
 
-    /// Who of two serves after `seconds`, the second in line started so much later. A router answers who has claimed last;
-    /// who serves claims every second.
+    /// Which of two servers serve after `seconds`, if the second starts `later`. The router answers the last one that
+    /// claimed, and a serving one claims every second.
     fn serving(hold: u64, later: u64, seconds: u64) -> [bool; 2] {
         let mut start_alones = [true, false].map(|first| StartAlone::new(Span::seconds(hold), first));
         let (mut lock, mut serves) = (None, [false; 2]);
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_that_wait_one_serves_whoever_came_first() {
+    fn exactly_one_of_two_waiting_servers_serves() {
         for hold in [5, 60] {
             for later in 0..2 * hold {
                 let serves = serving(hold, later, 10 * (hold + 10));

@@ -1,4 +1,4 @@
-//! Which of two voters goes on: the ordinary courses. What happens in all orders is the model's (`docs/model.md`).
+//! Typical runs of the tie-break between two voters. The model check covers all interleavings (`docs/model.md`).
 
 use farm_core::lease::Timing;
 use farm_core::lease::timing::RATE_ERROR_PERCENT;
@@ -16,7 +16,7 @@ fn fast() -> Rules {
     Rules::of(&Timing::of(Profile::Fast))
 }
 
-/// One that has had a round trip at 1000 ms, the last for now.
+/// A decider whose last round trip with its peer was at 1000 ms.
 fn silent(kind: Kind, routers: usize) -> Decider {
     let mut decider = Decider::new(fast(), kind, routers, false);
     decider.answered(ms(1_000));
@@ -24,7 +24,8 @@ fn silent(kind: Kind, routers: usize) -> Decider {
     decider
 }
 
-/// Runs it for every millisecond until `until`; `answers`: whether a router answers a ping sent then. When what was decided.
+/// Ticks every millisecond until `until`, and returns the decisions with their times. `answers` says whether a router
+/// answers a ping sent at a given time.
 fn play(decider: &mut Decider, until: u64, answers: impl Fn(usize, u64) -> bool) -> Vec<(u64, Act)> {
     turns(decider, 1_000..until, answers)
 }
@@ -53,7 +54,7 @@ fn turns(
 fn the_lengths_are_the_documented_ones_and_let_only_one_win() {
     let lengths = PROFILES.map(|profile| {
         let Rules { quiet, back, gap, hold, ping } = Rules::of(&Timing::of(profile));
-        // Real time: the other one's clock runs at 0.9, the winner's at 1.1.
+        // Worst case: the peer's clock runs at 0.9 of real time, the winner's at 1.1.
         let other = (back.0 + gap.0) * (100 + RATE_ERROR_PERCENT);
         let own = (quiet.0 + hold.0) * (100 - RATE_ERROR_PERCENT);
         assert!(other < own, "{profile:?}");
@@ -64,11 +65,11 @@ fn the_lengths_are_the_documented_ones_and_let_only_one_win() {
 }
 
 #[test]
-fn a_router_that_answers_lets_it_go_on_once_that_is_written_down() {
+fn takes_over_once_the_decision_is_recorded() {
     let mut decider = silent(Kind::Exclusive, 1);
     assert!(!decider.muted() && decider.due(ms(1_000)) == Some(ms(1_075)));
     let decided = play(&mut decider, 1_300, |_, _| true);
-    // The first ping at 1075; the one sent at 1215 is the first that lies 132 ms behind it.
+    // The first ping is sent at 1075; the one at 1215 is the first that is at least 132 ms later.
     assert_eq!(decided, [(1_216, Act::Record)]);
     assert!(decider.muted());
     assert_eq!(decider.recorded(ms(1_300)), [Act::TakeOver]);
@@ -86,7 +87,7 @@ fn one_answer_may_be_lost_while_every_turn_is_late() {
 }
 
 #[test]
-fn a_first_answer_that_comes_late_is_none() {
+fn a_late_first_answer_does_not_count() {
     let mut decider = silent(Kind::Exclusive, 1);
     play(&mut decider, 1_105, |_, _| false);
     decider.pong(0, ms(1_103), ms(1_116));
@@ -95,7 +96,7 @@ fn a_first_answer_that_comes_late_is_none() {
 }
 
 #[test]
-fn what_took_too_long_to_write_is_taken_back() {
+fn a_decision_recorded_too_late_is_withdrawn() {
     let mut decider = silent(Kind::Exclusive, 1);
     play(&mut decider, 1_217, |_, _| true);
     assert_eq!(decider.recorded(ms(1_400)), [Act::Withdraw], "nobody knows what happened since");
@@ -126,7 +127,7 @@ fn a_lock_that_is_lost_is_not_taken_back() {
 }
 
 #[test]
-fn a_peer_that_is_heard_ends_the_contest() {
+fn a_responding_peer_ends_the_tie_break() {
     let mut decider = silent(Kind::Exclusive, 1);
     play(&mut decider, 1_150, |_, _| true);
     decider.heard(ms(1_150));
@@ -151,7 +152,7 @@ fn of_several_routers_a_majority_decides_and_of_plain_ones_any() {
 }
 
 #[test]
-fn who_is_not_one_of_two_begins_nothing() {
+fn an_ineligible_node_does_not_claim() {
     let mut decider = silent(Kind::Exclusive, 1);
     for at in 1_000..1_200 {
         assert_eq!(decider.tick(ms(at), false), []);

@@ -28,32 +28,32 @@ use farm_traffic::{HostView, LinkChanges};
 use farm_wire::Wire;
 use tokio::time::{Instant, sleep_until};
 
-pub use self::results::{ProbeResults, Seen};
-use self::targets::{Place, Targets, Way, targets, trouble};
+pub use self::results::{ProbeReport, ProbeResults};
+use self::targets::{Place, ProbePath, Targets, link_faults, targets};
 
-/// The links are looked at again after so many renewals, also when no event came.
-const LOOK_EVERY: u64 = 50;
-/// Requests that may still be answered: those of some renewals.
-const REMEMBERED: usize = 4096;
-/// Requests with one renewal, or one for each server. Where there are more virtual IPs they take turns: each request costs both
-/// sides some work.
-const AT_ONCE: usize = 4;
+/// The links are read again after this many renewals, even without a link event.
+const REFRESH_LINKS_EVERY: u64 = 50;
+/// Number of sent probes for which an answer is still accepted; enough for several renewals.
+const PENDING_MAX: usize = 4096;
+/// Probes per renewal, or one per server if that is more. Further virtual IPs take turns, because each probe costs CPU
+/// time on both sides.
+const PROBES_PER_ROUND: usize = 4;
 
 struct Prober {
     context: Arc<ProberContext>,
     echoes: Echoes,
     secret: [u8; 8],
     /// Requests that may still be answered, by number: the server that was asked (`None`: all) and the link.
-    sent: BTreeMap<u64, (Option<NodeId>, Way)>,
+    sent: BTreeMap<u64, (Option<NodeId>, ProbePath)>,
     asker: Asker<Place>,
     targets: Targets,
     links: Vec<Option<LinkInfo>>,
-    /// Something happened to one of them since.
+    /// Whether a link has changed since `links` was read.
     changed: bool,
     /// Since when a server does not answer, as Unix time in ms.
     since: BTreeMap<(NodeId, Place), u64>,
     rounds: u64,
-    told: Option<Reach>,
+    published: Option<Reach>,
 }
 
 /// What the prober of a server works with.
@@ -99,7 +99,7 @@ impl Prober {
             changed: false,
             since: BTreeMap::new(),
             rounds: 0,
-            told: None,
+            published: None,
         }
     }
 
@@ -110,91 +110,92 @@ impl Prober {
                 Duration::from_nanos(Timing::of(self.context.cluster.snapshot().state.profile).renewal.0);
             tokio::select! {
                 biased;
-                // First: what has come must not count as missing.
-                answer = self.echoes.answer() => self.take(answer),
-                // However many there are, the links are looked at once in a renewal.
+                // Answers come first, so that a queued answer does not count as missing.
+                answer = self.echoes.answer() => self.on_answer(answer),
+                // The links are read at most once per renewal, however many events arrive.
                 () = events.changed() => self.changed = true,
                 () = sleep_until(last + renewal) => {
                     if last.elapsed() > renewal * 2 {
                         self.asker.slept();
                     }
                     last = Instant::now();
-                    if std::mem::take(&mut self.changed) || self.rounds.is_multiple_of(LOOK_EVERY) {
-                        self.look().await;
+                    if std::mem::take(&mut self.changed) || self.rounds.is_multiple_of(REFRESH_LINKS_EVERY) {
+                        self.refresh_links().await;
                     }
-                    self.ask();
-                    self.tell();
+                    self.send_probes();
+                    self.publish();
                 }
             }
         }
     }
 
-    /// Looks at this node's own links.
-    async fn look(&mut self) {
+    /// Reads the state of this node's links.
+    async fn refresh_links(&mut self) {
         match self.context.host.links().await {
             Ok(links) => self.links = links,
             Err(error) => tracing::debug!(%error, "links not known"),
         }
     }
 
-    fn take(&mut self, answer: io::Result<Answer>) {
+    fn on_answer(&mut self, answer: io::Result<Answer>) {
         let Ok(Answer { nonce, from }) = answer else { return };
         let (secret, number) = nonce.split_at(self.secret.len());
         let number = u64::from_be_bytes(number.try_into().expect("the other half"));
-        let Some((asked, way)) = self.sent.get(&number).copied().filter(|_| *secret == self.secret) else {
+        let Some((asked, path)) = self.sent.get(&number).copied().filter(|_| *secret == self.secret) else {
             return;
         };
-        let of_mac = || self.targets.iter().find(|((_, w), target)| *w == way && target.mac == from);
+        let of_mac = || self.targets.iter().find(|((_, w), target)| *w == path && target.mac == from);
         if let Some(node) = asked.or_else(|| of_mac().map(|((node, _), _)| *node)) {
-            way.places().into_iter().for_each(|place| self.asker.answered(node, place));
+            path.places().into_iter().for_each(|place| self.asker.answered(node, place));
         }
     }
 
-    /// One request for each server and virtual IP, or for some of them in turn. What is flooded comes to all at once: there the
-    /// MAC of each answer tells who.
-    fn ask(&mut self) {
+    /// Sends one probe per server and virtual IP, or to some of them in turn. In flood mode one probe reaches all
+    /// servers, and the source MAC of an answer identifies the server.
+    fn send_probes(&mut self) {
         let (context, snapshot) = (self.context.clone(), self.context.cluster.snapshot());
         let is_silent = |id| matches!(context.cluster.absence(id), Some(Absence::Silent(_)));
         let is_asked = |id| context.answers_probes(id) && !is_silent(id);
         self.targets = targets(&snapshot.state, context.cluster.me());
         let there: BTreeSet<(NodeId, Place)> =
-            self.targets.keys().flat_map(|(node, way)| way.places().map(|place| (*node, place))).collect();
+            self.targets.keys().flat_map(|(node, path)| path.places().map(|place| (*node, place))).collect();
         self.asker.keep(|node, place| there.contains(&(node, place)));
         self.rounds += 1;
         let (mut flooded, mut asked, mut due) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-        // One whose filter does not know the newest table yet may not know the virtual IP.
+        // A filter that does not have the newest table yet may not know the virtual IP.
         let follows =
             |id| context.cluster.heard(id).is_some_and(|heard| heard.applied >= snapshot.state.epoch);
-        // No answer comes to an address that this node has not any more.
-        let has = |way: &Way, from: IpAddr| {
-            let link = self.links.get(way.link).and_then(Option::as_ref);
+        // An answer cannot reach a source address that this node no longer has.
+        let has = |path: &ProbePath, from: IpAddr| {
+            let link = self.links.get(path.link).and_then(Option::as_ref);
             link.is_some_and(|link| link.addresses.iter().any(|net| net.addr() == from))
         };
         let servers: BTreeSet<NodeId> = self.targets.keys().map(|(node, _)| *node).collect();
-        let turns = u64::try_from(self.targets.len().div_ceil(AT_ONCE.max(servers.len()))).unwrap_or(1);
-        // Once for each, however many virtual IPs it has.
+        let turns =
+            u64::try_from(self.targets.len().div_ceil(PROBES_PER_ROUND.max(servers.len()))).unwrap_or(1);
+        // Evaluated once per server, not per virtual IP.
         let awake: BTreeSet<NodeId> = servers.into_iter().filter(|id| is_asked(*id)).collect();
         let current: BTreeSet<NodeId> = awake.iter().copied().filter(|id| follows(*id)).collect();
-        for (turn, ((node, way), target)) in (self.rounds..).zip(&self.targets) {
-            let [whole, one] = way.places();
+        for (turn, ((node, path), target)) in (self.rounds..).zip(&self.targets) {
+            let [whole, one] = path.places();
             if !awake.contains(node) {
                 self.asker.rest(*node, whole);
             }
-            if !awake.contains(node) || !has(way, target.from) {
+            if !awake.contains(node) || !has(path, target.from) {
                 self.asker.rest(*node, one);
                 continue;
             }
             if !current.contains(node) || !turn.is_multiple_of(turns) {
                 continue;
             }
-            // However many virtual IPs it is asked for: a link is as well as its last answer.
+            // A link counts as probed once per round, however many virtual IPs it has: any answer shows that it works.
             for place in [whole, one].into_iter().filter(|place| asked.insert((*node, *place))) {
                 self.asker.ask(*node, place);
             }
             match target.mode {
-                Mode::Directed => due.push(((Some(*node), *way), target.from, target.mac)),
-                Mode::Flood if flooded.insert(way.vip) => {
-                    due.push(((None, *way), target.from, virtual_mac(snapshot.state.cluster, way.vip)));
+                Mode::Directed => due.push(((Some(*node), *path), target.from, target.mac)),
+                Mode::Flood if flooded.insert(path.vip) => {
+                    due.push(((None, *path), target.from, virtual_mac(snapshot.state.cluster, path.vip)));
                 }
                 Mode::Flood => {}
             }
@@ -202,11 +203,11 @@ impl Prober {
         due.into_iter().for_each(|(asked, from, to)| self.send(asked, from, to));
     }
 
-    fn send(&mut self, asked: (Option<NodeId>, Way), from: IpAddr, to: Mac) {
+    fn send(&mut self, asked: (Option<NodeId>, ProbePath), from: IpAddr, to: Mac) {
         let Some(link) = self.links.get(asked.1.link).and_then(Option::as_ref) else { return };
         let number = self.sent.last_key_value().map_or(0, |(last, _)| last + 1);
         self.sent.insert(number, asked);
-        if self.sent.len() > REMEMBERED {
+        if self.sent.len() > PENDING_MAX {
             self.sent.pop_first();
         }
         let mut nonce = [0; 16];
@@ -214,14 +215,14 @@ impl Prober {
         nonce[8..].copy_from_slice(&number.to_be_bytes());
         let about = asked.1.vip.ip;
         let request = Request { ifindex: link.ifindex, mac: link.mac, from, to, about, nonce };
-        // One that cannot be sent is not answered.
+        // A probe that cannot be sent counts as unanswered.
         let _ = self.echoes.ask(&request);
     }
 
-    /// Tells the other nodes and the readers, if something has changed.
-    fn tell(&mut self) {
+    /// Publishes the results locally, and to the other nodes if they have changed.
+    fn publish(&mut self) {
         let snapshot = self.context.cluster.snapshot();
-        let down = trouble(&snapshot.state, self.context.cluster.me(), &self.links);
+        let down = link_faults(&snapshot.state, self.context.cluster.me(), &self.links);
         let reach = self.asker.reach(!down.is_empty());
         let mut missing: BTreeMap<(NodeId, Place), bool> = self.asker.missing().collect();
         let links: BTreeSet<(NodeId, usize)> = missing
@@ -235,7 +236,7 @@ impl Prober {
             self.since.entry(*key).or_insert_with(now_ms);
         }
         let name = |(node, (link, _)): &(NodeId, Place)| {
-            let there = self.targets.iter().find(|((id, way), _)| (id, way.link) == (node, *link));
+            let there = self.targets.iter().find(|((id, path), _)| (id, path.link) == (node, *link));
             there.map_or_else(String::new, |(_, target)| target.link.clone())
         };
         let unreached = missing.iter().map(|(key, before)| v1::Unreached {
@@ -245,11 +246,11 @@ impl Prober {
             since_ms: self.since[key],
             vip: key.1.1.map_or_else(String::new, |vip| vip.to_string()),
         });
-        let seen = Seen { reach: Some(reach.to_wire()), unreached: unreached.collect(), down };
-        self.context.results.put(seen);
-        if self.told.as_ref() != Some(&reach) {
+        let report = ProbeReport { reach: Some(reach.to_wire()), unreached: unreached.collect(), down };
+        self.context.results.put(report);
+        if self.published.as_ref() != Some(&reach) {
             self.context.lease.give(Order::Reach(reach.clone()));
-            self.told = Some(reach);
+            self.published = Some(reach);
         }
     }
 }

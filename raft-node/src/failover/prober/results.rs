@@ -4,14 +4,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use farm_proto::v1;
 
-/// The last results of a server, for readers.
+/// The latest probe results of this server, shared with the API.
 #[derive(Debug, Default)]
-pub struct ProbeResults(Mutex<Seen>);
+pub struct ProbeResults(Mutex<ProbeReport>);
 
-/// The servers that it reaches.
+/// Which servers this one reaches.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Seen {
-    /// As the others are told; `None` until it asks.
+pub struct ProbeReport {
+    /// The result as it is sent to other nodes; `None` before the first round.
     pub reach: Option<v1::Reach>,
     /// The servers that do not answer, and on which link.
     pub unreached: Vec<v1::Unreached>,
@@ -20,19 +20,19 @@ pub struct Seen {
 }
 
 impl ProbeResults {
-    /// As of now.
+    /// Returns the latest results.
     #[must_use]
-    pub fn get(&self) -> Seen {
+    pub fn get(&self) -> ProbeReport {
         self.lock().clone()
     }
 
-    /// Replaces them.
-    pub fn put(&self, seen: Seen) {
-        *self.lock() = seen;
+    /// Replaces the results.
+    pub fn put(&self, report: ProbeReport) {
+        *self.lock() = report;
     }
 
-    fn lock(&self) -> MutexGuard<'_, Seen> {
-        // It is replaced as a whole.
+    fn lock(&self) -> MutexGuard<'_, ProbeReport> {
+        // The value is replaced as a whole, so a panic cannot leave it inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

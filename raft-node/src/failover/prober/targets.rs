@@ -1,4 +1,4 @@
-//! Which servers a server can ask, and for which virtual IPs. Pure.
+//! Which servers this one can probe, and at which virtual IPs. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,38 +12,38 @@ use farm_traffic::is_local;
 
 /// A virtual IP on one of this node's links.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Way {
+pub struct ProbePath {
     /// Position among the links of this node.
     pub link: usize,
     /// The virtual IP.
     pub vip: VirtualIp,
 }
 
-/// What may be lost: all of a link, or one virtual IP on it.
+/// What can become unreachable: a whole link, or one virtual IP on it.
 pub type Place = (usize, Option<VirtualIp>);
 
-impl Way {
-    /// Both that an answer proves to be well.
+impl ProbePath {
+    /// The link and the virtual IP. An answer proves that both are reachable.
     pub fn places(self) -> [Place; 2] {
         [(self.link, None), (self.link, Some(self.vip))]
     }
 }
 
-/// What is asked of another server on one way.
+/// How to probe another server on one path.
 #[derive(Debug)]
 pub struct Target {
-    /// How requests come to it.
+    /// How probes are delivered.
     pub mode: Mode,
     /// The interface of that server.
     pub link: String,
     /// Its MAC.
     pub mac: Mac,
-    /// The address by which it knows this node there: its filter accepts the request from no other.
+    /// The source address. The server's filter accepts probes only from the address by which it knows this node.
     pub from: IpAddr,
 }
 
-/// By which server and on which link.
-pub type Targets = BTreeMap<(NodeId, Way), Target>;
+/// Targets by server and path.
+pub type Targets = BTreeMap<(NodeId, ProbePath), Target>;
 
 /// The virtual IPs of the other servers, as far as this one is in their networks. Those in maintenance are asked too,
 /// because the result is needed when the maintenance ends.
@@ -57,22 +57,22 @@ pub fn targets(state: &ClusterState, me: NodeId) -> Targets {
             let covers = |link: &&Link| link.covers(*vip);
             let here = own.links.iter().position(|link| covers(&link));
             let (Some(link), Some(there)) = (here, node.links.iter().find(covers)) else { continue };
-            let Some(from) = known_as(&own.links[link], there, vip.ip.is_ipv4()) else { continue };
+            let Some(from) = source_address(&own.links[link], there, vip.ip.is_ipv4()) else { continue };
             let target = Target { mode: *mode, link: there.name.clone(), mac: there.mac, from };
-            targets.insert((node.id, Way { link, vip: *vip }), target);
+            targets.insert((node.id, ProbePath { link, vip: *vip }), target);
         }
     }
     targets
 }
 
-/// As `core::table` tells the filter.
-fn known_as(own: &Link, there: &Link, ipv4: bool) -> Option<IpAddr> {
+/// The address of this node that `core::table` puts into the other server's filter.
+fn source_address(own: &Link, there: &Link, ipv4: bool) -> Option<IpAddr> {
     let mut addresses = own.addresses.iter().map(|(ip, _)| *ip).filter(|ip| ip.is_ipv4() == ipv4);
     addresses.find(|ip| there.covers(VirtualIp { ip: *ip, vlan: own.vlan }))
 }
 
-/// Why no client reaches this node: what is wrong with the links that carry virtual IPs. `now` has one for each.
-pub fn trouble(state: &ClusterState, me: NodeId, now: &[Option<LinkInfo>]) -> String {
+/// Describes the faults of this node's links that carry virtual IPs. `now` has the current state of each link.
+pub fn link_faults(state: &ClusterState, me: NodeId, now: &[Option<LinkInfo>]) -> String {
     let Some(own) = state.nodes.get(&me) else { return String::new() };
     let local = || state.modules.values().filter(|m| is_local(own, m));
     let carries = |link: &Link, ipv4| {
@@ -88,7 +88,7 @@ pub fn trouble(state: &ClusterState, me: NodeId, now: &[Option<LinkInfo>]) -> St
 /// What is wrong with a link on which IPv4 (`true`) or IPv6 is needed.
 fn fault(now: Option<&LinkInfo>, needed: &[bool]) -> Option<&'static str> {
     let missing = |now: &LinkInfo| {
-        needed.iter().find(|ipv4| !now.addresses.iter().any(|net| leads_on(net.addr(), **ipv4)))
+        needed.iter().find(|ipv4| !now.addresses.iter().any(|net| is_usable(net.addr(), **ipv4)))
     };
     match now {
         _ if needed.is_empty() => None,
@@ -101,8 +101,9 @@ fn fault(now: Option<&LinkInfo>, needed: &[bool]) -> Option<&'static str> {
     }
 }
 
-/// Every interface has a link-local address of IPv6: no client is answered with that alone.
-fn leads_on(ip: IpAddr, ipv4: bool) -> bool {
+/// Whether `ip` is a usable address of the family. A link-local IPv6 address is not: every interface has one, and it is
+/// not enough to answer clients.
+fn is_usable(ip: IpAddr, ipv4: bool) -> bool {
     match ip {
         IpAddr::V4(_) => ipv4,
         IpAddr::V6(ip) => !ipv4 && !ip.is_unicast_link_local(),
