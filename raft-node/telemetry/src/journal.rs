@@ -261,11 +261,14 @@ impl JournalFile {
     fn write(&mut self, record: &Record) {
         let Ok(mut line) = serde_json::to_vec(record) else { return };
         line.push(b'\n');
+        if self.file.is_none() {
+            self.file = append_to(&self.path);
+        }
         let written = self.file.as_mut().map(|f| f.write_all(&line).and_then(|()| f.metadata()));
         match written {
             Some(Ok(meta)) if meta.len() > FILE_MAX => self.rotate(),
             Some(Ok(_)) | None => {}
-            // Events are still kept in memory.
+            // The event stays in memory, and the next one opens the file again.
             Some(Err(_)) => self.file = None,
         }
     }
@@ -287,8 +290,8 @@ fn append_to(path: &Path) -> Option<File> {
 
 fn read_back(path: &Path) -> VecDeque<Record> {
     let Ok(file) = File::open(path) else { return VecDeque::new() };
-    let lines = BufReader::new(file).lines().map_while(Result::ok);
-    let mut records: VecDeque<Record> = lines.filter_map(|l| serde_json::from_str(&l).ok()).collect();
+    let lines = BufReader::new(file).split(b'\n').map_while(Result::ok);
+    let mut records: VecDeque<Record> = lines.filter_map(|l| serde_json::from_slice(&l).ok()).collect();
     let extra = records.len().saturating_sub(KEPT);
     records.drain(..extra);
     records
@@ -335,12 +338,24 @@ mod tests {
     }
 
     #[test]
+    fn writing_resumes_after_a_full_disk() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let path = dir.path().join("events.jsonl");
+        let full = OpenOptions::new().write(true).open("/dev/full").expect("a device that is always full");
+        let mut file = JournalFile { journald: None, path: path.clone(), file: Some(full), has_room: None };
+        let [lost, kept] = ["lost", "kept"].map(|kind| Record { kind: kind.into(), ..Record::default() });
+        file.write(&lost);
+        file.write(&kept);
+        assert_eq!(read_back(&path), [kept]);
+    }
+
+    #[test]
     fn a_torn_line_costs_only_itself() {
         let dir = tempfile::tempdir().expect("tempdir");
         Journal::open(dir.path(), "node1").note_about("a", "b", "c", "");
         let path = dir.path().join("events.jsonl");
         let mut bytes = std::fs::read(&path).expect("written");
-        bytes.extend_from_slice(b"{\"id\":\"half");
+        bytes.extend_from_slice(b"{\"id\":\"half of a character: \xc3");
         std::fs::write(&path, bytes).expect("torn");
         Journal::open(dir.path(), "node1").note_about("d", "b", "c", "");
         let kinds: Vec<String> =
