@@ -93,6 +93,7 @@ impl Proposer {
                 Ok(Proposed { refused: Some(why), .. }) => return self.journal.note(&why.code, why.fact),
                 Err(error) => tracing::warn!(%error, "the command was not accepted yet; retrying"),
             }
+            tokio::time::sleep(RETRY).await;
         }
     }
 
