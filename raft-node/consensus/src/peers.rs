@@ -325,7 +325,13 @@ impl Peers {
         }
         let call = |mut client: Client| async move { client.log(request).await };
         let answer = self.call((node, Purpose::Modules), CALL_TIMEOUT, call).await;
-        answer.map_err(|error| not_responding(&error))
+        answer.map_err(|error| match error {
+            CallError::Status { status, .. } if status.code() == Code::DataLoss => {
+                let name = self.cluster.snapshot().state.name_of(node);
+                Problem::new("log_unreadable", status.message(), format!("farmctl doctor --node {name}"))
+            }
+            error => not_responding(&error),
+        })
     }
 }
 

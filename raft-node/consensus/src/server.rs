@@ -206,7 +206,7 @@ impl v1::peer_server::Peer for PeerService {
     async fn log(&self, request: Request<v1::LogRequest>) -> Result<Response<v1::ModuleLogLines>, Status> {
         let from = member(&request)?;
         let lines = self.handler.log(from, request.into_inner()).await;
-        self.answer(lines.map_err(|problem| Status::internal(problem.fact))?)
+        self.answer(lines.map_err(|problem| Status::data_loss(problem.fact))?)
     }
 
     async fn drill(
