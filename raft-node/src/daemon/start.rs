@@ -1,6 +1,6 @@
 //! Builds the parts of a member, connects them, and starts their tasks. No other file knows all of them.
 
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use farm_consensus::{Cluster, Endpoint, Handle, PeerHandler, Peers, Proposer};
 use farm_core::Problem;
@@ -27,7 +27,7 @@ use crate::failover::election::campaign_on_leader_loss;
 use crate::failover::fencing::Fencing;
 use crate::failover::prober::{ProbeResults, ProberContext};
 use crate::handles::Handles;
-use crate::health::{ConditionHistory, ConditionSource, Health, Outages, record_log_events};
+use crate::health::{ConditionSource, Health, Outages, record_log_events};
 use crate::membership::program::Program;
 use crate::membership::restart::{Replace, Restarts};
 use crate::membership::{Generations, Presence};
@@ -366,7 +366,7 @@ fn handles(
         host: host.clone(),
         tie_break: tie_break.clone(),
         sources: condition_sources(setup, told.clone()),
-        history: ConditionHistory::default(),
+        history: Mutex::default(),
     });
     let notifier = Arc::new(Notifier {
         name: name.clone(),

@@ -1,7 +1,7 @@
 //! Computes the conditions and their ages from the replicated state and from the local state of this node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::sync::PoisonError;
 
 use farm_consensus::no_leader;
 use farm_core::condition::{self, Absence, Condition, Since};
@@ -16,8 +16,10 @@ use super::{Health, foresight};
 /// When each condition was first seen. The state has no clock, so the reader keeps the time.
 #[derive(Default)]
 pub struct ConditionHistory {
-    first: Mutex<BTreeMap<Key, BootTime>>,
-    flaps: Mutex<foresight::FlapHistory>,
+    first: BTreeMap<Key, BootTime>,
+    flaps: foresight::FlapHistory,
+    /// Nodes that were seen with a lease. Until then a node is joining or starting, which is not a failure.
+    arrived: BTreeSet<String>,
 }
 
 /// Code and resource.
@@ -25,17 +27,19 @@ type Key = (String, String);
 
 impl ConditionHistory {
     /// Fills in `since_ms` where it is unknown, forgets conditions that have ended, and adds those that flap.
-    fn set_ages(&self, mut found: Vec<v1::Condition>, now: BootTime) -> Vec<v1::Condition> {
-        // A poisoned lock is safe to use, because the map is replaced in one step.
-        let mut first = self.first.lock().unwrap_or_else(PoisonError::into_inner);
+    fn set_ages(&mut self, mut found: Vec<v1::Condition>, now: BootTime) -> Vec<v1::Condition> {
+        let Self { first, flaps, arrived } = self;
         let key = |c: &v1::Condition| (c.code.clone(), c.resource.clone());
         let seen = |c: &v1::Condition| first.get(&key(c)).copied().unwrap_or(now);
         let history: BTreeMap<Key, BootTime> = found.iter().map(|c| (key(c), seen(c))).collect();
         for condition in found.iter_mut().filter(|c| c.since_ms == 0) {
             condition.since_ms = now.since(history[&key(condition)]).as_millis();
         }
-        let mut flaps = self.flaps.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_over = |key: &&Key| !history.contains_key(*key) && !condition::is_passing(&key.0);
+        let is_arrival = |(code, node): &Key| {
+            matches!(code.as_str(), "node_silent" | "node_idle") && !arrived.contains(node)
+        };
+        let is_over =
+            |key: &&Key| !history.contains_key(*key) && !condition::is_passing(&key.0) && !is_arrival(key);
         first.keys().filter(is_over).for_each(|(code, resource)| flaps.record_end(code, resource, now));
         found.extend(flaps.unsteady(now));
         *first = history;
@@ -46,12 +50,17 @@ impl ConditionHistory {
 /// Everything that is not green.
 #[must_use]
 pub fn conditions(health: &Health) -> Vec<v1::Condition> {
+    // Locked first: if an older observation overtook a newer one, a condition would end twice.
+    let mut history = health.history.lock().unwrap_or_else(PoisonError::into_inner);
     let (snapshot, now) = (health.cluster.snapshot(), farm_lease::now());
     let state = &snapshot.state;
     let others = state.nodes.keys().filter(|id| **id != health.cluster.me());
     let absent = others.filter_map(|id| Some((*id, health.cluster.absence(*id)?))).collect();
     let shared = condition::conditions(state, &absent).into_iter().map(|c| to_wire(c, now));
-    health.history.set_ages(local_conditions(health, now).into_iter().chain(shared).collect(), now)
+    let found = history.set_ages(local_conditions(health, now).into_iter().chain(shared).collect(), now);
+    let present = state.nodes.values().filter(|node| !absent.contains_key(&node.id));
+    history.arrived.extend(present.map(|node| node.name.clone()));
+    found
 }
 
 fn to_wire(c: Condition, now: BootTime) -> v1::Condition {
@@ -220,8 +229,20 @@ mod tests {
     }
 
     #[test]
+    fn the_arrival_of_a_node_does_not_count_as_a_failure() {
+        let mut history = ConditionHistory::default();
+        let mut absent_and_back = || {
+            history.set_ages(vec![found("node_silent", 0)], BootTime(1));
+            let left = history.set_ages(Vec::new(), BootTime(1));
+            history.arrived.insert("web".into());
+            left.iter().any(|condition| condition.code == "unsteady")
+        };
+        assert_eq!([(); 4].map(|()| absent_and_back()), [false, false, false, true]);
+    }
+
+    #[test]
     fn age_counts_from_the_first_observation() {
-        let history = ConditionHistory::default();
+        let mut history = ConditionHistory::default();
         let at = |ms: u64| BootTime(ms * 1_000_000);
         assert_eq!(ages(&history.set_ages(vec![found("a", 0)], at(1_000))), [0]);
         assert_eq!(ages(&history.set_ages(vec![found("a", 0), found("b", 70)], at(1_500))), [500, 70]);

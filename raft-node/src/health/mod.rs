@@ -9,10 +9,10 @@ mod outage;
 pub mod reach;
 pub mod status;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-pub use conditions::ConditionHistory;
+use conditions::ConditionHistory;
 use farm_consensus::{Cluster, Peers};
 use farm_lease::LeaseHandle;
 use farm_proto::v1;
@@ -45,7 +45,7 @@ pub struct Health {
     /// Further conditions, in the order of the output.
     pub sources: Vec<ConditionSource>,
     /// When each condition began.
-    pub history: ConditionHistory,
+    pub history: Mutex<ConditionHistory>,
 }
 
 impl Health {
