@@ -31,6 +31,8 @@ const SUFFIX: &str = ".farm";
 const BACKUP_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Maximum time between checks of the directory, and the retry delay after a failure.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+/// How far the clock of a file server may be ahead of this node, as with a wrong time zone.
+const CLOCK_SKEW: Duration = Duration::from_hours(14);
 
 /// The content of a backup file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,8 +156,9 @@ impl DailyBackups {
         Self { directory: config.backups.clone(), keep: config.backups_kept }
     }
 
-    /// All backups of `cluster`, oldest first. Other files are ignored.
-    fn all(&self, cluster: &str) -> io::Result<Vec<PathBuf>> {
+    /// All backups of `cluster`, oldest first. Other files are ignored, and so are backups that a wrong clock dated in the
+    /// future: they would count as the newest for ever.
+    fn all(&self, cluster: &str, now: SystemTime) -> io::Result<Vec<PathBuf>> {
         if !self.directory.exists() {
             return Ok(Vec::new());
         }
@@ -164,14 +167,15 @@ impl DailyBackups {
             .filter(|path| is_daily_backup(path, cluster))
             .map(|path| Ok((fs::metadata(&path)?.modified()?, path)))
             .collect::<io::Result<_>>()?;
+        files.retain(|(modified, _)| *modified <= now + CLOCK_SKEW);
         files.sort();
         Ok(files.into_iter().map(|(_, path)| path).collect())
     }
 
-    /// Time until the next backup. One is due immediately if the newest is dated in the future, because the clock was wrong.
+    /// Time until the next backup.
     fn due_in(&self, cluster: &str, now: SystemTime) -> io::Result<Duration> {
-        let Some(newest) = self.all(cluster)?.pop() else { return Ok(Duration::ZERO) };
-        let age = now.duration_since(fs::metadata(newest)?.modified()?).unwrap_or(BACKUP_INTERVAL);
+        let Some(newest) = self.all(cluster, now)?.pop() else { return Ok(Duration::ZERO) };
+        let age = now.duration_since(fs::metadata(newest)?.modified()?).unwrap_or_default();
         Ok(BACKUP_INTERVAL.saturating_sub(age))
     }
 
@@ -181,7 +185,7 @@ impl DailyBackups {
         let path = self.directory.join(backup.file_name());
         // The temporary name is fixed, so a partial file left by a power failure is overwritten.
         file::replace_by(&self.directory.join("partial"), &path, &backup.to_bytes())?;
-        let all = self.all(&backup.state.name)?;
+        let all = self.all(&backup.state.name, SystemTime::now())?;
         all[..all.len().saturating_sub(self.keep)].iter().try_for_each(fs::remove_file)?;
         Ok(path)
     }
@@ -249,6 +253,17 @@ mod tests {
     }
 
     #[test]
+    fn a_backup_from_the_future_does_not_displace_the_others() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let backups = DailyBackups { directory: directory.path().into(), keep: 1 };
+        let future = backups.write(&backup(0))?;
+        fs::File::open(future)?.set_modified(SystemTime::now() + BACKUP_INTERVAL * 365)?;
+        assert!(backups.write(&backup(86_400_000))?.exists());
+        assert!(backups.due_in("farm", SystemTime::now())? > CHECK_INTERVAL);
+        Ok(())
+    }
+
+    #[test]
     fn backups_are_daily_and_the_oldest_are_removed() -> io::Result<()> {
         let directory = tempfile::tempdir()?;
         let backups = DailyBackups { directory: directory.path().join("backups"), keep: 2 };
@@ -261,7 +276,7 @@ mod tests {
         assert_eq!(due_in(SystemTime::now())?, Duration::ZERO, "these are somebody else's");
         let made =
             (1..=3).map(|day| backups.write(&backup(day * 86_400_000))).collect::<io::Result<Vec<_>>>()?;
-        assert_eq!(backups.all("farm")?, made[1..]);
+        assert_eq!(backups.all("farm", SystemTime::now())?, made[1..]);
         assert!(others.iter().all(|name| backups.directory.join(name).exists()));
         let newest = fs::metadata(&made[2])?.modified()?;
         assert_eq!(due_in(newest)?, BACKUP_INTERVAL);
@@ -269,7 +284,11 @@ mod tests {
         assert_eq!(due_in(newest - BACKUP_INTERVAL)?, Duration::ZERO, "a clock that was wrong");
         fs::create_dir(backups.directory.join("partial"))?;
         assert!(backups.write(&backup(4 * 86_400_000)).is_err());
-        assert_eq!(backups.all("farm")?, made[1..], "one that fails costs none of the others");
+        assert_eq!(
+            backups.all("farm", SystemTime::now())?,
+            made[1..],
+            "one that fails costs none of the others"
+        );
         let mode = std::os::unix::fs::PermissionsExt::mode(&fs::metadata(&made[2])?.permissions());
         assert_eq!(mode & 0o777, 0o600);
         Ok(())
