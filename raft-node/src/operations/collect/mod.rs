@@ -81,10 +81,10 @@ impl Collector {
     /// # Errors
     /// Why the piece is unavailable.
     pub async fn read(&self, name: &str) -> Result<Vec<u8>, String> {
-        let whole = self.read_raw(name).await?;
-        let from = whole.len().saturating_sub(PIECE_MAX);
-        let text = String::from_utf8_lossy(&whole[from..]);
-        Ok(redact(&text).into_bytes())
+        // Redacted before it is cut, because the cut could remove the part that marks a secret.
+        let mut whole = redact(&String::from_utf8_lossy(&self.read_raw(name).await?));
+        let from = whole.ceil_char_boundary(whole.len().saturating_sub(PIECE_MAX));
+        Ok(whole.split_off(from).into_bytes())
     }
 
     async fn read_raw(&self, name: &str) -> Result<Vec<u8>, String> {

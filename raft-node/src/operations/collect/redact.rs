@@ -13,7 +13,7 @@ static NAMED: LazyLock<Regex> = LazyLock::new(|| {
         r"pass(?:wo?r?d|phrase)?|pwd|secret|token|credentials?|api[_-]?key|private[_-]?key|access[_-]?key";
     pattern(&format!(r#"(?im)^(.*?\b[\w.-]*(?:{word})(?:[_-]?\d+)?["']?[ \t]*[=:][ \t]*)(\S.*)$"#))
 });
-/// An option of a command with a secret: `--password hunter2`, `-p hunter2`.
+/// An option of a command with a secret: `--password hunter2`.
 static OPTION: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"(?i)((?:^|[\s'\x22])--?[\w-]*(?:password|passwd|secret|token|key)[ =])(\S+)"));
 /// `https://user:word@host`.
