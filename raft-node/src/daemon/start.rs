@@ -91,6 +91,7 @@ pub(super) struct Member {
 impl Member {
     /// Starts everything. The node renews, grants and serves as soon as the agreed state says so.
     pub(super) async fn start(setup: Setup) -> Result<Arc<Self>, Problem> {
+        let tasks = Tasks::new()?;
         let mut host = new_host(&setup)?;
         // Before the node takes part, because loading the filter takes up to a second.
         host.trial_load().await;
@@ -134,7 +135,7 @@ impl Member {
             Problem::new("bind_failed", format!("cannot answer peers: {e}"), "farmctl cluster status")
         })?;
 
-        let (tasks, stop) = (Tasks::new()?, watch::Sender::new(false));
+        let stop = watch::Sender::new(false);
         let member = Self { handles: h, raft, heard, tasks, stop, announcing_return: OnceLock::new() };
         let (announce, announcements) = mpsc::channel(1);
         member.start_health();
