@@ -27,14 +27,14 @@ struct Arguments {
     /// Configuration file.
     #[arg(long, default_value = "/etc/farm/farmd.toml", global = true)]
     config: PathBuf,
-    /// What this node is for; in place of the configuration's role.
+    /// Role of this node; overrides the configuration.
     #[arg(long, global = true, ignore_case = true)]
     role: Option<RoleName>,
     /// Check the configuration, and that this machine has the addresses and interfaces that it names; then exit.
     #[arg(long)]
     check: bool,
-    /// With --check: whether this build can take the place of a daemon in a cluster of that feature level. It must
-    /// know the level, and the kernel must take its filter.
+    /// With --check: check that this version can replace the daemon in a cluster of that feature level. It must
+    /// support the level, and the kernel must accept its filter.
     #[arg(long, requires = "check", value_name = "LEVEL")]
     needs_level: Option<u32>,
     #[command(subcommand)]
@@ -47,11 +47,11 @@ enum Part {
     /// Writes what comes from standard input into the log of a module. Started by the daemon; it outlives it.
     #[command(hide = true)]
     Applog(Applog),
-    /// Tells what keeps this machine from running Farm well, whether or not the daemon runs, and what to do about it.
-    /// Ends with 1 where there is a fault. In a cluster `farmctl doctor` tells more.
+    /// Checks this machine for problems, and says how to fix them. The daemon does not have to run.
+    /// Exits with 1 if there is a fault. In a cluster, `farmctl doctor` checks more.
     Doctor(Doctor),
-    /// Lets this server go on alone with what is on its disk, when the others are lost for good or no majority of them
-    /// is left. Shows what would be lost, and asks. The daemon must not run.
+    /// Recovers from quorum loss: this server continues alone with the state on its disk.
+    /// Shows what would be lost, and asks. The daemon must not run.
     Recover(Recover),
     /// Creates a cluster from a backup, on a machine that belongs to none. Shows the result first, and asks.
     Restore(Restore),

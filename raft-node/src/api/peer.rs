@@ -43,13 +43,13 @@ pub struct PeerApi {
     /// Decides on drills.
     pub drills: mpsc::Sender<drill::Call>,
     /// Finds members that must have lost their store.
-    pub lost: Lost,
+    pub lost: LostStores,
     /// Changes when an entry is appended, which wakes pending expiry queries.
     pub appended: watch::Receiver<u64>,
 }
 
 /// Distinguishes a member that rejoins after losing its store from one that is still running under the same name.
-pub struct Lost {
+pub struct LostStores {
     /// This node.
     pub me: NodeId,
     /// Provides the voters and the agreed state.
@@ -60,7 +60,7 @@ pub struct Lost {
     pub since: BootTime,
 }
 
-impl Lost {
+impl LostStores {
     /// The member called `name`, if it neither votes nor grants leases and has been silent for as long as it takes to remove
     /// a voter. A node that grants no leases receives no renewals, and cannot tell.
     fn find(&self, name: &str) -> Option<NodeId> {

@@ -19,7 +19,7 @@ use tokio::task::AbortHandle;
 use super::engines::{ModuleNetwork, bind_peers, new_host, random_incarnation, start_lease, start_raft};
 use super::tasks::{Tasks, abort_on_panic};
 use crate::api::look::SelfReport;
-use crate::api::peer::{Lost, PeerApi};
+use crate::api::peer::{LostStores, PeerApi};
 use crate::config::Config;
 use crate::failover::driver::{Driver, INPUTS_MAX};
 use crate::failover::effects::{EffectContext, Effects, Feedback};
@@ -94,7 +94,7 @@ impl Member {
         let tasks = Tasks::new()?;
         let mut host = new_host(&setup)?;
         // Before the node takes part, because loading the filter takes up to a second.
-        host.trial_load().await;
+        host.self_test().await;
         let listeners = bind_peers(&setup.config)?;
         let disk = setup.store.gauge();
         setup.journal.write_only_while(move || disk.has_room());
@@ -128,7 +128,12 @@ impl Member {
             drills,
             collector: collector(&setup, &h, heard.clone()),
             appended,
-            lost: Lost { me: raft.me(), raft: raft.clone(), heard: heard.clone(), since: farm_lease::now() },
+            lost: LostStores {
+                me: raft.me(),
+                raft: raft.clone(),
+                heard: heard.clone(),
+                since: farm_lease::now(),
+            },
         });
         h.peers.answer_with(&peer_api);
         raft.serve(listeners, peer_api).await.map_err(|e| {

@@ -53,7 +53,7 @@ impl MemberSample {
         let help = "Time until an appended entry of the log is on the disk.";
         page.histogram(&Family("store_append", Some(Unit::Seconds), help), &self.flushes)?;
         self.raft.write(page)?;
-        let family = Family("tie_break_contests", None, "How contests with the other voter ended.");
+        let family = Family("tie_break_contests", None, "How tie-breaks with the other voter ended.");
         let rows = self.tie_breaks.iter().map(|(result, n)| ([("result", (*result).to_owned())], *n));
         page.counters(&family, rows)?;
         let family = Family("conditions", None, "Number of conditions that are not green, by code.");

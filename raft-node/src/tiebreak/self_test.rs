@@ -197,7 +197,7 @@ impl RouterTest {
         }
         let rules = Rules::of(&Timing::of(self.profile));
         let (sender, receiver) = oneshot::channel();
-        std::thread::Builder::new().name("farm-trial".into()).spawn(move || {
+        std::thread::Builder::new().name("farm-self-test".into()).spawn(move || {
             // The same priority as the lease thread, which runs real tie-breaks.
             realtime::first();
             let _ = sender.send(would_win(port, rules));

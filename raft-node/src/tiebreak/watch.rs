@@ -128,7 +128,7 @@ impl TieBreakWatch {
                 Act::Withdraw => self.decide(Decision::Withdraw),
             };
             if let Err(error) = done {
-                tracing::debug!(%error, ?act, "an action of the contest failed; continuing without it");
+                tracing::debug!(%error, ?act, "an action of the tie-break failed; continuing without it");
             }
         }
     }

@@ -88,7 +88,7 @@ impl FilterHost {
     }
 
     /// Tests whether the filter can be attached, unless a previous daemon left one that is still to be adopted.
-    pub async fn trial_load(&mut self) {
+    pub async fn self_test(&mut self) {
         if self.role == Role::Server && bpffs::left_behind(&self.options.pin_dir).is_ok_and(|found| !found) {
             let tried = self.try_out().await;
             self.record_attach_error(tried.as_ref().err());

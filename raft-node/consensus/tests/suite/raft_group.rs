@@ -192,9 +192,9 @@ async fn wrong_changes_of_the_group_are_refused() {
     let leader = group.leader().await;
     let follower = group.others(leader)[0];
     let handle = group.at(leader).handle().clone();
-    let socketless: Endpoint = "127.0.0.1:1".parse().expect("an endpoint");
+    let elsewhere: Endpoint = "127.0.0.1:1".parse().expect("an endpoint");
 
-    let taken = handle.add_learner(follower, socketless.clone()).await;
+    let taken = handle.add_learner(follower, elsewhere.clone()).await;
     assert!(matches!(taken, Err(MembersError::IdTaken { .. })), "{taken:?}");
     let unknown = handle.set_voters(BTreeSet::from([leader, NodeId(9_999)])).await;
     assert!(matches!(unknown, Err(MembersError::Unknown { .. })), "{unknown:?}");
@@ -205,7 +205,7 @@ async fn wrong_changes_of_the_group_are_refused() {
 
     // An unreachable learner never catches up, and must not vote.
     let silent = NodeId(5_000);
-    handle.add_learner(silent, socketless).await.expect("a learner");
+    handle.add_learner(silent, elsewhere).await.expect("a learner");
     let voters: BTreeSet<NodeId> = handle.role().borrow().voters.clone();
     let early = handle.set_voters(voters.into_iter().chain([silent]).collect()).await;
     assert!(matches!(early, Err(MembersError::NotCaughtUp { .. })), "{early:?}");
