@@ -6,6 +6,7 @@ use std::fmt;
 use std::io;
 use std::sync::Once;
 
+use farm_common::layout::Slot;
 use nix::sys::mman::{MlockAllFlags, mlockall};
 
 /// The lease thread: above everything else of Farm, below the kernel's own threads (migration, watchdog: 99).
@@ -14,6 +15,9 @@ pub const FIRST: u8 = 20;
 const PREFERRED: u8 = 5;
 /// More than the deepest call of a real-time thread takes.
 const STACK: usize = 256 * 1024;
+/// Allocations of this size or more get their own mapping. A table is smaller, so the lease thread frees one without `munmap`.
+const LARGE_BLOCK: i32 = 1 << 20;
+const _: () = assert!(size_of::<Slot>() < LARGE_BLOCK as usize);
 
 /// What could not be had. The daemon runs on, with thinner margins: a lease may lapse when the machine is busy.
 #[derive(Debug)]
@@ -46,10 +50,22 @@ impl fmt::Display for Degraded {
 /// # Errors
 /// [`Degraded::Memory`].
 pub fn lock_memory() -> Result<(), Degraded> {
+    unmap_large_blocks_when_freed();
     let later = MlockAllFlags::MCL_FUTURE | MlockAllFlags::from_bits_retain(libc::MCL_ONFAULT);
     mlockall(MlockAllFlags::MCL_CURRENT)
         .and_then(|()| mlockall(later))
         .map_err(|e| Degraded::Memory(e.into()))
+}
+
+/// By default, glibc moves large blocks to the heap after it has freed the first one. A thread's heap never shrinks while it is
+/// locked, so every peak would stay resident, such as the kernel's type information that aya reads to load the filter.
+fn unmap_large_blocks_when_freed() {
+    // SAFETY: both calls take and return integers, and glibc locks the settings while it changes them.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, LARGE_BLOCK);
+        // The ratio that glibc keeps by default.
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 2 * LARGE_BLOCK);
+    }
 }
 
 /// Puts the calling thread before everything else.
