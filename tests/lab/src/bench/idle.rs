@@ -4,18 +4,31 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use super::figure::Figure;
+use super::NODES;
+use super::figure::{Budget, Figure};
 use super::group::Group;
-use crate::lab::Lab;
+use crate::lab::{Lab, Profile, Spec};
+use crate::names::LabName;
 use crate::process::Process;
 
 /// Name of the group.
 pub(super) const NAME: &str = "idle";
 /// Over which time the processor time is counted.
 const SPAN: Duration = Duration::from_secs(20);
+/// In percent of one core.
+const CPU: Budget = Budget::at_most(2.0);
+/// In MiB.
+const MEMORY: Budget = Budget::at_most(50.0);
 
-/// Processor time and memory of every daemon, one sample per node.
-pub(super) fn measure(lab: &Lab) -> Result<Vec<Figure>> {
+/// Processor time and memory of every daemon with the profile `standard`, one sample per node.
+pub(super) fn measure(name: &LabName) -> Result<Vec<Figure>> {
+    let lab = Lab::up(Spec::new(name.clone(), NODES).profile(Profile::Standard))?;
+    let figures = sample(&lab)?;
+    lab.down()?;
+    Ok(figures)
+}
+
+fn sample(lab: &Lab) -> Result<Vec<Figure>> {
     let daemons =
         lab.nodes().map(|node| lab.farmd(node)?.with_context(|| format!("farmd does not run on {node}")));
     let daemons: Vec<Process> = daemons.collect::<Result<_>>()?;
@@ -29,8 +42,8 @@ pub(super) fn measure(lab: &Lab) -> Result<Vec<Figure>> {
     let memory = daemons.iter().map(|d| resident(*d).map(Some)).collect::<Result<Vec<_>>>()?;
     let what = format!("processor time of farmd over {} s, 100 % = one core; per node", SPAN.as_secs());
     Ok(vec![
-        Figure::of(Group::Idle, "cpu", what, "%", &cpu),
-        Figure::of(Group::Idle, "memory", "resident set of farmd; per node", "MiB", &memory),
+        Figure::of(Group::Idle, "cpu", what, "%", &cpu).within(CPU),
+        Figure::of(Group::Idle, "memory", "resident set of farmd; per node", "MiB", &memory).within(MEMORY),
     ])
 }
 

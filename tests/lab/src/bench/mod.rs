@@ -112,7 +112,7 @@ impl Stage<'_> {
         match group {
             Group::Failover(cluster, _, fault) => self.failovers(group, cluster, fault),
             Group::CommitToFlip => self.once(group, |lab| flips::measure(lab, runs)),
-            Group::Idle => self.once(group, idle::measure),
+            Group::Idle => self.apart(group, idle::measure),
             Group::BusyCores => self.once(group, |lab| margins::measure(lab, busy)),
             Group::Verdict => self.apart(group, |_| verdict::measure()),
             Group::Http => self.apart(group, |name| http::measure(name, runs)),
