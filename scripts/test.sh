@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Runs the tests and ends with one line that sums them up. A test that fails does not keep the others from running, and
-# what it said is printed again at the end.
+# Runs the tests and ends with one line that sums them up. A failed test or step does not keep the others from running, and
+# is listed again at the end.
 #
 #   test.sh        the tests of every change
 #   test.sh all    those of tests/thorough.txt, too: variants, long searches, what needs a browser or another version
 #
-#   FARM_RELEASED=DIR   the farmd of an earlier release, from which `all` tries a rolling upgrade
+#   FARM_RELEASED=DIR   the farmd of an earlier release, from which `all` tests a rolling upgrade
+#   BUILT=DIR           a release build of farmd and farmctl for the tests in QEMU; without it, `all` builds one
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -17,10 +18,10 @@ export PROPTEST_RNG_SEED
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
 
+failed=()
 step() {
     printf '\n=== %s (%ds)\n' "$1" "$SECONDS"
-    shift
-    "$@" 2>&1 | tee -a "$log"
+    "${@:2}" 2>&1 | tee -a "$log" || { failed+=("$1") && return 1; }
 }
 
 # One argument of libtest for each test that is left to `test.sh all`.
@@ -55,7 +56,7 @@ sum_up() {
         }' status="$1" seconds="$SECONDS" "$log"
 }
 
-# A failed step ends the chain: `set -e` does not reach into a function that is tested.
+# Only a failed build ends it early: `set -e` does not apply in a function whose status is tested.
 run() {
     local skip=()
     if [ "$1" != all ]; then
@@ -64,11 +65,11 @@ run() {
         echo "FARM_RELEASED is not set: the upgrade from an earlier release is not tried"
         skip=(--skip=an_earlier_release)
     fi
-    step "the XDP program is that of its sources" scripts/filter.sh --check &&
-        step "build" cargo test "${TESTS[@]}" --no-run &&
-        step "stock kernels take the XDP program" scripts/test-kernel.sh load || return
+    step "the XDP program is that of its sources" scripts/filter.sh --check
+    step "build" cargo test "${TESTS[@]}" --no-run || return
+    step "stock kernels take the XDP program" scripts/test-kernel.sh load
     if [ "$1" = all ]; then
-        more || return
+        more
         echo "properties: PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
     fi
     step "tests" cargo test "${TESTS[@]}" --no-fail-fast -- "${skip[@]}"
@@ -78,15 +79,15 @@ run() {
 more() {
     # What the fuzzer finds worth keeping is also put to the program in the kernel.
     export FARM_FUZZ_CORPUS=${FARM_FUZZ_CORPUS:-$(realpath -m "${CARGO_TARGET_DIR:-target}")/fuzz-corpus}
-    step "a small farm on a stock kernel" scripts/test-kernel.sh farm &&
-        step "a server with systemd goes down" scripts/test-shutdown.sh &&
-        step "three fresh servers are set up" scripts/test-setup.sh &&
-        step "packages on Debian 12 and 13" scripts/test-packages.sh &&
-        step "fuzzing" env FARM_FUZZ_SECONDS="${FARM_FUZZ_SECONDS:-60}" scripts/fuzz.sh
+    step "a small farm on a stock kernel" scripts/test-kernel.sh farm
+    step "a server with systemd goes down" scripts/test-shutdown.sh
+    step "three fresh servers are set up" scripts/test-setup.sh
+    step "packages on Debian 12 and 13" scripts/test-packages.sh
+    step "fuzzing" env FARM_FUZZ_SECONDS="${FARM_FUZZ_SECONDS:-60}" scripts/fuzz.sh
 }
 
-status=0
-run "${1:-}" || status=$?
+run "${1:-}" || true
 say_failures
-sum_up "$status"
-exit "$status"
+for name in "${failed[@]}"; do echo "failed step: $name"; done
+sum_up "${#failed[@]}"
+[ "${#failed[@]}" = 0 ]
