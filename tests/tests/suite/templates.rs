@@ -41,11 +41,14 @@ fn stops(farm: &Farm, app: &App) -> Result<()> {
     Ok(())
 }
 
-/// A template that starts a server itself.
+/// A template that starts a server itself. Only its main process is killed, because workers that survive can hide the failure.
 fn server_lives(template: &str) -> Result<()> {
     let farm = Farm::up(template, Mode::Directed)?;
     let app = App::copy(template, "pages", VIP, PORT)?;
-    lives(&farm, &app, || app.die(&farm, TWO))
+    lives(&farm, &app, || {
+        let pid = std::fs::read_to_string(farm.directory(TWO)?.join("data/modules/pages/var/server.pid"))?;
+        shell::run(farm.command(TWO, "sh")?.args(["-c", "kill -KILL $0", pid.trim()])).map(drop)
+    })
 }
 
 #[test]
