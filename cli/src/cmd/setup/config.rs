@@ -4,6 +4,8 @@ use std::net::Ipv4Addr;
 
 use toml_edit::{Array, DocumentMut, TomlError, value};
 
+use super::firewall::Ports;
+
 const EXAMPLE: &str = include_str!("../../../../conf/farmd.toml");
 
 /// Settings that `farmctl setup` chooses.
@@ -38,10 +40,21 @@ pub(super) fn configured(before: Option<&str>, settings: &Settings) -> Result<St
     Ok(file.to_string())
 }
 
-/// The first address of the server in `text`.
-pub(super) fn address(text: &str) -> Option<Ipv4Addr> {
-    let file: DocumentMut = text.parse().ok()?;
-    file.get("address")?.as_array_of_tables()?.get(0)?.get("ip")?.as_str()?.parse().ok()
+/// The cluster addresses of the server in `text`.
+pub(super) fn addresses(text: &str) -> Vec<Ipv4Addr> {
+    let file: DocumentMut = text.parse().unwrap_or_default();
+    (0..)
+        .map_while(|index: usize| file.get("address")?.get(index)?.get("ip")?.as_str()?.parse().ok())
+        .collect()
+}
+
+/// The ports in `text`, or the defaults of farmd.
+pub(super) fn ports(text: &str) -> Ports {
+    let file: DocumentMut = text.parse().unwrap_or_default();
+    let port = |key: &str| u16::try_from(file.get("ports")?.get(key)?.as_integer()?).ok();
+    let tcp =
+        [("api", 7600), ("peer", 7601), ("http", 9010)].map(|(key, default)| port(key).unwrap_or(default));
+    Ports { tcp, udp: port("lease").unwrap_or(7601) }
 }
 
 #[cfg(test)]
@@ -69,8 +82,13 @@ mod tests {
         let text = configured(Some(own), &Settings { name: Some("web-1".into()), ..Settings::default() })
             .expect("TOML");
         assert_eq!(text, own.replace("name = 'a'", "name = \"web-1\""));
-        assert_eq!(address(own), Some([192, 0, 2, 1].into()));
-        assert_eq!(address("name = 'a'"), None);
+        assert_eq!(addresses(own), [[192, 0, 2, 1], [198, 51, 100, 1]].map(Ipv4Addr::from));
+        assert!(addresses("name = 'a'").is_empty());
+    }
+
+    #[test]
+    fn configured_ports_replace_the_defaults() {
+        assert_eq!(ports("[ports]\npeer = 8601\nlease = 8602"), Ports { tcp: [7600, 8601, 9010], udp: 8602 });
     }
 
     #[test]

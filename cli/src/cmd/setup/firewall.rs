@@ -2,9 +2,12 @@
 
 use super::machine::Place;
 
-/// Default ports of farmd; `[ports]` can set others.
-const TCP: [u16; 3] = [7600, 7601, 9010];
-const UDP: u16 = 7601;
+/// The ports of farmd.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Ports {
+    pub tcp: [u16; 3],
+    pub udp: u16,
+}
 
 /// A firewall manager.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,10 +27,13 @@ impl Manager {
     }
 
     /// How an administrator opens the port of an application.
-    pub const fn example(self) -> &'static str {
+    pub fn example(self, zone: Option<&str>) -> String {
+        let zone = zone.map(|zone| format!(" --zone={zone}")).unwrap_or_default();
         match self {
-            Self::Firewalld => "firewall-cmd --add-port=80/tcp && firewall-cmd --runtime-to-permanent",
-            Self::Ufw => "ufw allow 80/tcp",
+            Self::Firewalld => {
+                format!("firewall-cmd{zone} --add-port=80/tcp && firewall-cmd --runtime-to-permanent")
+            }
+            Self::Ufw => "ufw allow 80/tcp".into(),
         }
     }
 
@@ -48,21 +54,20 @@ impl Manager {
     }
 
     /// The commands that open the ports for the network of `place`. Existing rules do not change.
-    pub fn commands(self, place: &Place) -> Vec<Vec<String>> {
+    pub fn commands(self, place: &Place, ports: Ports, zone: Option<&str>) -> Vec<Vec<String>> {
         let from = place.network();
         match self {
             // The running and the permanent rules are set separately, because a reload would remove Farm's guard for a moment.
-            Self::Firewalld => rules(&from)
-                .flat_map(|rule| {
-                    let add = format!("--add-rich-rule={rule}");
-                    let now = vec!["firewall-cmd".to_owned(), "--quiet".to_owned(), add];
-                    let later = [now.clone(), vec!["--permanent".to_owned()]].concat();
-                    [now, later]
-                })
-                .collect(),
+            Self::Firewalld => {
+                let mut now = vec!["firewall-cmd".to_owned(), "--quiet".to_owned()];
+                now.extend(zone.map(|zone| format!("--zone={zone}")));
+                now.extend(rules(&from, ports).map(|rule| format!("--add-rich-rule={rule}")));
+                let later = [now.clone(), vec!["--permanent".to_owned()]].concat();
+                vec![now, later]
+            }
             Self::Ufw => {
-                let tcp = TCP.map(|port| port.to_string()).join(",");
-                [("tcp", tcp), ("udp", UDP.to_string())]
+                let tcp = ports.tcp.map(|port| port.to_string()).join(",");
+                [("tcp", tcp), ("udp", ports.udp.to_string())]
                     .map(|(protocol, ports)| {
                         let words = format!("ufw allow proto {protocol} from {from} to any port {ports}");
                         words.split(' ').map(str::to_owned).collect()
@@ -73,17 +78,17 @@ impl Manager {
     }
 }
 
-fn rules(from: &str) -> impl Iterator<Item = String> {
-    let ports = TCP.map(|port| (port, "tcp")).into_iter().chain([(UDP, "udp")]);
+fn rules(from: &str, ports: Ports) -> impl Iterator<Item = String> {
+    let ports = ports.tcp.map(|port| (port, "tcp")).into_iter().chain([(ports.udp, "udp")]);
     ports.map(move |(port, protocol)| {
         format!("rule family=\"ipv4\" source address=\"{from}\" port port=\"{port}\" protocol=\"{protocol}\" accept")
     })
 }
 
 /// The rules to add by hand, for nftables.
-pub(super) fn by_hand(place: &Place) -> String {
-    let (from, tcp) = (place.network(), TCP.map(|port| port.to_string()).join(", "));
-    format!("ip saddr {from} tcp dport {{ {tcp} }} accept; ip saddr {from} udp dport {UDP} accept")
+pub(super) fn by_hand(place: &Place, ports: Ports) -> String {
+    let (from, tcp) = (place.network(), ports.tcp.map(|port| port.to_string()).join(", "));
+    format!("ip saddr {from} tcp dport {{ {tcp} }} accept; ip saddr {from} udp dport {} accept", ports.udp)
 }
 
 #[cfg(test)]
@@ -100,14 +105,17 @@ mod tests {
     #[test]
     fn each_port_is_opened_for_the_servers_of_the_network() {
         let place = Place { interface: "a".into(), ip: [192, 0, 2, 11].into(), prefix: 24, leased: false };
-        let said = |manager: Manager| manager.commands(&place).concat().join(" ");
+        let ports = Ports { tcp: [7600, 7601, 9010], udp: 7601 };
+        let said = |manager: Manager| manager.commands(&place, ports, None).concat().join(" ");
         for manager in Manager::ALL {
             let said = said(manager);
             for port in ["7600", "7601", "9010", "udp", "192.0.2.0/24"] {
                 assert!(said.contains(port), "{port} in {said}");
             }
         }
-        assert_eq!(said(Manager::Firewalld).matches("--permanent").count(), 4);
-        assert!(by_hand(&place).starts_with("ip saddr 192.0.2.0/24 tcp dport { 7600, 7601, 9010 } accept"));
+        assert_eq!(said(Manager::Firewalld).matches("--permanent").count(), 1);
+        assert!(
+            by_hand(&place, ports).starts_with("ip saddr 192.0.2.0/24 tcp dport { 7600, 7601, 9010 } accept")
+        );
     }
 }

@@ -61,7 +61,7 @@ pub(super) fn places(printed: &str) -> Result<Vec<Place>, serde_json::Error> {
     let found = links.into_iter().flat_map(|Link { ifname, addr_info }| {
         addr_info.into_iter().filter_map(move |a| {
             let ip = a.local.and_then(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None })?;
-            let usable = a.scope == "global" && !a.secondary && a.prefixlen <= 32;
+            let usable = ifname != "lo" && a.scope == "global" && !a.secondary && a.prefixlen <= 32;
             usable.then(|| Place { interface: ifname.clone(), ip, prefix: a.prefixlen, leased: a.dynamic })
         })
     });
@@ -137,7 +137,8 @@ mod tests {
     // As iproute2 6.1 prints them; the second interface has a virtual IP of a predecessor, and the third is Docker's.
     const ADDRESSES: &str = r#"[
         {"ifindex":1,"ifname":"lo","flags":["LOOPBACK","UP"],"addr_info":[
-            {"family":"inet","local":"127.0.0.1","prefixlen":8,"scope":"host","label":"lo"}]},
+            {"family":"inet","local":"127.0.0.1","prefixlen":8,"scope":"host","label":"lo"},
+            {"family":"inet","local":"192.0.2.99","prefixlen":32,"scope":"global","label":"lo"}]},
         {"ifindex":2,"ifname":"ens3","flags":["UP"],"addr_info":[
             {"family":"inet","local":"192.0.2.11","prefixlen":26,"scope":"global","dynamic":true,"label":"ens3"},
             {"family":"inet","local":"192.0.2.12","prefixlen":26,"scope":"global","secondary":true,"label":"ens3"},

@@ -25,6 +25,7 @@ use crate::exit::Exit;
 use crate::output::Output;
 use crate::values::{HostPort, name};
 use config::Settings;
+use firewall::{Manager, Ports};
 use machine::Place;
 
 /// Timeout for the start of a daemon.
@@ -82,15 +83,28 @@ pub(super) async fn run(setup: Setup, global: &Global, out: &mut Output<'_>) -> 
         return Err(Problem::new(Exit::Usage, "usage", fact, "farmctl setup --help").into());
     }
     let mut steps = Steps { out, done: Vec::new() };
-    let mut state = member(global).await;
-    if state.is_none() {
-        system::needs_root()?;
-        let before = system::configuration()?;
-        let setup = ask_missing(setup, before.is_some(), &mut steps)?;
-        prepare(&setup, before.as_deref(), &mut steps)?;
-        state = Some(init_or_join(&setup, global, &mut steps).await?);
+    if let Some(state) = member(global).await {
+        refuse_own_cluster(&setup, &state, global).await?;
+        return end(&state, steps);
     }
-    end(&state.unwrap_or_default(), steps)
+    system::needs_root()?;
+    let before = system::configuration()?;
+    let setup = ask_missing(setup, before.is_some(), &mut steps)?;
+    prepare(&setup, before.as_deref(), &mut steps)?;
+    let state = init_or_join(&setup, global, &mut steps).await?;
+    end(&state, steps)
+}
+
+/// Refuses `--join` on a server that has created its own cluster, because "already a member" would hide that mistake.
+async fn refuse_own_cluster(setup: &Setup, state: &v1::StatusResponse, global: &Global) -> Result<(), Error> {
+    let (Some(peer), [only]) = (&setup.join, state.nodes.as_slice()) else { return Ok(()) };
+    let ip = resolve(peer).await?.ip();
+    let mut own = only.node.iter().flat_map(|node| &node.addresses);
+    if ip.is_loopback() || own.any(|address| address.ip == ip.to_string()) {
+        return Ok(());
+    }
+    // farmd refuses, and explains how to give up the cluster.
+    join(peer, &Daemon::connect(global).await?).await.map(drop)
 }
 
 /// The state of the cluster, if this server is a member of one.
@@ -133,14 +147,24 @@ fn ask_missing(mut setup: Setup, configured: bool, steps: &mut Steps<'_, '_>) ->
 fn ask(question: &str, steps: &mut Steps<'_, '_>) -> Result<String, Error> {
     steps.out.text(question)?;
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
+    // Ctrl-D must not choose the default, which creates a cluster.
+    if io::stdin().read_line(&mut answer)? == 0 {
+        return Err(Problem::new(
+            Exit::Usage,
+            "usage",
+            "no answer; nothing was changed",
+            "farmctl setup --help",
+        )
+        .into());
+    }
     Ok(answer.trim().to_owned())
 }
 
 /// Configures and starts farmd, and opens the firewall.
 fn prepare(setup: &Setup, before: Option<&str>, steps: &mut Steps<'_, '_>) -> Result<(), Error> {
     let places = system::places()?;
-    let decided = setup.address.or_else(|| before.and_then(config::address));
+    let addresses = config::addresses(before.unwrap_or_default());
+    let decided = setup.address.or_else(|| addresses.first().copied());
     let outward = system::outward()?;
     let place = machine::choose(&places, outward.as_deref(), decided, setup.interface.as_deref())?;
     let is_new = before.is_none();
@@ -150,7 +174,11 @@ fn prepare(setup: &Setup, before: Option<&str>, steps: &mut Steps<'_, '_>) -> Re
         interface: setup.interface.clone().or_else(|| is_new.then(|| place.interface.clone())),
     };
     let manager = system::manager();
-    let written = system::configure(before, &settings, manager.is_some())?;
+    let ports = config::ports(before.unwrap_or_default());
+    let others = places.iter().filter(|other| addresses.iter().skip(1).any(|&ip| ip == other.ip));
+    let used: Vec<&Place> = [&place].into_iter().chain(others).collect();
+    let rules = used.iter().map(|place| firewall::by_hand(place, ports)).collect::<Vec<_>>().join("; ");
+    let written = system::configure(before, &settings, manager.is_none().then_some(&rules))?;
     if written {
         let name = settings.name.as_deref().unwrap_or("this server");
         steps.say(format!(
@@ -161,7 +189,13 @@ fn prepare(setup: &Setup, before: Option<&str>, steps: &mut Steps<'_, '_>) -> Re
         ))?;
     }
     warn(&place, steps)?;
-    open(manager, &place, steps)?;
+    if let Some(manager) = manager {
+        used.iter().try_for_each(|place| open(manager, place, ports, steps))?;
+    } else if system::has_rules() {
+        steps.say(format!(
+            "this server has its own firewall rules; add these, if they are missing: {rules}"
+        ))?;
+    }
     system::start(written)?;
     steps.say("started farmd, and enabled it at boot".into())
 }
@@ -174,20 +208,12 @@ fn warn(place: &Place, steps: &mut Steps<'_, '_>) -> Result<(), Error> {
     Ok(())
 }
 
-fn open(manager: Option<firewall::Manager>, place: &Place, steps: &mut Steps<'_, '_>) -> Result<(), Error> {
-    let Some(manager) = manager else {
-        if system::has_rules() {
-            let rules = firewall::by_hand(place);
-            steps.say(format!(
-                "this server has its own firewall rules; add these, if they are missing: {rules}"
-            ))?;
-        }
-        return Ok(());
-    };
-    for command in manager.commands(place) {
+fn open(manager: Manager, place: &Place, ports: Ports, steps: &mut Steps<'_, '_>) -> Result<(), Error> {
+    let zone = if manager == Manager::Firewalld { system::zone(&place.interface) } else { None };
+    for command in manager.commands(place, ports, zone.as_deref()) {
         system::run(&command, "farmctl doctor")?;
     }
-    let (name, network, example) = (manager.name(), place.network(), manager.example());
+    let (name, network, example) = (manager.name(), place.network(), manager.example(zone.as_deref()));
     steps.say(format!(
         "opened the ports of Farm in {name} for {network}; open those of your applications yourself: {example}"
     ))
@@ -200,7 +226,10 @@ async fn init_or_join(
     steps: &mut Steps<'_, '_>,
 ) -> Result<v1::StatusResponse, Error> {
     let daemon = wait_for_daemon(global).await?;
-    if let Some(peer) = &setup.join {
+    if let Some(state) = member(global).await {
+        // Its daemon was only stopped.
+        refuse_own_cluster(setup, &state, global).await?;
+    } else if let Some(peer) = &setup.join {
         let answer = match join(peer, &daemon).await {
             Err(Error::Problem(problem)) if problem.code == "secret_missing" && !system::has_secret() => {
                 steps.say(format!("copying the secret of the cluster from {}", peer.host))?;

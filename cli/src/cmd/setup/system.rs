@@ -57,7 +57,13 @@ pub(super) fn run(command: &[String], cure: &str) -> Result<String, Problem> {
         Problem::new(Exit::Local, "command_failed", fact, cure)
     };
     let (program, arguments) = command.split_first().ok_or_else(|| failed("it is empty".into()))?;
-    let ended = Command::new(program).args(arguments).stdin(Stdio::null()).output();
+    // ufw translates its output.
+    let ended = Command::new(program)
+        .args(arguments)
+        .env("LC_ALL", "C")
+        .env_remove("LANGUAGE")
+        .stdin(Stdio::null())
+        .output();
     let ended = ended.map_err(|error| failed(error.to_string()))?;
     if ended.status.success() {
         return Ok(String::from_utf8_lossy(&ended.stdout).into_owned());
@@ -95,6 +101,12 @@ pub(super) fn manager() -> Option<Manager> {
     })
 }
 
+/// The firewalld zone of `interface`, if one is assigned.
+pub(super) fn zone(interface: &str) -> Option<String> {
+    let printed = run(&words(&format!("firewall-cmd --get-zone-of-interface={interface}")), "").ok()?;
+    Some(printed.trim().to_owned())
+}
+
 /// Whether there are firewall rules for incoming packets that are not Farm's.
 pub(super) fn has_rules() -> bool {
     let chains = run(&words("nft list chains"), "").unwrap_or_default();
@@ -106,7 +118,11 @@ pub(super) fn has_rules() -> bool {
 }
 
 /// Writes `farmd.toml` if it is new or changed, and returns whether it was. farmd must accept it first.
-pub(super) fn configure(before: Option<&str>, settings: &Settings, opens: bool) -> Result<bool, Problem> {
+pub(super) fn configure(
+    before: Option<&str>,
+    settings: &Settings,
+    manual_rules: Option<&str>,
+) -> Result<bool, Problem> {
     let text = config::configured(before, settings).map_err(|error| {
         let fact = format!("{CONFIG} is not valid TOML: {}", error.message());
         Problem::new(Exit::Local, "unreadable", fact, "farmd --check")
@@ -116,7 +132,7 @@ pub(super) fn configure(before: Option<&str>, settings: &Settings, opens: bool) 
     fs::create_dir_all(target.parent().unwrap_or(target)).map_err(unwritable)?;
     let candidate = target.with_extension("toml.new");
     fs::write(&candidate, &text).map_err(unwritable)?;
-    let accepted = check(&candidate, opens);
+    let accepted = check(&candidate, manual_rules);
     if accepted.is_ok() && before != Some(text.as_str()) {
         fs::rename(&candidate, target).map_err(unwritable)?;
         return Ok(true);
@@ -139,8 +155,9 @@ struct Finding {
     remedy: String,
 }
 
-/// Checks that farmd works on this machine with `config`. With `opens`, the firewall is ignored, because setup opens it.
-fn check(config: &Path, opens: bool) -> Result<(), Problem> {
+/// Checks that farmd works on this machine with `config`. `manual_rules` are the fix for a closed firewall; without them,
+/// the firewall is ignored, because setup opens it.
+fn check(config: &Path, manual_rules: Option<&str>) -> Result<(), Problem> {
     let of = |words: &[&str]| words.iter().map(Into::into).chain([config.into()]).collect::<Vec<_>>();
     let checked = FARMD.output::<std::ffi::OsString>(of(&["--check", "--config"]))?;
     if !checked.status.success() {
@@ -150,9 +167,17 @@ fn check(config: &Path, opens: bool) -> Result<(), Problem> {
     let examined = FARMD.output::<std::ffi::OsString>(of(&["doctor", "--json", "--config"]))?;
     let Examined { findings } = serde_json::from_slice(&examined.stdout)
         .map_err(|_| refused(&String::from_utf8_lossy(&examined.stderr)))?;
-    let fault = findings.into_iter().find(|f| f.level == "fault" && !(opens && f.check == "firewall"));
-    fault.map_or(Ok(()), |Finding { fact, remedy, .. }| {
-        let remedy = if remedy.is_empty() { "farmd doctor".into() } else { remedy };
+    let fault = findings
+        .into_iter()
+        .find(|f| f.level == "fault" && (manual_rules.is_some() || f.check != "firewall"));
+    fault.map_or(Ok(()), |Finding { check, fact, remedy, .. }| {
+        let remedy = match manual_rules {
+            Some(rules) if check == "firewall" => {
+                format!("add these rules, then run farmctl setup again: {rules}")
+            }
+            _ if remedy.is_empty() => "farmd doctor".into(),
+            _ => remedy,
+        };
         Err(Problem::new(Exit::Failed, "cannot_work", fact, remedy))
     })
 }
