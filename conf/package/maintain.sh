@@ -24,7 +24,7 @@ level() { farmctl cluster status --json 2>/dev/null | grep -o '"feature_level": 
 check_level() {
     level=$(level)
     [ "${level:-0}" -le "$1" ] || {
-        say "not installed: the cluster uses feature level $level, this version knows $1. Install a newer one."
+        say "not installed: the cluster uses feature level $level, but this version supports only level $1. Install a newer version."
         exit 1
     }
 }
@@ -38,6 +38,8 @@ installed() {
         start farmd farm-applications
     elif [ -e "$WITNESS" ]; then
         start farm-witness
+    else
+        say "to create or join a cluster, run: farmctl setup"
     fi
 }
 
@@ -56,8 +58,8 @@ upgraded() {
     done
 }
 
-# The filter goes on while the daemon becomes the new program. Where that fails, a restart hands its clients over, unless the new
-# program would not start. farmctl ends with 3 if no daemon answers, and with 5 if it belongs to no cluster.
+# The filter keeps running while the daemon is replaced. If that fails, the unit is restarted, which moves its clients to other
+# nodes, unless the new program would not start.
 replace() {
     tries=60
     while status=0 && said=$(farmctl node restart 2>&1) || status=$?; [ "$status" -ne 0 ]; do
@@ -72,7 +74,7 @@ replace() {
         systemctl restart "$1" || say "$1 did not start. See: journalctl --unit $1"
     else
         say "$said"
-        say "$1 goes on as the version before. When the cause is gone: farmctl node restart"
+        say "$1 still runs the previous version. Fix the cause, then run: farmctl node restart"
     fi
 }
 
@@ -112,7 +114,7 @@ stopped() {
     farmd cleanup || true
     # The process that keeps the control group of the applications.
     keeper=$(systemctl show --property=MainPID --value farm-modules)
-    [ "${keeper:-0}" -eq 0 ] || kill "$keeper"
+    [ "${keeper:-0}" -eq 0 ] || kill "$keeper" || true
 }
 
 # After the removal. /etc/farm and /var/lib/farm stay.
