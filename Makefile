@@ -1,5 +1,6 @@
 # Every target does its own set-up; all of them need root (namespaces, XDP).
 SHELL := /bin/bash
+.SHELLFLAGS := -o pipefail -c
 # First, because `make filter` installs a second compiler, with which everything would be built again.
 export PATH := $(HOME)/.cargo/bin:$(PATH)
 CARGO ?= cargo
@@ -9,7 +10,7 @@ MODE ?= directed
 BINARIES := -p farmd -p farmctl -p farm-lab
 
 .DEFAULT_GOAL := help
-# Where `make install` puts what it finds where.
+# `make install` copies the programs from BUILT. If BUILT is given, packages, release and test-all also use them instead of a new release build.
 PREFIX ?= /usr
 DESTDIR ?=
 BUILT ?= target/release
@@ -42,8 +43,9 @@ install: ## what make build built, into DESTDIR: below PREFIX, which is /usr
 	install -D -m 0644 -t $(DESTDIR)$(PREFIX)/lib/sysctl.d conf/99-farm-sysctl.conf
 	install -D -m 0644 -t $(SHARE)/farm conf/farmd.toml conf/witness.toml conf/prometheus-rules.yml conf/grafana-farm.json
 	cp -r conf/modules $(SHARE)/farm
+	rm -r $(SHARE)/farm/modules/shared
 	for bin in $(SHARE)/farm/modules/*/bin; do cp conf/modules/shared/bin/* $$bin; done
-	rm -r $(SHARE)/farm/modules/shared && chmod -R u=rwX,go=rX $(SHARE)/farm
+	chmod -R u=rwX,go=rX $(SHARE)/farm
 	install -D -m 0644 LICENSE $(SHARE)/doc/farm/copyright
 	gzip -9nc CHANGELOG.md | install -D -m 0644 /dev/stdin $(SHARE)/doc/farm/changelog.gz
 	$(BUILT)/farmctl completions bash | install -D -m 0644 /dev/stdin $(SHARE)/bash-completion/completions/farmctl
@@ -79,7 +81,7 @@ bench: setup-bench ## the figures, into BENCH_OUT, which is bench.json (BENCH_AR
 	$(CARGO) run --locked --profile $(PROFILE) -p farm-lab -- bench --out $(BENCH_OUT) $(BENCH_ARGS)
 
 figures: BENCH_OUT = docs/bench.json
-figures: bench ## the figures of the documents anew, in about an hour and a quarter
+figures: bench ## the figures of the documents again, in about an hour and a quarter
 	$(CARGO) run --locked --profile $(PROFILE) -p farm-lab -- pages
 
 pages: ## the tables in the documents, from the results in docs
@@ -105,7 +107,7 @@ verify: setup-verify ## format, dependencies, lints, documentation; changes noth
 advisories: setup-verify ## known vulnerabilities of the dependencies; downloads the list of RustSec
 	$(CARGO) deny --locked check advisories
 
-fix: setup-build ## what verify would complain about, where a tool can mend it
+fix: setup-build ## what verify would complain about, where a tool can fix it
 	$(CARGO) clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged
 	$(CARGO) fmt --all
 	$(CARGO) fmt --manifest-path dataplane/ebpf/Cargo.toml

@@ -1,25 +1,9 @@
-# Debian with systemd in namespaces, as a container is: `source` this file.
+# Boots a copy of the system of debian.sh in namespaces, like a container: `source` this file.
 #
-#   debian TARGET                     makes a minimal system in TARGET/debian, the first time
 #   boot ROOT GROUP LIMIT COMMAND…    starts the system that lies in ROOT and returns when it has ended. The command, as
 #                                     `unshare --net`, gives it a network and runs what follows
 #   inside GROUP COMMAND…             runs a command there, as root who has logged in
 #   end GROUP                         kills what is left of it
-
-# A minimal system with what the tests of this project need.
-debian() {
-    local packages=systemd-sysv,libpam-systemd,dbus,iproute2,nftables,procps,openssh-server,openssh-client,ufw,firewalld,nginx-light,curl
-    [ ! -d "$1/debian" ] || return 0
-    rm -rf "$1/debian.new"
-    mkdir -p "$1/debian.new"
-    debootstrap --variant=minbase --include="$packages" bookworm "$1/debian.new" >"$1/debootstrap.log" || {
-        tail "$1/debootstrap.log" && return 1
-    }
-    # Tests start what they need.
-    systemctl --quiet --root="$1/debian.new" disable firewalld nginx ssh
-    rm -rf "$1/debian.new"/{var/cache/apt,var/lib/apt/lists,usr/share/doc,usr/share/locale,usr/share/man}
-    mv "$1/debian.new" "$1/debian"
-}
 
 # Runs with namespaces of its own and the root as its argument. Of the kernel's settings only those of its network are writable.
 BOOT='set -e

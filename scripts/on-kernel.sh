@@ -98,7 +98,7 @@ module_files() {
 boot() {
     exec timeout "${LIMIT}m" qemu-system-x86_64 -accel tcg,thread=multi -cpu Nehalem,+rdrand -smp 2 -m 3072 \
         -display none -vga none -nodefaults -no-reboot -nic none \
-        -kernel "$kernel"/boot/vmlinuz-* -initrd "$work/initrd" -append "console=ttyS0 quiet panic=-1 mitigations=off" \
+        -kernel "$kernel"/boot/vmlinuz-* -initrd "$work/initrd" -append "console=ttyS0 quiet panic=-1 mitigations=off norandmaps cryptomgr.notests" \
         -serial "file:$work/console" -serial stdio -serial "file:$work/status" </dev/null
 }
 

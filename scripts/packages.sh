@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
 # Builds the packages of Farm for x86-64 from what `make install` installs.
 #
-#   packages.sh                      builds the programs, then farm_VERSION-1_amd64.deb and farm-VERSION-1.x86_64.rpm in target/packages
-#   packages.sh pack VERSION BUILT   packages of that version with the farmd and farmctl in BUILT, for tests
+#   packages.sh                      farm_VERSION-1_amd64.deb and farm-VERSION-1.x86_64.rpm, in target/packages
+#   packages.sh OUT VERSION=DIR...   for tests: quickly compressed packages of each version, with farmd and farmctl from DIR, in OUT
+#
+#   BUILT=DIR   a release build of farmd and farmctl; without it, they are built
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -13,7 +15,7 @@ RPM_PLACES='s,"/usr/share/doc/farm/copyright,"/usr/share/licenses/farm/LICENSE,;
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 work=$target/package
-out=$target/packages
+built=$(realpath -m "${BUILT:-$target/release}")
 # The same sources give the same packages.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 export SOURCE_DATE_EPOCH
@@ -72,34 +74,39 @@ if [ -e /run/farm-is-new ]; then rm /run/farm-is-new && installed; else upgraded
     script rpm/postun <<<'[ "$1" -gt 0 ] || { removed && find /usr/share/farm /usr/share/*/farm -depth -type d -empty -delete; }'
 }
 
-# Packages of version $1 with the programs in $2. Manual pages and completions are those of this build.
-pack() {
-    local version=$1 built conf=$PWD/conf/package level
-    built=$(realpath "$2")
-    check_glibc "$built/farmd" "$built/farmctl"
+stage() {
     rm -rf "$work"
     mkdir -p "$work" "$out"
-    make --silent install DESTDIR="$work/tree" BUILT="$target/release"
+    make --silent install PREFIX=/usr DESTDIR="$work/tree" BUILT="$built"
     scripts/notices.sh >>"$work/tree/usr/share/doc/farm/copyright"
-    install -m 0755 "$built/farmd" "$built/farmctl" "$work/tree/usr/bin"
+}
+
+# Packages of version $1 from the staged files and the programs in $2.
+pack() {
+    local version=$1 programs conf=$PWD/conf/package level
+    programs=$(realpath "$2")
+    check_glibc "$programs/farmd" "$programs/farmctl"
+    install -m 0755 "$programs/farmd" "$programs/farmctl" "$work/tree/usr/bin"
     strip "$work/tree/usr/bin"/*
     find "$work/tree" -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +
     cd "$work"
     # Programs that do not tell their feature level know the first.
-    level=$("$built/farmd" --version | sed -n 's/^feature level //p')
+    level=$("$programs/farmd" --version | sed -n 's/^feature level //p')
     scripts "${level:-1}"
     touch lib.rs
     sed -e "s/@VERSION@/$version/" -e "/^\[package.metadata.deb\]/r "<(files "" "") \
         -e "/^\[package.metadata.generate-rpm\]/r "<(files / "$RPM_PLACES") "$conf/farm.toml" >Cargo.toml
-    cargo deb --quiet --no-build --no-strip --compress-system --output "$out/farm_$version-1_amd64.deb"
-    cargo generate-rpm --target-dir "$work/target" --output "$out/farm-$version-1.x86_64.rpm"
+    cargo deb --quiet --no-build --no-strip --compress-system "${deb[@]}" --output "$out/farm_$version-1_amd64.deb"
+    cargo generate-rpm "${rpm[@]}" --target-dir "$work/target" --output "$out/farm-$version-1.x86_64.rpm"
 }
 
-case ${1:-} in
-'')
-    build
-    pack "$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' Cargo.toml)" "$target/release"
-    ;;
-pack) pack "${2:?say which version}" "${3:?say where its programs are}" ;;
-*) die "unknown argument $1: pack, or none" ;;
-esac
+if [ $# = 0 ]; then
+    set -- "$target/packages" "$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' Cargo.toml)=$built"
+else
+    [[ ${2:-} = *=* ]] || die "usage: packages.sh [OUT VERSION=DIR...]"
+    deb=(--fast --compress-type gz) rpm=(--payload-compress none)
+fi
+out=$(realpath -m "$1")
+[ -n "${BUILT:-}" ] || build
+stage
+for package in "${@:2}"; do (pack "${package%%=*}" "${package#*=}"); done

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Puts together what a release consists of, in target/release-files: both packages, the programs, a software bill of
 # materials of each program, and SHA256SUMS. The same commit gives the same files.
+#
+#   BUILT=DIR   a release build of this commit; without it, the programs are built
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -35,8 +37,8 @@ scripts/packages.sh
 rm -rf "$out"
 mkdir -p "$out"
 cp "$target/packages/farm_$version-1_amd64.deb" "$target/packages/farm-$version-1.x86_64.rpm" "$out"
-tar -c -C "$target/package/tree/usr/bin" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" farmctl farmd |
-    gzip -9n >"$out/farm-$version-x86_64.tar.gz"
+tar -c --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
+    -C "$target/package/tree/usr/bin" farmctl farmd -C ../share/doc/farm copyright | gzip -9n >"$out/farm-$version-x86_64.tar.gz"
 materials
 (cd "$out" && sha256sum -- * >"$target/SHA256SUMS" && mv "$target/SHA256SUMS" .)
 ls -l "$out"

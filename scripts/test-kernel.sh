@@ -2,7 +2,9 @@
 # Does Farm work on the stock kernels of Debian? Boots them in QEMU (on-kernel.sh).
 #
 #   test-kernel.sh load   each kernel accepts the XDP program, and its verifier is far from giving up
-#   test-kernel.sh farm   on the oldest one, a farm loses a node and goes on serving
+#   test-kernel.sh farm   on the oldest one, a farm loses a node and keeps serving
+#
+#   BUILT=DIR   a release build of farmd and farmctl; without it, `farm` builds one
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -48,16 +50,19 @@ load() {
 
 # Optimised, as it is installed: else its daemons are too slow for a processor that is emulated.
 farm() {
-    local built file machine=()
-    built=$(realpath "${CARGO_TARGET_DIR:-target}")/release
-    cargo build --quiet --locked --release -p farmd -p farmctl -p farm-lab
-    for file in "$built"/{farmd,farmctl,farm-lab} ip nft nginx curl mkfs.ext4 setpriv timeout; do
+    local built lab file machine=()
+    # Builds farm-lab, too.
+    tests >/dev/null
+    lab=$(realpath "${CARGO_TARGET_DIR:-target}")/debug/farm-lab
+    [ -n "${BUILT:-}" ] || cargo build --quiet --locked --release
+    built=$(realpath "${BUILT:-${CARGO_TARGET_DIR:-target}/release}")
+    for file in "$built"/{farmd,farmctl} "$lab" ip nft nginx curl mkfs.ext4 setpriv timeout; do
         machine+=(--with "$file")
     done
     for file in loop ext4 veth bridge nf_tables tcp_diag udp_diag; do
         machine+=(--module "$file")
     done
-    scripts/on-kernel.sh "${machine[@]}" "${KERNELS[0]}" "$PWD/scripts/kernel-farm.sh" "$built/farm-lab"
+    scripts/on-kernel.sh "${machine[@]}" "${KERNELS[0]}" "$PWD/scripts/kernel-farm.sh" "$lab" "$built"
 }
 
 case ${1:-} in

@@ -48,7 +48,7 @@ server() {
     local place=$1 system=$root/$1 home
     home=$system$(getent passwd root | cut -d : -f 6)
     mkdir "$system"
-    cp -a "$target/debian/." "$system"
+    cp -a "$debian/." "$system"
     if [ -n "${FARM_PACKAGE:-}" ]; then
         cp "$FARM_PACKAGE" "$system/farm.deb"
     else
@@ -82,9 +82,16 @@ ready() {
     exit 1
 }
 
+# Checks that `farmctl setup` fails on server $1 with a message that contains $2.
+refused() {
+    local said
+    ! said=$(on "$1" farmctl setup "${@:3}" 2>&1) && [[ $said = *"$2"* ]] ||
+        { echo "farmctl setup ${*:3} was not refused with \"$2\": $said" && exit 1; }
+}
+
 asks() { ip netns exec "$name.client" curl --silent --show-error --fail --max-time 2 "http://$VIP/"; }
 
-debian "$target"
+debian=$(scripts/debian.sh bookworm)
 wire
 ssh-keygen -q -t ed25519 -N '' -f "$root/key"
 for place in 1 2 3; do server "$place"; done
@@ -94,21 +101,25 @@ for place in 1 2 3; do ready "$place"; done
 on 1 ufw allow ssh >/dev/null
 on 1 ufw --force enable >/dev/null
 on 2 systemctl start firewalld
-on 1 systemctl start ssh
+# Rules in the default zone would have no effect.
+on 2 firewall-cmd --quiet --zone=internal --change-interface=eth0
 begun=$SECONDS
 if [ -n "${FARM_PACKAGE:-}" ]; then
     for place in 1 2 3; do types "$place" apt-get install -qq -o Dpkg::Use-Pty=0 ./farm.deb; done
 fi
 
-! said=$(on 3 farmctl setup --found web --interface eth9 2>&1) || { echo "a wrong interface is not refused" && exit 1; }
-[[ $said = *eth9* ]] || { echo "refused without its reason: $said" && exit 1; }
+refused 3 eth9 --found web --interface eth9
+on 3 nft 'add table inet own; add chain inet own input { type filter hook input priority 0; policy drop; }'
+refused 3 'tcp dport { 7600, 7601, 9010 } accept' --found web
+on 3 nft delete table inet own
 [ ! -e "$root/3/etc/farm/farmd.toml" ] || { echo "a refused configuration was written" && exit 1; }
 
 types 1 farmctl setup --found web
+refused 1 already_member --join 192.0.2.12
 types 2 farmctl setup --join 192.0.2.11
 types 3 farmctl setup --join 192.0.2.11
 types 1 ufw allow 80/tcp
-types 2 firewall-cmd --add-port=80/tcp
+types 2 firewall-cmd --zone=internal --add-port=80/tcp
 types 1 farmctl module new pages --template nginx
 types 1 sed -i "s/^address = .*/address = \"$VIP\"/" pages/module.toml
 types 1 farmctl module apply pages
@@ -130,4 +141,7 @@ for try in $(seq 20); do
     sleep 1
 done
 [ -z "$idle" ] || { echo "no clients after $try tries:" $idle && exit 1; }
+# A member whose daemon is stopped is only started.
+on 3 systemctl stop farmd
+types 3 farmctl setup --join 192.0.2.11
 echo "three servers were set up, and serve one address"

@@ -29,7 +29,7 @@ StandardError=inherit'
 
 install_farm() {
     local units=$root/etc/systemd/system
-    cp -a "$target/debian/." "$root"
+    cp -a "$debian/." "$root"
     make --quiet install DESTDIR="$root" BUILT="$target/debug" >/dev/null
     install scripts/system-shutdown.sh "$root"
     install -D -m 0644 /dev/stdin "$units/script.service" <<<"$UNIT"
@@ -45,7 +45,7 @@ in_order() {
     [ "$told" = "$expected" ] || { cat "$root/told" && printf 'not told in this order: %s\n' "$expected" && exit 1; }
 }
 
-debian "$target"
+debian=$(scripts/debian.sh bookworm)
 install_farm
 boot "$root" "$group" "$LIMIT" unshare --net
 in_order "it goes down" "the client got: still here" "the application has stopped" "docker has stopped"
