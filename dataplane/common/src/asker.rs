@@ -44,7 +44,7 @@ fn by_solicitation(
 ) -> Option<(Address, Address, u64)> {
     let target = Solicitation::target(frame, ethernet.payload())?;
     let asked = Solicitation::parse(frame, ethernet.payload(), target).ok()?;
-    let mac = match asked.link {
+    let mac = match asked.link() {
         Some(link) => link,
         None if slot.owner_of_mac(ethernet.source).is_some() => return None,
         None => ethernet.source,

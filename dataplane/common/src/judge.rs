@@ -120,7 +120,7 @@ fn judge_solicitation(
     if solicitation.source == target {
         return Ok(Verdict::Pass);
     }
-    let by = match (by(slot, ingress.link, ethernet.source, &solicitation.source), solicitation.link) {
+    let by = match (by(slot, ingress.link, ethernet.source, &solicitation.source), solicitation.link()) {
         (Some((node, _)), Some(link)) => Some((node, link == ethernet.source)),
         (Some((_, false)), None) => return Err(Reason::FromNode),
         (by, _) => by,

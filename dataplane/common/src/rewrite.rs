@@ -169,7 +169,7 @@ fn answer(
 ) -> Option<()> {
     match ethernet.ethertype {
         ETHERTYPE_ARP => answer_arp(slot, ingress, ethernet.payload(), frame),
-        ETHERTYPE_IPV6 => advertise(slot, ingress, ethernet.payload(), frame),
+        ETHERTYPE_IPV6 => advertise(slot, ingress, ethernet, frame),
         _ => None,
     }
 }
@@ -215,12 +215,13 @@ const ALL_NODES_MAC: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
 fn advertise(
     slot: &Slot,
     ingress: &Ingress<'_>,
-    start: usize,
+    ethernet: &Ethernet,
     frame: &mut (impl BytesMut + ?Sized),
 ) -> Option<()> {
     /// Override: what was known before is replaced.
     const OVERRIDE: u8 = 0x20;
     const SOLICITED: u8 = 0x40;
+    let start = ethernet.payload();
     let icmp_at = start + 40;
     let target = Solicitation::target(frame, start)?;
     let asked = Solicitation::parse(frame, start, target).ok()?;
@@ -228,8 +229,7 @@ fn advertise(
     let (to, to_mac, flags) = if asked.source == Address::UNSPECIFIED6 {
         (ALL_NODES, ALL_NODES_MAC, OVERRIDE)
     } else {
-        let asker = frame.window::<6>(6)?.mac::<0>();
-        (asked.source, mac_bytes(asked.link.unwrap_or(asker)), OVERRIDE | SOLICITED)
+        (asked.source, mac_bytes(asked.link().unwrap_or(ethernet.source)), OVERRIDE | SOLICITED)
     };
     let icmp = frame.window::<8>(icmp_at)?;
     let mut checksum = Checksum::of(icmp.u16::<2>());

@@ -25,6 +25,9 @@ use farm_common::verdict::{Reason, Verdict};
 use crate::host::Host;
 use crate::packet::{Packet, afresh};
 
+/// Not an XDP action: this node answers the request.
+const ANSWER: u32 = 0xff;
+
 /// The filter of a service interface. All that an ordinary packet needs is in this one function: a call and its return
 /// can cost as much as the whole decision (return thunks).
 #[xdp(frags)]
@@ -38,7 +41,8 @@ pub fn farm_filter(ctx: XdpContext) -> u32 {
         First::Solicitation => {
             // Here, where nothing is held over the call, the verifier follows it once and not once for every way to it.
             note(ctx.ctx);
-            return answer(ctx.ctx);
+            let action = solicit(ctx.ctx);
+            return if action == ANSWER { answer(ctx.ctx) } else { action };
         }
         First::Done(Reason::Passed) => return pass(&ctx),
         First::Done(reason) => return finish(&ctx, XDP_DROP, reason),
@@ -88,9 +92,10 @@ fn recall(ctx: *mut xdp_md) {
     }
 }
 
-/// Out of line: there is no room for both on the stack, and this one is rare.
+/// Decides on a request for a virtual IP's MAC; returns an XDP action or [`ANSWER`]. Out of line, because the stack has no
+/// room for both packets and requests, and requests are rare.
 #[inline(never)]
-fn answer(ctx: *mut xdp_md) -> u32 {
+fn solicit(ctx: *mut xdp_md) -> u32 {
     let ctx = XdpContext::new(ctx);
     let Some(Arrival { slot, ingress, ethernet }) = arrival(&ctx) else { return pass(&ctx) };
     let verdict = solicited(
@@ -100,7 +105,19 @@ fn answer(ctx: *mut xdp_md) -> u32 {
         &Packet::of(&ctx),
         &Host { ctx: &ctx, slot, port: ingress.port },
     );
-    carry_out(&ctx, &verdict, |packet| rewrite(&verdict, slot, &ingress, &ethernet, packet))
+    if verdict == Verdict::Answer {
+        return ANSWER;
+    }
+    carry_out(&ctx, &verdict, |packet| rewrite_packet(&verdict, slot, &ingress, &ethernet, packet))
+}
+
+/// Turns the request into its answer. It reads the frame again, so that the verifier follows it once, and not once for each
+/// path through the decision.
+#[inline(never)]
+fn answer(ctx: *mut xdp_md) -> u32 {
+    let ctx = XdpContext::new(ctx);
+    let Some(Arrival { slot, ingress, ethernet }) = arrival(&ctx) else { return pass(&ctx) };
+    carry_out(&ctx, &Verdict::Answer, |packet| rewrite(&Verdict::Answer, slot, &ingress, &ethernet, packet))
 }
 
 /// Out of line for the same reason. Who answers does not matter: that may be another node the next time.

@@ -14,6 +14,9 @@ const SOLICITATION: u8 = 135;
 const HOP_LIMIT: u8 = 255;
 /// Type and length of the option that names the source's link-layer address.
 const SOURCE_LINK: u16 = 0x0101;
+/// Stands for a missing link-layer address: it is not a MAC, and its group bit is clear. An `Option` would leave a register
+/// uninitialized on one path, and the verifier of Linux 7.3, which merges paths, then refuses the program.
+const NO_LINK: u64 = 1 << 48;
 
 /// A neighbour solicitation without extension headers, as everybody sends them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,8 +25,8 @@ pub struct Solicitation {
     pub source: Address,
     /// Address asked for.
     pub target: Address,
-    /// Where the answer goes, when the first option says so: a MAC as a number.
-    pub link: Option<u64>,
+    /// The MAC in the first option as a number, or [`NO_LINK`].
+    link: u64,
     /// How long its options are, in units of eight bytes.
     pub options: usize,
 }
@@ -63,14 +66,20 @@ impl Solicitation {
         // Behind the end of the packet there may be padding, which says nothing.
         let options = options(header.u16::<4>()).ok_or(Reason::Malformed)?;
         frame.window::<1>((start + Self::OPTIONS_AT + 8 * options - 1) & OFFSETS).ok_or(Reason::Malformed)?;
-        let link = if options > 0 { source_link(frame, start) } else { None };
-        let group = header.u8::<8>() == 0xff || link.is_some_and(|mac| mac & 1 != 0);
+        let link = if options > 0 { source_link(frame, start) } else { NO_LINK };
+        let group = header.u8::<8>() == 0xff || link & 1 != 0;
         // Who has no address asks everybody, and has no name.
-        let nobody = source == Address::UNSPECIFIED6 && (link.is_some() || to != 0xff);
+        let nobody = source == Address::UNSPECIFIED6 && (link != NO_LINK || to != 0xff);
         if header.u8::<7>() != HOP_LIMIT || code != 0 || group || nobody {
             return Err(Reason::Malformed);
         }
         Ok(Self { source, target, link, options })
+    }
+
+    /// Where the answer goes, if the first option says so: a MAC as a number.
+    #[inline(always)]
+    pub fn link(&self) -> Option<u64> {
+        (self.link != NO_LINK).then_some(self.link)
     }
 
     /// The question, as a flow.
@@ -87,9 +96,11 @@ fn options(payload: u16) -> Option<usize> {
     (length.is_multiple_of(8) && length <= 8 * Solicitation::OPTIONS).then_some(length / 8)
 }
 
-/// The MAC in the first option, if that is the source's.
+/// The MAC in the first option, if that is the source's; otherwise [`NO_LINK`].
 #[inline(always)]
-fn source_link(frame: &(impl Bytes + ?Sized), start: usize) -> Option<u64> {
-    let option = frame.window::<8>(start + Solicitation::OPTIONS_AT)?;
-    (option.u16::<0>() == SOURCE_LINK).then(|| option.mac::<2>())
+fn source_link(frame: &(impl Bytes + ?Sized), start: usize) -> u64 {
+    match frame.window::<8>(start + Solicitation::OPTIONS_AT) {
+        Some(option) if option.u16::<0>() == SOURCE_LINK => option.mac::<2>(),
+        _ => NO_LINK,
+    }
 }
