@@ -4,7 +4,7 @@
 
 mod decide;
 mod routers;
-mod self_test;
+mod selftest;
 mod start_alone;
 mod status;
 mod watch;
@@ -15,7 +15,7 @@ use farm_consensus::{Cluster, Handle, Peers, Proposer};
 use farm_lease::LeaseHandle;
 use farm_telemetry::journal::Journal;
 pub use routers::Routers;
-pub use self_test::{RouterTest, prepare};
+pub use selftest::{RouterTest, prepare};
 pub use status::TieBreakStatus;
 
 /// The tie-break on this node.

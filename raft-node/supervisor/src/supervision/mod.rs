@@ -10,7 +10,7 @@ use farm_core::life::{Gate, Request};
 use farm_core::resource::{Change, Damping, Health, Resource, Verdict};
 use farm_core::rule::{Healths, Rules};
 use farm_core::time::UnixTime;
-use farm_module::{Action, Check, Definition, Process, When};
+use farm_module::{Action, Check, Definition, Probe, Process, When};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use tokio::sync::mpsc;
@@ -161,8 +161,7 @@ impl Supervision {
 
     /// Aborts the watchers of check programs, so that the next update starts them with the files of the new revision.
     pub fn restart_program_checks(&mut self) {
-        let programs =
-            |w: &&mut Watched| matches!(&w.monitor, Monitor::Check(c) if c.probe.kind() == "program");
+        let programs = |w: &&mut Watched| matches!(&w.monitor, Monitor::Check(c) if matches!(c.probe, Probe::Program(_)));
         self.watched.values_mut().filter(programs).for_each(|watched| watched.task = None);
     }
 
