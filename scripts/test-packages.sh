@@ -80,7 +80,7 @@ start_clients() {
     clients=()
     for kind in keep-alive close; do
         : >"$work/$kind"
-        "${client[@]}" curl --silent --output /dev/null --rate 3/s --max-time 30 --header "Connection: $kind" \
+        "${client[@]}" curl --silent --output /dev/null --rate 1/s --max-time 30 --header "Connection: $kind" \
             --write-out '%{stderr}%{http_code} %{num_connects} %{time_total}\n' 'http://192.0.2.100/?[1-900]' 2>>"$work/$kind" &
         clients+=($!)
     done

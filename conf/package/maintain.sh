@@ -70,7 +70,9 @@ replace() {
         break
     done
     [ "$status" -ne 0 ] || return 0
+    say "cannot replace the running daemon: $said"
     if said=$(would_start "$1" 2>&1); then
+        say "restarting $1 instead"
         systemctl restart "$1" || say "$1 did not start. See: journalctl --unit $1"
     else
         say "$said"
