@@ -2,11 +2,10 @@
 # A farm of two servers and a witness loses a server and goes on serving. test-kernel.sh runs this on a stock kernel, in a
 # machine that has nothing but the programs it needs.
 #
-#   kernel-farm.sh FARM-LAB BUILT
+#   kernel-farm.sh FARM-LAB
 set -eu
 
 lab=$1
-export FARM_BIN_DIR=$2
 REQUESTS=40
 
 # nginx looks up its user, and nodes keep their data on a disk only.

@@ -50,19 +50,21 @@ load() {
 
 # Optimised, as it is installed: else its daemons are too slow for a processor that is emulated.
 farm() {
-    local built lab file machine=()
+    local target built file machine=()
+    target=$(realpath "${CARGO_TARGET_DIR:-target}")
+    built=$target/kernels/programs
     # Builds farm-lab, too.
     tests >/dev/null
-    lab=$(realpath "${CARGO_TARGET_DIR:-target}")/debug/farm-lab
     [ -n "${BUILT:-}" ] || cargo build --quiet --locked --release
-    built=$(realpath "${BUILT:-${CARGO_TARGET_DIR:-target}/release}")
-    for file in "$built"/{farmd,farmctl} "$lab" ip nft nginx curl mkfs.ext4 setpriv timeout; do
+    # In one directory, because farm-lab looks for the others next to itself.
+    install -D --strip -t "$built" "${BUILT:-$target/release}"/{farmd,farmctl} "$target/debug/farm-lab"
+    for file in "$built"/{farmd,farmctl,farm-lab} ip nft nginx curl mkfs.ext4 setpriv timeout; do
         machine+=(--with "$file")
     done
     for file in loop ext4 veth bridge nf_tables tcp_diag udp_diag; do
         machine+=(--module "$file")
     done
-    scripts/on-kernel.sh "${machine[@]}" "${KERNELS[0]}" "$PWD/scripts/kernel-farm.sh" "$lab" "$built"
+    scripts/on-kernel.sh "${machine[@]}" "${KERNELS[0]}" "$PWD/scripts/kernel-farm.sh" "$built/farm-lab"
 }
 
 case ${1:-} in
