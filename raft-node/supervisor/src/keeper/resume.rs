@@ -1,6 +1,6 @@
 //! Restores the state of a module after a daemon restart or a reboot.
 
-use farm_core::life::{By, Input, Life, Limit, Loops, Request};
+use farm_core::life::{By, Cause, Input, Life, Limit, Loops, Request};
 use farm_core::time::UnixTime;
 use farm_module::{Boot, Definition, What};
 use farm_telemetry::journal::now_ms;
@@ -38,6 +38,13 @@ impl ActiveKeeper {
         let shown = (life.state(), life.cause());
         // A start at boot counts as requested, because the definition asks for it.
         let asked = memory.asked || life.is_wanted();
+        let why = match (&memory.failed, life.cause()) {
+            (Some(failed), _) => failed.clone(),
+            (None, Some(Cause::Asked(_, By::Automatism) | Cause::TooOften)) => {
+                "it was not up when farmd started".into()
+            }
+            (None, _) => String::new(),
+        };
         let kept = Self {
             keeper,
             life,
@@ -53,7 +60,7 @@ impl ActiveKeeper {
             runs: false,
             wait_over: watch::channel(false).0,
             hurried: watch::channel(false).0,
-            why: memory.failed.clone().unwrap_or_default(),
+            why,
             remembered: memory,
             shown,
             since_ms: now_ms(),
