@@ -133,7 +133,7 @@ fn with_a_router_that_decides_the_last_of_five_serves_alone() -> Result<()> {
     let one = Place::Node(1);
     let set =
         farm.farmctl(one, &["cluster", "tie-break", "exclusive", "--address", "10.77.0.99", "10.77.0.1"])?;
-    ensure!(set.contains("it decides"), "{set}");
+    ensure!(set.contains(": passed"), "{set}");
     let (mut wake, begun) = (Wake::of(&farm)?, BootTime::now());
     while wake.alive.len() > 1 {
         wake.lose_the_leader()?;
