@@ -7,7 +7,8 @@ use crate::{Finding, Level};
 
 /// Wall clocks that differ by more put events in a wrong order.
 const APART: Duration = Duration::from_secs(1);
-/// Frames for virtual IPs that one node sees while another one sees none: no accident.
+/// A node is not flooded if another one sees more than this many frames for each one that it sees. It may still see a few,
+/// because broadcasts such as ARP requests reach it.
 const FRAMES: u64 = 20;
 
 /// A node, as far as it answered.
@@ -107,10 +108,10 @@ fn mtus(nodes: &[(&str, &Answered)]) -> Vec<Finding> {
 fn flooding(nodes: &[(&str, &Answered)]) -> Vec<Finding> {
     let most = nodes.iter().filter_map(|(name, node)| Some((node.flooded?, *name))).max();
     let Some((most, who)) = most.filter(|(most, _)| *most >= FRAMES) else { return Vec::new() };
-    let deaf = nodes.iter().filter(|(_, node)| node.flooded == Some(0));
+    let deaf = nodes.iter().filter(|(_, node)| node.flooded.is_some_and(|seen| seen < most / FRAMES));
     let finding = |(name, _): &(&str, &Answered)| {
         let fact = format!(
-            "it received no packets for virtual IPs in flood mode while {who} received {most}: the switch does not send it packets for the shared MAC address"
+            "it received almost no packets for virtual IPs in flood mode while {who} received {most}: the switch does not send it packets for the shared MAC address"
         );
         let remedy = "disable the blocking of unknown unicast on its switch port, or allow forged transmits and promiscuous mode on a hypervisor; otherwise use --mode directed";
         Finding::new("flooding", Level::Warning, *name, fact, remedy)
@@ -173,6 +174,7 @@ mod tests {
             one("mtu_differs", Level::Warning, "lan")
         );
         assert_eq!(said(|a| a.flooded = Some(0)), one("flooding", Level::Warning, "node3"));
+        assert_eq!(said(|a| a.flooded = Some(3)), one("flooding", Level::Warning, "node3"));
     }
 
     #[test]
