@@ -242,10 +242,20 @@ impl PendingChange<'_> {
         let made =
             tokio::time::timeout(self.patience, self.raft.change_membership_with_payload(request)).await;
         match made.map_err(|_| MembersError::Timeout)? {
-            Ok(_) => Ok(()),
+            Ok(_) => self.wait_until_published().await,
             Err(RaftError::Fatal(error)) => Err(stopped(error)),
             Err(RaftError::APIError(error)) => Err(refused(error)),
         }
+    }
+
+    /// openraft may answer before its metrics show the new membership, and the next change starts from the metrics.
+    async fn wait_until_published(&self) -> Result<(), MembersError> {
+        let is_published = |metrics: &openraft::RaftMetrics<Types>| {
+            let now = &metrics.membership_config;
+            now.log_id() != self.members.log_id() && now.membership().get_joint_config().len() == 1
+        };
+        let wait = self.raft.wait(Some(self.patience));
+        wait.metrics(is_published, "the new membership").await.map(drop).map_err(|_| MembersError::Timeout)
     }
 }
 
