@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use farm_dataplane::realtime::lock_memory;
 use farm_store::{OpenOptions, Store};
+use nix::libc::{MCL_CURRENT, MCL_FUTURE, MCL_ONFAULT};
+use nix::sys::mman::{MlockAllFlags, mlockall};
 
 const MIB: usize = 1 << 20;
 
@@ -21,6 +23,8 @@ fn kept_by<T>(work: impl FnOnce() -> T) -> usize {
     let mut locked = LOCKED.lock().unwrap();
     if !std::mem::replace(&mut *locked, true) {
         lock_memory().unwrap();
+        // The daemon locks before it starts threads. Here their heaps exist already, and would be filled as they grow.
+        mlockall(MlockAllFlags::from_bits_retain(MCL_CURRENT | MCL_FUTURE | MCL_ONFAULT)).unwrap();
     }
     let before = resident();
     let _result = work();
