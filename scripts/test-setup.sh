@@ -116,8 +116,10 @@ on 3 nft delete table inet own
 
 types 1 farmctl setup --found web
 refused 1 already_member --join 192.0.2.12
-types 2 farmctl setup --join 192.0.2.11
-types 3 farmctl setup --join 192.0.2.11
+for place in 2 3; do
+    types "$place" farmctl setup --join 192.0.2.11 | tee "$root/joined"
+    grep -qx "web$place is a member of the cluster web" "$root/joined" || { echo "setup does not name server and cluster" && exit 1; }
+done
 types 1 ufw allow 80/tcp
 types 2 firewall-cmd --zone=internal --add-port=80/tcp
 types 1 farmctl module new pages --template nginx

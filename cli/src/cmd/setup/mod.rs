@@ -30,6 +30,8 @@ use machine::Place;
 
 /// Timeout for the start of a daemon.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Pause between two questions to a daemon that is starting.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `farmctl setup`.
 #[derive(Debug, Args)]
@@ -83,7 +85,7 @@ pub(super) async fn run(setup: Setup, global: &Global, out: &mut Output<'_>) -> 
         return Err(Problem::new(Exit::Usage, "usage", fact, "farmctl setup --help").into());
     }
     let mut steps = Steps { out, done: Vec::new() };
-    if let Some(state) = member(global).await {
+    if let Some(state) = member(global).await.filter(|state| own_node(state).is_some()) {
         refuse_own_cluster(&setup, &state, global).await?;
         return end(&state, steps);
     }
@@ -245,7 +247,28 @@ async fn init_or_join(
         daemon.call(LONG, async |mut c| c.init(request).await).await?;
         steps.say(format!("created the cluster {name}"))?;
     }
-    status(&daemon).await
+    wait_for_state(&daemon).await
+}
+
+/// The status, as soon as it has this server. A new member receives the log only after it has joined.
+async fn wait_for_state(daemon: &Daemon) -> Result<v1::StatusResponse, Error> {
+    let begun = std::time::Instant::now();
+    while begun.elapsed() < START_TIMEOUT {
+        let state = status(daemon).await?;
+        if own_node(&state).is_some() {
+            return Ok(state);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    let fact = format!(
+        "this server has joined, but the leader has not reached it for {} s; check the firewall",
+        START_TIMEOUT.as_secs()
+    );
+    Err(Problem::new(Exit::Unreachable, "unreachable", fact, "farmd doctor").into())
+}
+
+fn own_node(state: &v1::StatusResponse) -> Option<&v1::Node> {
+    state.nodes.iter().filter_map(|n| n.node.as_ref()).find(|node| node.id == state.answered_by)
 }
 
 async fn join(peer: &HostPort, daemon: &Daemon) -> Result<v1::JoinClusterResponse, Error> {
@@ -259,7 +282,7 @@ async fn wait_for_daemon(global: &Global) -> Result<Daemon, Error> {
     loop {
         match Daemon::connect(global).await {
             Ok(daemon) => return Ok(daemon),
-            Err(_) if begun.elapsed() < START_TIMEOUT => tokio::time::sleep(Duration::from_millis(200)).await,
+            Err(_) if begun.elapsed() < START_TIMEOUT => tokio::time::sleep(POLL_INTERVAL).await,
             Err(_) => {
                 let fact =
                     format!("farmd was started, but has not responded for {} s", START_TIMEOUT.as_secs());
@@ -273,7 +296,7 @@ async fn wait_for_daemon(global: &Global) -> Result<Daemon, Error> {
 
 /// Reports the result and the next steps.
 fn end(state: &v1::StatusResponse, steps: Steps<'_, '_>) -> Result<Exit, Error> {
-    let me = state.nodes.iter().filter_map(|n| n.node.as_ref()).find(|node| node.id == state.answered_by);
+    let me = own_node(state);
     let node = me.map(|node| node.name.clone()).unwrap_or_default();
     let address = me.and_then(|node| node.addresses.first()).map(|a| a.ip.clone()).unwrap_or_default();
     let Steps { out, done } = steps;
