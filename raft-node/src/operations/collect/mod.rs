@@ -182,7 +182,7 @@ fn buckets(state: &ClusterState) -> String {
 }
 
 fn bucket(state: &ClusterState, bucket: &BucketState) -> String {
-    let name = |node: Option<_>| node.map_or_else(|| "nobody".into(), |node| state.name_of(node));
+    let name = |node: Option<_>| node.map_or_else(|| "no owner".into(), |node| state.name_of(node));
     let before =
         if bucket.previous.is_some() { format!(", before {}", name(bucket.previous)) } else { String::new() };
     format!("{}{before}, {:?} since epoch {}", name(bucket.current), bucket.phase, bucket.changed)
@@ -203,8 +203,8 @@ mod tests {
         state.modules.insert(ModuleName("web".into()), module);
         assert_eq!(
             buckets(&state),
-            "epoch 0\n\nmodule web\n  0-2: nobody, Stable since epoch 0\n  3-3: node 7, Stable since epoch 0\n  4-7: \
-             nobody, Stable since epoch 0\n"
+            "epoch 0\n\nmodule web\n  0-2: no owner, Stable since epoch 0\n  3-3: node 7, Stable since epoch 0\n  4-7: \
+             no owner, Stable since epoch 0\n"
         );
     }
 }

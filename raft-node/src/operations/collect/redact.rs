@@ -24,6 +24,8 @@ static HEADER: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?i)(\b(?:bearer|bas
 static KEY: LazyLock<Regex> = LazyLock::new(|| {
     pattern(r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)")
 });
+/// The rest of a private key at the start of a log whose earlier lines are missing.
+static KEY_END: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?s)\A.*?-----END [A-Z ]*PRIVATE KEY-----"));
 
 fn pattern(text: &str) -> Regex {
     Regex::new(text).expect("a pattern that is tested")
@@ -33,6 +35,7 @@ fn pattern(text: &str) -> Regex {
 #[must_use]
 pub fn redact(text: &str) -> String {
     let text = KEY.replace_all(text, REMOVED);
+    let text = KEY_END.replace(&text, REMOVED);
     let text = ADDRESS.replace_all(&text, format!("${{1}}{REMOVED}${{3}}"));
     let text = HEADER.replace_all(&text, format!("${{1}}{REMOVED}"));
     let text = OPTION.replace_all(&text, format!("${{1}}{REMOVED}"));
@@ -59,6 +62,7 @@ mod tests {
             ("curl -H 'Authorization: Bearer abcdefgh.ijk'", "curl -H 'Authorization: Bearer [removed]'"),
             ("a\n-----BEGIN RSA PRIVATE KEY-----\nMIIE\n-----END RSA PRIVATE KEY-----\nb", "a\n[removed]\nb"),
             ("-----BEGIN PRIVATE KEY-----\nMIIE, cut", "[removed]"),
+            ("MIIE\n-----END PRIVATE KEY-----\nb", "[removed]\nb"),
         ] {
             assert_eq!(redact(text), left, "{text}");
         }
