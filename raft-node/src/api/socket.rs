@@ -13,6 +13,9 @@ use tokio::time::sleep;
 
 /// Interval between checks that the socket file still exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often, and how far apart, a listener of the previous program is checked: two seconds in all.
+const OWN_LISTENER_POLLS: u32 = 100;
+const OWN_LISTENER_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Listens at `path`.
 ///
@@ -20,6 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// `already_running` if another process listens there; otherwise `socket_failed`.
 pub async fn bind(path: &Path) -> Result<UnixListener, Problem> {
     let shown = path.display();
+    wait_for_own_listener(path).await;
     if UnixStream::connect(path).await.is_ok() {
         let fact = format!("another farmd answers at {shown}");
         return Err(Problem::new("already_running", fact, "systemctl stop farmd"));
@@ -69,6 +73,19 @@ fn inode(path: &Path) -> Option<u64> {
     fs::metadata(path).map(|metadata| metadata.ino()).ok()
 }
 
+/// After a planned restart, a child that was between fork and exec still has the sockets and locks of the previous program.
+/// The listener then has the pid of this process, and closes with all the others when the child runs again.
+async fn wait_for_own_listener(path: &Path) {
+    let pid = Some(std::process::id().cast_signed());
+    let is_own = |stream: UnixStream| stream.peer_cred().is_ok_and(|peer| peer.pid() == pid);
+    for _ in 0..OWN_LISTENER_POLLS {
+        if !UnixStream::connect(path).await.is_ok_and(is_own) {
+            return;
+        }
+        tokio::time::sleep(OWN_LISTENER_INTERVAL).await;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
@@ -92,5 +109,14 @@ mod tests {
         assert!(accepted.unwrap().is_ok());
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(bind(&path).await.unwrap_err().code, "already_running");
+    }
+
+    #[tokio::test]
+    async fn a_listener_of_the_previous_program_is_waited_for() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("farmd.sock");
+        let previous = UnixListener::bind(&path).unwrap();
+        let close = async move { drop(previous.accept().await) };
+        tokio::join!(bind(&path), close).0.unwrap();
     }
 }
