@@ -276,6 +276,34 @@ const NETWORKS: &[Incident] = &[
     },
 ];
 
+/// On a farm of its own, because `why` reports failures of one node that are seconds apart as one incident.
+#[test]
+fn faults_of_an_unsteady_daemon_are_named() -> Result<()> {
+    try_all("incidents-unsteady", UNSTEADY)
+}
+
+const UNSTEADY: &[Incident] = &[Incident {
+    name: "a daemon stands still again and again",
+    begin: |farm| {
+        for _ in 0..3 {
+            farm.freeze(THREE)?;
+            let is_missed = |s: &Status| s.conditions.iter().any(|c| c.code == "node_silent");
+            farm.await_status(ONE, "it is missed", LIMIT, is_missed)?;
+            farm.thaw(THREE)?;
+            farm.await_status(ONE, "it is back", LIMIT, |s| !is_missed(s))?;
+        }
+        Ok(())
+    },
+    asked: ONE,
+    colour: "yellow",
+    code: "unsteady",
+    resource: "node3",
+    cause: "times in ten minutes",
+    why: "farmd did not run for",
+    next: "node3",
+    end: End::Told,
+}];
+
 #[test]
 fn faults_of_machines_are_named() -> Result<()> {
     try_all("incidents-machine", MACHINES)
@@ -305,27 +333,6 @@ const MACHINES: &[Incident] = &[
         why: "node2 does not respond",
         next: "node2",
         end: End::Mend(|farm| farm.start_farmd(TWO).map(drop)),
-    },
-    Incident {
-        name: "a daemon stands still again and again",
-        begin: |farm| {
-            for _ in 0..3 {
-                farm.freeze(THREE)?;
-                let is_missed = |s: &Status| s.conditions.iter().any(|c| c.code == "node_silent");
-                farm.await_status(ONE, "it is missed", LIMIT, is_missed)?;
-                farm.thaw(THREE)?;
-                farm.await_status(ONE, "it is back", LIMIT, |s| !is_missed(s))?;
-            }
-            Ok(())
-        },
-        asked: ONE,
-        colour: "yellow",
-        code: "unsteady",
-        resource: "node3",
-        cause: "times in ten minutes",
-        why: "farmd did not run for",
-        next: "node3",
-        end: End::Told,
     },
     Incident {
         name: "two of three servers lose power",
