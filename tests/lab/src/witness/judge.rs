@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::acceptance::{Acceptance, Attempt, Kind, acceptances, attempt};
-use super::frame::{Content, Mac};
+use super::frame::{Content, Mac, Segment};
 use super::neighbour::{Neighbour, Speech};
 use super::tap::{Heading, Side, Sighting, Testimony};
 use super::time::BootTime;
@@ -148,8 +148,9 @@ pub fn judge(testimony: &Testimony, case: &Case) -> Verdict {
 fn judge_cables(sightings: &[Sighting], accepted: &[Acceptance], case: &Case) -> Vec<Violation> {
     let mut found = two_answers(accepted, &tries(sightings, &case.vips));
     found.extend(two_speakers(accepted));
+    let admitted = by_admission(sightings, accepted, &case.vips);
     found.extend(
-        case.epochs.iter().flat_map(|(criterion, epochs)| out_of_order(accepted, *criterion, epochs)),
+        case.epochs.iter().flat_map(|(criterion, epochs)| out_of_order(&admitted, *criterion, epochs)),
     );
     let entries = accepted.iter().filter(|a| a.kind.is_entry() && case.is_closed(a.node, a.at));
     found.extend(entries.map(|a| Violation::AcceptedWhileClosed(*a)));
@@ -296,6 +297,29 @@ fn two_speakers(accepted: &[Acceptance]) -> Vec<Violation> {
         }
     }
     found
+}
+
+/// The acceptances, with a delayed answer dated by when its SYN passed the filter. If a node is cut off between the two, the
+/// first answer on its cable is a retransmission after its return.
+fn by_admission(sightings: &[Sighting], accepted: &[Acceptance], vips: &[IpAddr]) -> Vec<Acceptance> {
+    /// Half of TCP's first retransmission timeout.
+    const DELAYED: Duration = Duration::from_millis(500);
+    let syn = |s: &Sighting| match s.frame.content {
+        Content::Tcp(tcp) if tcp.flags == Segment::SYN => Some(((s.place, tcp.source, tcp.sequence), s.at)),
+        _ => None,
+    };
+    let last_passed: BTreeMap<_, _> = passed(sightings, vips).filter_map(syn).collect();
+    let mut dated = accepted.to_vec();
+    for a in &mut dated {
+        if let Kind::Opened(isn) = a.kind
+            && let Some(at) = last_passed.get(&(a.node, a.client, isn))
+            && *at + DELAYED < a.at
+        {
+            a.at = *at;
+        }
+    }
+    dated.sort_by_key(|a| a.at);
+    dated
 }
 
 /// Each change of a bucket's owner needs an epoch of its own: committed before the new owner's first answer, and not
@@ -607,6 +631,22 @@ mod tests {
             icmp(105, Message::Unasked),
         ];
         assert_eq!(verdict(run, &case), Verdict::Upheld);
+    }
+
+    #[test]
+    fn a_delayed_answer_counts_from_when_its_syn_passed_the_filter() {
+        const SECOND: u64 = 1_000_000_000;
+        let case = Case { epochs: Some((Criterion::SourcePort, vec![BootTime(101 * SECOND)])), ..case() };
+        let run = |passed: u64| {
+            vec![
+                tcp(99 * SECOND, ONE, SYN_ACK, 1, 1),
+                entry(passed * SECOND, ONE, Segment::SYN, 7),
+                tcp(102 * SECOND, TWO, SYN_ACK, 2, 2),
+                tcp(108 * SECOND, ONE, SYN_ACK, 3, 8),
+            ]
+        };
+        assert_eq!(verdict(run(100), &case), Verdict::Upheld);
+        assert!(matches!(violations(run(103), &case)[..], [Violation::OutOfOrder(..)]));
     }
 
     #[test]
