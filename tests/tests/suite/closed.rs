@@ -29,7 +29,7 @@ fn in_flood_mode_a_node_is_closed_when_its_daemon_is_killed_frozen_or_stopped() 
 }
 
 fn closed_in(mode: Mode) -> Result<()> {
-    let farm = Farm::up("closed", mode)?;
+    let farm = Farm::up(if mode == Mode::Flood { "closed-f" } else { "closed-d" }, mode)?;
     let mut load = Load::start(&farm, Place::Client)?;
 
     enter_at(&farm, &load, THREE)?;
