@@ -14,6 +14,7 @@ const JSON: &[&str] = &[
     "Done",
     "ExplainResponse",
     "InitResponse",
+    "InviteResponse",
     "JoinClusterResponse",
     "ModuleApplyResponse",
     "ModuleControlResponse",
@@ -42,7 +43,7 @@ const FORMATTED: &[(&str, &str)] = &[
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let files = ["model", "command", "lease", "peer", "api"].map(|f| format!("farm/v1/{f}.proto"));
+    let files = ["keys", "model", "command", "lease", "peer", "api"].map(|f| format!("farm/v1/{f}.proto"));
     println!("cargo::rerun-if-changed=farm");
     let set = protox::compile(files, ["."])?;
     let described = std::path::Path::new(&std::env::var("OUT_DIR")?).join("farm.bin");

@@ -124,6 +124,7 @@ impl Cluster {
             profile: Profile::Fast,
             node: node(1, Role::Server),
             nonce: 5,
+            keyring: Box::default(),
         }));
         for number in 2..=size.nodes {
             cluster.apply(&Command::any(Body::NodeJoin(node(number, Role::Server))));

@@ -15,6 +15,9 @@ use serde::Deserialize;
 
 use crate::channels::{self, NotifyConfig};
 
+/// Port of the peer API, unless `farmd.toml` or `node join` names another one.
+pub const DEFAULT_PEER_PORT: u16 = 7601;
+
 /// Longest node name: it must fit a DNS label (RFC 1035 §2.3.4).
 pub const NAME_MAX: usize = 63;
 
@@ -103,7 +106,7 @@ pub struct Ports {
 
 impl Default for Ports {
     fn default() -> Self {
-        Self { peer: 7601, lease: 7601, api: 7600, http: 9010 }
+        Self { peer: DEFAULT_PEER_PORT, lease: 7601, api: 7600, http: 9010 }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use farm_auth::Credentials;
 use farm_consensus::{Cluster, Peers, Proposer};
 use farm_core::Problem;
 use farm_lease::LeaseHandle;
@@ -13,6 +14,7 @@ use farm_traffic::HostView;
 
 use crate::failover::fencing::Flushes;
 use crate::health::Health;
+use crate::membership::admission::Admission;
 use crate::operations::notify::Notifier;
 use crate::tiebreak::TieBreaker;
 
@@ -45,6 +47,10 @@ pub struct Handles {
     pub proposer: Proposer,
     /// Calls nodes.
     pub peers: Peers,
+    /// The keys of this node.
+    pub credentials: Credentials,
+    /// Invites and admits nodes.
+    pub admission: Arc<Admission>,
     /// Records events.
     pub journal: Journal,
     /// The lease of this node.

@@ -16,6 +16,5 @@ mod metrics;
 mod operations;
 mod preflight;
 mod run;
-mod secret;
 mod store;
 mod tiebreak;

@@ -138,7 +138,7 @@ pub(super) async fn run(command: Node, global: &Global, out: &mut Output<'_>) ->
 async fn join(peer: &HostPort, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let peer = resolve(peer).await?.to_string();
     let daemon = Daemon::connect(global).await?;
-    let request = v1::JoinClusterRequest { peer };
+    let request = v1::JoinClusterRequest { peer, token: String::new() };
     let answer = daemon.call(LONG, async |mut c| c.join(request).await).await?;
     out.show(&answer, || render::join(&answer))?;
     Ok(Exit::Done)
@@ -159,7 +159,7 @@ async fn leave(name: Option<String>, global: &Global, out: &mut Output<'_>) -> R
     let daemon = Daemon::connect(global).await?;
     let said = name.clone().unwrap_or_else(|| "this node".into());
     // An empty name means the node that answers.
-    let request = v1::LeaveRequest { node: name.unwrap_or_default() };
+    let request = v1::LeaveRequest { node: name.unwrap_or_default(), now: false };
     let answer = daemon.call(LONG, async |mut c| c.leave(request).await).await?;
     done(out, &answer, &format!("{said} is leaving the cluster; its clients are being moved to other nodes"))
 }

@@ -95,15 +95,18 @@ impl Wire for Evidence {
 
 fn body_to_wire(body: &Body) -> Proto {
     match body {
-        Body::Found { cluster, name, hash_key, profile, node, nonce } => Proto::Found(v1::Found {
+        Body::Found { cluster, name, hash_key, profile, node, nonce, keyring } => Proto::Found(v1::Found {
             cluster: cluster.0.to_vec().into(),
             name: name.clone(),
             hash_key: hash_key.0.to_vec().into(),
             profile: profile.to_wire(),
             node: Some(node.to_wire()),
             nonce: *nonce,
+            keyring: keyring.to_wire(),
         }),
         Body::NodeJoin(node) => Proto::NodeJoin(v1::NodeJoin { node: Some(node.to_wire()) }),
+        Body::NodeAdmit(newcomer) => Proto::NodeAdmit(newcomer.to_wire()),
+        Body::Keys(change) => Proto::Keys(change.to_wire()),
         Body::NodeUpdate(node) => Proto::NodeUpdate(v1::NodeUpdate { node: Some(node.to_wire()) }),
         Body::NodeAway(node) => Proto::NodeAway(v1::NodeAway { node: node.0 }),
         Body::NodeBack(node) => Proto::NodeBack(v1::NodeBack { node: node.0 }),
@@ -166,6 +169,8 @@ fn parse_body(body: Proto) -> Result<Body, WireError> {
     Ok(match body {
         Proto::Found(p) => parse_found(p)?,
         Proto::NodeJoin(p) => Body::NodeJoin(required("NodeJoin.node", p.node)?),
+        Proto::NodeAdmit(p) => Body::NodeAdmit(Box::new(Wire::from_wire(p)?)),
+        Proto::Keys(p) => Body::Keys(Wire::from_wire(p)?),
         Proto::NodeUpdate(p) => Body::NodeUpdate(required("NodeUpdate.node", p.node)?),
         Proto::NodeAway(p) => Body::NodeAway(text::node("NodeAway.node", p.node)?),
         Proto::NodeBack(p) => Body::NodeBack(text::node("NodeBack.node", p.node)?),
@@ -348,6 +353,7 @@ fn parse_found(p: v1::Found) -> Result<Body, WireError> {
         profile: Profile::from_wire(p.profile)?,
         node: required::<Node>("Found.node", p.node)?,
         nonce: p.nonce,
+        keyring: Box::new(Wire::from_wire(p.keyring)?),
     })
 }
 

@@ -27,6 +27,7 @@ mod command;
 mod condition;
 mod error;
 mod ids;
+mod keys;
 mod lease;
 mod model;
 mod module;

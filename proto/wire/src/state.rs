@@ -35,6 +35,7 @@ impl Wire for ClusterState {
             nodes: self.nodes.values().map(Wire::to_wire).collect(),
             modules: self.modules.iter().map(|(name, module)| module_to_wire(name, module)).collect(),
             fences: self.fences.iter().map(|(n, e)| v1::Fence { node: n.0, epoch: e.0 }).collect(),
+            keyring: self.keyring.to_wire(),
             lease_bound_ns: self.lease_bound.0,
             retired: self.retired.iter().map(retired_to_wire).collect(),
             restarts: self.restarts.iter().map(restart_to_wire).collect(),
@@ -54,6 +55,7 @@ impl Wire for ClusterState {
             hash_key: HashKey(text::array("State.hash_key", &p.hash_key)?),
             electors: required::<Electors>("State.electors", p.electors)?,
             nodes: parse_nodes(p.nodes)?,
+            keyring: Wire::from_wire(p.keyring)?,
             modules: p
                 .modules
                 .into_iter()

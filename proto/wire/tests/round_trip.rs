@@ -192,35 +192,36 @@ fn sets() -> impl Strategy<Value = Vec<ModuleBuckets>> {
 fn members() -> impl Strategy<Value = Body> {
     let found = (any::<[u8; 16]>(), name(), any::<[u8; 16]>(), profile(), node(), any::<u64>());
     prop_oneof![
-        found.prop_map(|(cluster, name, key, profile, node, nonce)| Body::Found {
-            cluster: ClusterId(cluster),
-            name,
-            hash_key: HashKey(key),
-            profile,
-            node,
-            nonce
-        }),
-        node().prop_map(Body::NodeJoin),
-        node().prop_map(Body::NodeUpdate),
-        node_id().prop_map(Body::NodeAway),
-        node_id().prop_map(Body::NodeBack),
-        node_id().prop_map(Body::NodeLeave),
-        node_id().prop_map(Body::NodeOverrule),
-        (generation(), vec(node_id(), 0..3))
-            .prop_map(|(generation, overruled)| Body::TakeOver { generation, overruled }),
-        option::of(tie_break()).prop_map(Body::TieBreakSet),
-        (tie_break(), rehearsal().prop_map(Box::new))
-            .prop_map(|(tried, rehearsal)| Body::TieBreakTested { tried, rehearsal }),
-        node_id().prop_map(Body::NodeRemove),
-        (node_id(), 0..Span::MAX_MILLIS, any::<bool>()).prop_map(|(node, ms, everybody)| {
-            Body::RestartBegin { node, lease: Span::millis(ms), everybody }
-        }),
-        (node_id(), entry()).prop_map(|(node, begun)| Body::RestartEnd { node, begun }),
-        (node_id(), entry()).prop_map(|(node, begun)| Body::RestartForget { node, begun }),
-        (node_id(), maintenance()).prop_map(|(node, maintenance)| Body::MaintenanceOn { node, maintenance }),
-        (node_id(), option::of(any::<u64>()))
-            .prop_map(|(node, due)| Body::MaintenanceOff { node, due: due.map(UnixTime) }),
-    ]
+            found.prop_map(|(cluster, name, key, profile, node, nonce)| Body::Found {
+                cluster: ClusterId(cluster),
+                name,
+                hash_key: HashKey(key),
+                profile,
+                node,
+                nonce,
+            keyring: Box::default(),
+            }),
+            node().prop_map(Body::NodeJoin),
+            node().prop_map(Body::NodeUpdate),
+            node_id().prop_map(Body::NodeAway),
+            node_id().prop_map(Body::NodeBack),
+            node_id().prop_map(Body::NodeLeave),
+            node_id().prop_map(Body::NodeOverrule),
+            (generation(), vec(node_id(), 0..3))
+                .prop_map(|(generation, overruled)| Body::TakeOver { generation, overruled }),
+            option::of(tie_break()).prop_map(Body::TieBreakSet),
+            (tie_break(), rehearsal().prop_map(Box::new))
+                .prop_map(|(tried, rehearsal)| Body::TieBreakTested { tried, rehearsal }),
+            node_id().prop_map(Body::NodeRemove),
+            (node_id(), 0..Span::MAX_MILLIS, any::<bool>()).prop_map(|(node, ms, everybody)| {
+                Body::RestartBegin { node, lease: Span::millis(ms), everybody }
+            }),
+            (node_id(), entry()).prop_map(|(node, begun)| Body::RestartEnd { node, begun }),
+            (node_id(), entry()).prop_map(|(node, begun)| Body::RestartForget { node, begun }),
+            (node_id(), maintenance()).prop_map(|(node, maintenance)| Body::MaintenanceOn { node, maintenance }),
+            (node_id(), option::of(any::<u64>()))
+                .prop_map(|(node, due)| Body::MaintenanceOff { node, due: due.map(UnixTime) }),
+        ]
 }
 
 fn configuration() -> impl Strategy<Value = Body> {

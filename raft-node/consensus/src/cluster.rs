@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
+use farm_auth::{Credentials, Vault};
 use farm_core::condition::Absence;
 use farm_core::id::NodeId;
+use farm_core::keyring::SecretUse;
 use farm_core::lease::Heard;
 use farm_core::state::{ClusterState, Snapshot};
 use farm_core::time::{BootTime, Span};
+use farm_core::{Problem, model};
 use tokio::sync::watch;
 
-use crate::{Denied, Handle, Role};
+use crate::{Denied, Handle, Role, servers_only};
 
 /// A node that has not renewed its lease for this long is shown as unreachable: four renewals of the slowest profile.
 pub const SILENT: Span = Span::millis(1000);
@@ -25,6 +28,7 @@ pub struct Cluster {
     state: watch::Receiver<Arc<Snapshot>>,
     role: watch::Receiver<Role>,
     trouble: watch::Receiver<Option<Denied>>,
+    credentials: Credentials,
     heard: HeardOf,
     now: fn() -> BootTime,
 }
@@ -34,7 +38,15 @@ impl Cluster {
     #[must_use]
     pub fn new(raft: &Handle, heard: HeardOf, now: fn() -> BootTime) -> Self {
         let (state, role, trouble) = (raft.state(), raft.role(), raft.gate().trouble());
-        Self { me: raft.me(), state, role, trouble, heard, now }
+        Self {
+            me: raft.me(),
+            state,
+            role,
+            trouble,
+            credentials: raft.gate().credentials().clone(),
+            heard,
+            now,
+        }
     }
 
     /// This node.
@@ -47,6 +59,28 @@ impl Cluster {
     #[must_use]
     pub fn snapshot(&self) -> Arc<Snapshot> {
         self.state.borrow().clone()
+    }
+
+    /// The data keys, which open the module files of the applied state. A witness has none.
+    #[must_use]
+    pub fn vault(&self) -> Vault {
+        self.credentials.vault()
+    }
+
+    /// Refuses on a witness, once the cluster uses keys.
+    ///
+    /// # Errors
+    /// `witness`.
+    pub fn ensure_server(&self) -> Result<(), Problem> {
+        let roster = self.credentials.roster();
+        let is_witness = roster.members.get(&self.me).is_some_and(|(_, role)| *role == model::Role::Witness);
+        if is_witness && roster.secret != SecretUse::Required { Err(servers_only()) } else { Ok(()) }
+    }
+
+    /// Whether the key of this node no longer counts. Its applied state may never show that.
+    #[must_use]
+    pub fn is_shut_out(&self) -> bool {
+        self.credentials.is_shut_out()
     }
 
     /// Subscribes to future changes of the applied state.
@@ -112,7 +146,10 @@ impl Cluster {
         // A node's id is the index of the entry that admitted it. Earlier states lack the node too, but that is no
         // removal.
         let was_here = |s: &Snapshot| s.state.is_founded() && s.last_applied.index >= self.me.0;
-        let gone = states.wait_for(|s| was_here(s) && !s.state.nodes.contains_key(&self.me)).await.is_ok();
+        let gone = states
+            .wait_for(|s| self.is_shut_out() || (was_here(s) && !s.state.nodes.contains_key(&self.me)))
+            .await
+            .is_ok();
         if !gone {
             std::future::pending::<()>().await;
         }

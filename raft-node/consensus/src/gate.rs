@@ -1,17 +1,23 @@
-//! Authentication between nodes: cluster, generation and knowledge of the secret, checked on every message and every answer.
+//! Checks every message between nodes, and every answer: sender, cluster, generation, and the run of both stores.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use farm_auth::Credentials;
 use farm_core::id::{ClusterId, FeatureLevel, Generation, NodeId};
+use farm_core::keyring::{Roster, SecretUse, TlsKey};
+use farm_core::model::Role;
 use farm_core::run::{Extent, Mark, Run};
 use tokio::sync::watch;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::service::Interceptor;
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 
+use crate::denied::Denied;
+use crate::dial::Authentication;
+use crate::listener::Origin;
 use crate::runs::{OwnStore, Runs};
 
 const CLUSTER: &str = "farm-cluster";
@@ -31,104 +37,6 @@ const TO_RUN: &str = "farm-to-run";
 const NOT_RUN: &str = "farm-not-run";
 const LEVEL: &str = "farm-level";
 const PROOF: &str = "farm-proof";
-/// Stable code of a refusal, beside its text.
-const REFUSAL: &str = "farm-refusal";
-
-/// Why a message or answer is not accepted.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Denied {
-    /// The sender does not know the cluster's secret.
-    #[error("the peer has another secret than this node; copy the secret file from a member")]
-    WrongProof,
-    /// The sender belongs to another cluster.
-    #[error(
-        "the peer belongs to cluster {theirs}, this node to {ours}; remove its address here, or let it join this cluster"
-    )]
-    WrongCluster {
-        /// Its cluster.
-        theirs: String,
-        /// Ours.
-        ours: String,
-    },
-    /// The message is for another node, or the answer comes from another node than the one that was asked: a machine left
-    /// and rejoined under another id, or has the address of another one.
-    #[error(
-        "the message was for node {meant}, but this is node {ours}: another node has the address now, or the node has rejoined under a new id"
-    )]
-    WrongNode {
-        /// The node that the message is for.
-        meant: NodeId,
-        /// The node that received it.
-        ours: NodeId,
-    },
-    /// The node's store may lack votes and entries, because another copy of it has run in the meantime or is running.
-    #[error(
-        "the data directory of node {node} is a copy, or older than what the node had acknowledged: it may have forgotten what it agreed to"
-    )]
-    Copied {
-        /// The node.
-        node: NodeId,
-    },
-    /// A survivor has taken over since the sender was cut off.
-    #[error("the peer has generation {theirs}, this node has {ours}: the peer must rejoin")]
-    LowerGeneration {
-        /// Its generation.
-        theirs: Generation,
-        /// Ours.
-        ours: Generation,
-    },
-    /// A survivor has taken over since this node was cut off.
-    #[error("the peer has generation {theirs}, this node has {ours}: this node must rejoin")]
-    HigherGeneration {
-        /// Its generation.
-        theirs: Generation,
-        /// Ours.
-        ours: Generation,
-    },
-    /// A metadata field is missing or not readable.
-    #[error("{field} is missing or not readable; upgrade the peer")]
-    Unreadable {
-        /// The field.
-        field: &'static str,
-    },
-}
-
-impl Denied {
-    /// Stable name, for logs and tests.
-    #[must_use]
-    pub fn code(&self) -> &'static str {
-        match self {
-            Self::WrongProof => "wrong_proof",
-            Self::WrongCluster { .. } => "wrong_cluster",
-            Self::WrongNode { .. } => "wrong_node",
-            Self::Copied { .. } => "store_copied",
-            Self::LowerGeneration { .. } => "generation_lower",
-            Self::HigherGeneration { .. } => "generation_higher",
-            Self::Unreadable { .. } => "metadata_unreadable",
-        }
-    }
-
-    fn status(&self) -> Status {
-        let code = match self {
-            Self::WrongProof => Code::Unauthenticated,
-            Self::WrongCluster { .. }
-            | Self::WrongNode { .. }
-            | Self::Copied { .. }
-            | Self::LowerGeneration { .. }
-            | Self::HigherGeneration { .. } => Code::FailedPrecondition,
-            Self::Unreadable { .. } => Code::InvalidArgument,
-        };
-        let mut metadata = MetadataMap::new();
-        metadata.insert(REFUSAL, MetadataValue::from_static(self.code()));
-        Status::with_metadata(code, self.to_string(), metadata)
-    }
-}
-
-/// Stable code of a refusal by the peer's gate, if `status` is one.
-#[must_use]
-pub fn refusal(status: &Status) -> Option<&str> {
-    status.metadata().get(REFUSAL)?.to_str().ok()
-}
 
 /// The sender of an admitted message. `member` is set unless the sender is about to join.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -139,6 +47,8 @@ pub struct Caller {
     pub level: FeatureLevel,
     /// Whether it named this cluster (and generation).
     pub member: bool,
+    /// Whether it showed the key of a witness.
+    pub witness: bool,
 }
 
 /// Adds this node's credentials to outgoing messages, and checks those of incoming ones. Clones share their state.
@@ -151,7 +61,10 @@ struct Inner {
     me: Option<NodeId>,
     cluster: Option<ClusterId>,
     level: FeatureLevel,
-    proof: String,
+    credentials: Credentials,
+    rosters: watch::Receiver<Roster>,
+    /// See [`Gate::take_contact`].
+    contact: AtomicBool,
     generation: watch::Sender<Generation>,
     runs: Runs,
     trouble: watch::Sender<Option<Denied>>,
@@ -169,30 +82,30 @@ struct Inner {
 }
 
 impl Gate {
-    /// For a member. `proof` is derived from the cluster secret; printable ASCII.
+    /// For a member.
     #[must_use]
     pub fn new(
         me: NodeId,
         cluster: ClusterId,
         level: FeatureLevel,
-        proof: String,
+        credentials: Credentials,
         generation: Generation,
         runs: Runs,
     ) -> Self {
-        Self::with(Some(me), Some(cluster), level, proof, generation, runs)
+        Self::with(Some(me), Some(cluster), level, credentials, generation, runs)
     }
 
-    /// For a node that asks to join: it names no cluster, and may call `Join` only.
+    /// For a node that asks to join with the shared secret: it names no cluster, and may call `Join` only.
     #[must_use]
-    pub fn outsider(level: FeatureLevel, proof: String) -> Self {
-        Self::with(None, None, level, proof, Generation::default(), Runs::default())
+    pub fn outsider(level: FeatureLevel, credentials: Credentials) -> Self {
+        Self::with(None, None, level, credentials, Generation::default(), Runs::default())
     }
 
     fn with(
         me: Option<NodeId>,
         cluster: Option<ClusterId>,
         level: FeatureLevel,
-        proof: String,
+        credentials: Credentials,
         generation: Generation,
         runs: Runs,
     ) -> Self {
@@ -203,7 +116,9 @@ impl Gate {
                 me,
                 cluster,
                 level,
-                proof,
+                rosters: credentials.rosters(),
+                credentials,
+                contact: AtomicBool::new(false),
                 generation,
                 runs,
                 trouble,
@@ -221,6 +136,40 @@ impl Gate {
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         self.inner.cluster
+    }
+
+    /// The keys of this node.
+    #[must_use]
+    pub fn credentials(&self) -> &Credentials {
+        &self.inner.credentials
+    }
+
+    /// How a call to `to` is authenticated; `None` if that node has no key.
+    pub(crate) fn authentication(&self, to: Option<NodeId>) -> Option<Authentication> {
+        let roster = self.inner.rosters.borrow();
+        if roster.secret == SecretUse::Required {
+            return Some(Authentication::Secret);
+        }
+        roster.members.get(&to?).map(|(key, _)| Authentication::Key(key.tls))
+    }
+
+    /// Takes the roster of another member. If its generation is higher, this node must rejoin, unless it was removed.
+    pub(crate) fn adopt(&self, roster: Roster) {
+        self.credentials().adopt(roster);
+        let (theirs, ours) = (self.inner.rosters.borrow().generation, self.generation());
+        if theirs > ours && !self.credentials().is_shut_out() {
+            self.inner.trouble.send_replace(Some(Denied::HigherGeneration { theirs, ours }));
+        }
+    }
+
+    /// Records that an append was received or answered.
+    pub(crate) fn note_contact(&self) {
+        self.inner.contact.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether there was an append since the last call.
+    pub(crate) fn take_contact(&self) -> bool {
+        self.inner.contact.swap(false, Ordering::Relaxed)
     }
 
     /// The generation that this node sends with its messages.
@@ -319,20 +268,19 @@ impl Gate {
             put(HOLDS, holds.to_string());
         }
         put(LEVEL, inner.level.to_string());
-        put(PROOF, inner.proof.clone());
+        if let Some(secret) = inner.credentials.secret() {
+            put(PROOF, secret.peer_proof());
+        }
     }
 
-    /// Validates the metadata of a request or response.
-    ///
-    /// # Errors
-    /// [`Denied`]; a higher generation is also shown by [`Gate::trouble`].
-    pub(crate) fn check(&self, metadata: &MetadataMap) -> Result<Caller, Denied> {
-        self.check_call(metadata, None)
-    }
-
-    /// Like [`Gate::check`]. Also records the address of a caller with a higher generation.
-    fn check_call(&self, metadata: &MetadataMap, from: Option<SocketAddr>) -> Result<Caller, Denied> {
-        let verdict = self.validate(metadata);
+    /// Validates the metadata of a request or response. A higher generation is also shown by [`Gate::trouble`].
+    fn check(
+        &self,
+        metadata: &MetadataMap,
+        by: Authentication,
+        from: Option<SocketAddr>,
+    ) -> Result<Caller, Denied> {
+        let verdict = self.validate(metadata, by);
         if let Err(denied @ Denied::HigherGeneration { .. }) = &verdict {
             if let Some(from) = from {
                 *self.inner.told_by.lock().unwrap_or_else(PoisonError::into_inner) = Some(from.ip());
@@ -346,19 +294,24 @@ impl Gate {
     ///
     /// # Errors
     /// As [`Gate::check`], or [`Denied::WrongNode`].
-    pub(crate) fn check_answer(&self, to: Option<NodeId>, metadata: &MetadataMap) -> Result<(), Denied> {
-        let caller = self.check(metadata)?;
+    pub(crate) fn check_answer(
+        &self,
+        to: Option<NodeId>,
+        by: Authentication,
+        metadata: &MetadataMap,
+    ) -> Result<(), Denied> {
+        let caller = self.check(metadata, by, None)?;
         same_node(to, caller.node)?;
         // The request named this node's run, so a response means that the peer accepts it.
         self.mark_verified(&caller);
         Ok(())
     }
 
-    /// Builds the response to a refused caller. It includes this node's generation if the caller knows the secret.
+    /// Builds the response to a refused caller. It includes this node's generation if the caller is authenticated.
     fn refuse(&self, denied: &Denied) -> Status {
         let mut status = denied.status();
         match denied {
-            Denied::WrongProof => {}
+            Denied::WrongProof | Denied::WrongKey => {}
             Denied::WrongCluster { .. }
             | Denied::WrongNode { .. }
             | Denied::Copied { .. }
@@ -370,26 +323,53 @@ impl Gate {
     }
 
     /// Logs only the 1st, 2nd, 4th, 8th ... refusal, because a refused peer retries every 50 ms.
-    fn log_refused(&self, denied: &Denied, from: Option<SocketAddr>) {
+    fn log_refused(&self, denied: &Denied, from: SocketAddr) {
         let count = self.inner.refused.fetch_add(1, Ordering::Relaxed) + 1;
         if count.is_power_of_two() {
-            tracing::warn!(code = denied.code(), ?from, count, "the peer was refused: {denied}");
+            tracing::warn!(code = denied.code(), %from, count, "the peer was refused: {denied}");
         }
     }
 
-    fn validate(&self, metadata: &MetadataMap) -> Result<Caller, Denied> {
-        let proof = text(metadata, PROOF)?.ok_or(Denied::WrongProof)?;
-        // Hashes are compared in constant time.
-        if blake3::hash(proof.as_bytes()) != blake3::hash(self.inner.proof.as_bytes()) {
-            return Err(Denied::WrongProof);
-        }
+    fn validate(&self, metadata: &MetadataMap, by: Authentication) -> Result<Caller, Denied> {
+        // An unreadable id must not be reported before authentication, because that answer is stamped.
+        let node = number(metadata, NODE).ok().flatten().map(NodeId);
+        let listed = match by {
+            Authentication::Secret => self.check_proof(metadata).map(|()| None)?,
+            Authentication::Key(key) => Some(self.check_key(&key, node)?),
+        };
         let level = number(metadata, LEVEL)?.and_then(|n| u32::try_from(n).ok());
-        let node = number(metadata, NODE)?.map(NodeId);
         let member = self.check_cluster(metadata)?;
         if let Some(node) = node.filter(|_| member) {
+            if listed.is_some_and(|(id, _)| node < id) {
+                // The owner of this key has rejoined since, so the sender has an old copy of its store.
+                return Err(Denied::Copied { node });
+            }
             self.check_sender_run(node, metadata)?;
         }
-        Ok(Caller { node, level: FeatureLevel(level.ok_or(Denied::Unreadable { field: LEVEL })?), member })
+        let level = FeatureLevel(level.ok_or(Denied::Unreadable { field: LEVEL })?);
+        Ok(Caller { node, level, member, witness: listed.is_some_and(|(_, role)| role == Role::Witness) })
+    }
+
+    fn check_proof(&self, metadata: &MetadataMap) -> Result<(), Denied> {
+        let (theirs, secret) = text(metadata, PROOF)
+            .ok()
+            .flatten()
+            .zip(self.credentials().secret())
+            .ok_or(Denied::WrongProof)?;
+        // Hashes are compared in constant time.
+        let same = blake3::hash(theirs.as_bytes()) == blake3::hash(secret.peer_proof().as_bytes());
+        if same { Ok(()) } else { Err(Denied::WrongProof) }
+    }
+
+    /// The owner of `key`. It may claim an id that is not in the roster, because a node keeps its key when it rejoins.
+    fn check_key(&self, key: &TlsKey, claimed: Option<NodeId>) -> Result<(NodeId, Role), Denied> {
+        let roster = self.inner.rosters.borrow();
+        let (owner, claimed) = roster.owner(key).zip(claimed).ok_or(Denied::WrongKey)?;
+        if claimed == owner.0 || !roster.members.contains_key(&claimed) {
+            Ok(owner)
+        } else {
+            Err(Denied::WrongKey)
+        }
     }
 
     /// Checks the run of the sender's store. Older builds send none, and are accepted.
@@ -438,9 +418,9 @@ impl Gate {
     }
 
     /// Handles a refusal of this node with `code`, if the peer belongs to this cluster.
-    pub(crate) fn refused(&self, code: &str, metadata: &MetadataMap) {
+    pub(crate) fn refused(&self, code: &str, by: Authentication, metadata: &MetadataMap) {
         // `check` itself records the only error that matters here, a higher generation.
-        let known = self.check(metadata).is_ok_and(|peer| peer.member);
+        let known = self.check(metadata, by, None).is_ok_and(|peer| peer.member);
         let Some(node) = self.inner.me.filter(|_| known) else { return };
         let copied = Denied::Copied { node };
         if code == copied.code() {
@@ -474,13 +454,15 @@ fn same_generation(ours: Generation, theirs: Generation) -> Result<(), Denied> {
 impl Interceptor for Gate {
     /// On a server: admits or refuses. [`Caller`] is added to the extensions of what is admitted.
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        let admitted = self.check_call(request.metadata(), request.remote_addr()).and_then(|caller| {
+        let origin = Origin::of(&request)?;
+        let by = origin.session.map_or(Authentication::Secret, |session| Authentication::Key(session.peer));
+        let admitted = self.check(request.metadata(), by, Some(origin.address)).and_then(|caller| {
             let meant = number(request.metadata(), TO)?.map(NodeId);
             same_node(meant, self.inner.me)?;
             self.check_own_run(&caller, request.metadata()).map(|()| caller)
         });
         let caller = admitted.map_err(|denied| {
-            self.log_refused(&denied, request.remote_addr());
+            self.log_refused(&denied, origin.address);
             self.refuse(&denied)
         })?;
         request.extensions_mut().insert(caller);

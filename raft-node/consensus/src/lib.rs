@@ -3,7 +3,7 @@
 //! ```text
 //! propose ─▶ openraft ─▶ store::Log ─▶ farm-store      (durable, then LogWatch, then counted)
 //!               │  ▲
-//!               │  └──── server ◀─ gate ◀─ peers       (cluster, generation, proof on every message)
+//!               │  └──── server ◀─ gate ◀─ listener    (keys; cluster and generation on every message)
 //!               └▶ network ─▶ link ─▶ peers
 //!               └▶ machine: core apply ─▶ state(), events()
 //! ```
@@ -15,17 +15,21 @@ mod cluster;
 mod codec;
 #[cfg(test)]
 mod codec_test;
+mod denied;
+mod dial;
 mod founded;
 mod gate;
 mod held;
 mod hooks;
 mod link;
+mod listener;
 mod machine;
 mod members;
 mod network;
 mod peers;
 mod proposer;
 mod role;
+mod roster;
 mod runs;
 mod serve;
 mod server;
@@ -43,6 +47,9 @@ use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 pub use cluster::{Cluster, HeardOf, SILENT};
+pub use denied::{Denied, refusal};
+pub use dial::{DialError, dial_admission};
+use farm_auth::Credentials;
 use farm_core::apply::Outcome;
 use farm_core::command::Command;
 use farm_core::id::{ClusterId, EntryId, FeatureLevel, Generation, Leadership, NodeId};
@@ -50,20 +57,21 @@ use farm_core::state::Snapshot;
 use farm_core::time::UnixTime;
 use farm_telemetry::journal::now_ms;
 pub use founded::found;
-pub use gate::{Caller, Denied, Gate, Stamp, refusal};
+pub use gate::{Caller, Gate, Stamp};
 pub use held::StoredState;
 pub use hooks::LogWatch;
 pub use link::{CallError, Client, Link};
 pub use machine::LogEvent;
 use machine::{Machine, Published};
 pub use members::MembersError;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
-pub use peers::{Peers, Proposed, ask_to_join, bracketed};
+pub use peers::{Peers, Proposed};
 pub use proposer::Proposer;
 pub use role::{Role, no_leader};
 pub use runs::{OwnStore, Runs};
-pub use server::PeerHandler;
+pub use server::{PeerHandler, servers_only};
 pub use start::owner;
 use store::VotedTerm;
 use takeover::Overruled;
@@ -99,8 +107,8 @@ pub struct Options {
     pub cluster: ClusterId,
     /// Newest feature level this version knows.
     pub level: FeatureLevel,
-    /// Derived from the cluster secret; printable ASCII.
-    pub proof: String,
+    /// The keys of this node. Raft keeps them up to date.
+    pub credentials: Credentials,
     /// The generation from the `Join` response. The recorded one is used if it is higher.
     pub generation: Generation,
     /// Election times; `None`: those of the profile in the log, or of `standard` if there is none.
@@ -346,6 +354,23 @@ impl Handle {
     /// [`ProposeError::Stopped`].
     pub async fn trigger_snapshot(&self) -> Result<(), ProposeError> {
         self.inner.raft.trigger().snapshot().await.map_err(|e| ProposeError::Stopped(e.to_string()))
+    }
+
+    /// Replaces the log up to `index`, which must be applied, by a snapshot. No node is sent those entries afterwards.
+    ///
+    /// # Errors
+    /// [`ProposeError::Stopped`].
+    pub async fn compact(&self, index: u64) -> Result<(), ProposeError> {
+        let metrics = self.raft().metrics();
+        while metrics.borrow_watched().purged.is_none_or(|purged| purged.index < index) {
+            // Raft ignores these requests while it builds or sends a snapshot.
+            if metrics.borrow_watched().snapshot.is_none_or(|last| last.index < index) {
+                self.trigger_snapshot().await?;
+            }
+            self.raft().trigger().purge_log(index).await.map_err(|e| ProposeError::Stopped(e.to_string()))?;
+            tokio::time::sleep(self.timing().heartbeat).await;
+        }
+        Ok(())
     }
 
     /// Stops Raft, the servers of [`Handle::serve`] and the runtime. Pending commands fail. On return, the store and

@@ -10,13 +10,11 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use crate::gate::{Denied, Gate, Stamp, refusal};
+use crate::denied::{Denied, refusal};
+use crate::dial::{self, Authentication};
+use crate::gate::{Gate, Stamp};
 use crate::types::Endpoint;
 
-/// Bounds the wait for a dead peer. A live one on the same site answers a SYN within a millisecond.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
-/// A connection whose peer vanished without a FIN is given up after this much silence (interval plus timeout).
-const KEEPALIVE: Duration = Duration::from_millis(500);
 /// Timeouts in a row after which the next address is tried: one may be a slow disk, three are a dead path.
 const TIMEOUTS_MAX: u32 = 3;
 
@@ -45,6 +43,9 @@ pub enum CallError {
     /// The membership names no address for the peer.
     #[error("the peer has no address; set one with farmctl node set")]
     NoAddress,
+    /// The roster has no key for the peer.
+    #[error("the peer has been shut out")]
+    NoKey,
     /// The peer's gate refused us.
     #[error("{address} refused this node ({code}): {reason}")]
     Refused {
@@ -80,7 +81,7 @@ pub struct Link {
     endpoint: Endpoint,
     at: usize,
     timeouts: u32,
-    client: Option<Client>,
+    client: Option<(Authentication, Client)>,
 }
 
 impl Link {
@@ -112,10 +113,10 @@ impl Link {
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let address = *self.endpoint.0.get(self.at).ok_or(CallError::NoAddress)?;
-        let client = self.client.get_or_insert_with(|| connect(&self.gate, self.to, address)).clone();
+        let (by, client) = self.client(address)?;
         match tokio::time::timeout(timeout, call(client)).await {
-            Ok(Ok(response)) => self.accept(address, response),
-            Ok(Err(status)) => Err(self.failed(address, status)),
+            Ok(Ok(response)) => self.accept(address, by, response),
+            Ok(Err(status)) => Err(self.failed(address, by, status)),
             Err(_) => {
                 self.timed_out();
                 Err(CallError::Timeout { address, after: timeout })
@@ -123,16 +124,35 @@ impl Link {
         }
     }
 
-    fn accept<T>(&mut self, address: SocketAddr, response: Response<T>) -> Result<T, CallError> {
+    /// Reuses the connection, unless the roster now asks for another one.
+    fn client(&mut self, address: SocketAddr) -> Result<(Authentication, Client), CallError> {
+        let by = self.gate.authentication(self.to);
+        self.client.take_if(|(used, _)| Some(*used) != by);
+        let by = by.ok_or(CallError::NoKey)?;
+        let connect = || {
+            let channel = dial::member(self.gate.credentials().key(), address, by);
+            let client =
+                PeerClient::with_interceptor(channel, Stamp { gate: self.gate.clone(), to: self.to });
+            (by, client.max_decoding_message_size(MESSAGE_MAX).max_encoding_message_size(MESSAGE_MAX))
+        };
+        Ok(self.client.get_or_insert_with(connect).clone())
+    }
+
+    fn accept<T>(
+        &mut self,
+        address: SocketAddr,
+        by: Authentication,
+        response: Response<T>,
+    ) -> Result<T, CallError> {
         self.timeouts = 0;
-        let answer = self.gate.check_answer(self.to, response.metadata());
+        let answer = self.gate.check_answer(self.to, by, response.metadata());
         answer.map_err(|denied| CallError::Answer { address, denied })?;
         Ok(response.into_inner())
     }
 
-    fn failed(&mut self, address: SocketAddr, status: Status) -> CallError {
+    fn failed(&mut self, address: SocketAddr, by: Authentication, status: Status) -> CallError {
         if let Some(code) = refusal(&status) {
-            self.gate.refused(code, status.metadata());
+            self.gate.refused(code, by, status.metadata());
             let (code, reason) = (code.to_owned(), status.message().to_owned());
             return CallError::Refused { address, code, reason };
         }
@@ -159,20 +179,6 @@ impl Link {
         self.timeouts = 0;
         self.at = (self.at + 1) % self.endpoint.0.len().max(1);
     }
-}
-
-fn connect(gate: &Gate, to: Option<NodeId>, address: SocketAddr) -> Client {
-    let channel = tonic::transport::Endpoint::from_shared(format!("http://{address}"))
-        .expect("a socket address makes a valid URI")
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
-        .http2_keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(KEEPALIVE)
-        .keep_alive_while_idle(true)
-        .connect_lazy();
-    PeerClient::with_interceptor(channel, Stamp { gate: gate.clone(), to })
-        .max_decoding_message_size(MESSAGE_MAX)
-        .max_encoding_message_size(MESSAGE_MAX)
 }
 
 /// The innermost cause says what happened; the outer ones say "transport error".

@@ -109,8 +109,14 @@ impl Machine {
         self.members = meta.last_membership.clone();
         let snapshot = self.snapshot();
         self.watch.installed(&snapshot);
-        self.published.state.send_replace(Arc::new(snapshot));
+        self.publish(snapshot);
         Ok(())
+    }
+
+    /// Updates the keys first, so that a reader of the state can call its members and open its files.
+    fn publish(&self, snapshot: Snapshot) {
+        self.gate.credentials().follow(&snapshot);
+        self.published.state.send_replace(Arc::new(snapshot));
     }
 
     fn snapshot(&self) -> Snapshot {
@@ -201,7 +207,7 @@ impl RaftStateMachine<Types> for Machine {
         }
         self.persist_generation().await?;
         // Publish first, so that a proposer that gets its reply sees the effect in the state.
-        self.published.state.send_replace(Arc::new(self.snapshot()));
+        self.publish(self.snapshot());
         for (responder, reply) in replies {
             responder.send(reply);
         }

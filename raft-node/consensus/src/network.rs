@@ -123,6 +123,7 @@ impl PeerNetwork {
             }
             CallError::Unreachable { .. }
             | CallError::NoAddress
+            | CallError::NoKey
             | CallError::Refused { .. }
             | CallError::Answer { .. } => RPCError::Unreachable(Unreachable::new(error)),
             CallError::Status { .. } => RPCError::Network(NetworkError::new(error)),
@@ -148,6 +149,7 @@ impl PeerNetwork {
         let message = request.to_wire();
         let answer = self.call(timeout, |mut c| async move { c.append(message).await }).await;
         let answer = answer.map_err(|e| self.failed(RPCTypes::AppendEntries, &e))?;
+        self.link.gate().note_contact();
         if self.link.gate().is_muted() {
             // While this node decides whether to continue without its peer, no answer of the peer may count: a change of
             // voters or electors could be committed after this node has checked its own log.

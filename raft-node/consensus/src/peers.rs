@@ -1,8 +1,6 @@
 //! Calls to nodes, other than those of Raft itself.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
@@ -13,18 +11,16 @@ use farm_core::condition::Absence;
 use farm_core::controller::DrainState;
 use farm_core::id::{Epoch, NodeId};
 use farm_core::lease::{Ask, Expiry};
-use farm_core::model::{ModuleName, Node};
+use farm_core::model::ModuleName;
 use farm_core::time::{BootTime, Span};
 use farm_proto::v1;
 use farm_wire::{Wire, problem_from_wire, problem_to_wire};
 use tonic::{Code, Response, Status};
 
 use crate::{
-    Applied, CallError, Caller, Client, Cluster, Denied, Endpoint, Gate, Link, PeerHandler, no_leader,
+    Applied, CallError, Caller, Client, Cluster, Endpoint, Gate, Link, PeerHandler, no_leader, servers_only,
 };
 
-/// Timeout for joining. The member that is asked may have to find the leader first.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for the commit of a forwarded command. After it, the outcome is unknown.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for expiry and drain reports, which are then retried. It covers the elector's own wait for the entry.
@@ -97,7 +93,7 @@ impl From<&Applied> for Proposed {
 #[must_use]
 pub fn surely_not_proposed(error: &CallError) -> bool {
     match error {
-        CallError::NoAddress | CallError::Refused { .. } => true,
+        CallError::NoAddress | CallError::NoKey | CallError::Refused { .. } => true,
         CallError::Status { status, .. } => status.code() == Code::FailedPrecondition,
         CallError::Timeout { .. } | CallError::Unreachable { .. } | CallError::Answer { .. } => false,
     }
@@ -134,7 +130,7 @@ macro_rules! ask {
             own.$call(from, $request).await.map_err(|status| not_responding(&status))
         } else {
             let call = |mut client: Client| async move { client.$call($request).await };
-            $peers.call(($node, $purpose), $timeout, call).await.map_err(|error| not_responding(&error))
+            $peers.call(($node, $purpose), $timeout, call).await.map_err(|error| failed(&error))
         }
     };
 }
@@ -154,7 +150,7 @@ impl Peers {
     /// The local handler and this node as its caller, if `node` is this node.
     fn own(&self, node: NodeId) -> Option<(Arc<dyn PeerHandler>, Caller)> {
         let handler = self.own.get().filter(|_| node == self.cluster.me())?.upgrade()?;
-        Some((handler, Caller { node: Some(node), level: LEVEL, member: true }))
+        Some((handler, Caller { node: Some(node), level: LEVEL, member: true, witness: false }))
     }
 
     /// Calls a node at its current address.
@@ -330,7 +326,7 @@ impl Peers {
                 let name = self.cluster.snapshot().state.name_of(node);
                 Problem::new("log_unreadable", status.message(), format!("farmctl doctor --node {name}"))
             }
-            error => not_responding(&error),
+            error => failed(&error),
         })
     }
 }
@@ -339,47 +335,11 @@ fn check_refusal(refused: Option<v1::Refusal>) -> Result<(), Problem> {
     refused.map_or(Ok(()), |refused| Err(problem_from_wire(refused)))
 }
 
+fn failed(error: &CallError) -> Problem {
+    let denied = matches!(error, CallError::Status { status, .. } if status.code() == Code::PermissionDenied);
+    if denied { servers_only() } else { not_responding(error) }
+}
+
 fn not_responding(error: &dyn std::fmt::Display) -> Problem {
     Problem::new("node_silent", format!("the node does not respond: {error}"), "farmctl node list")
-}
-
-/// Asks to join the cluster of `peer`. `former` is this node's previous id if it rejoins automatically, otherwise 0.
-///
-/// # Errors
-/// `peer_unreachable` with what was tried, `peer_refused`, or the refusal of the peer's gate.
-pub async fn ask_to_join(
-    gate: Gate,
-    peer: SocketAddr,
-    node: &Node,
-    former: NodeId,
-    secret_file: &Path,
-) -> Result<v1::JoinResponse, Problem> {
-    let mut link = Link::new(gate, None, [peer].into_iter().collect());
-    let request = v1::JoinRequest { node: Some(node.to_wire()), feature_level: LEVEL.0, former: former.0 };
-    let call = |mut client: Client| async move { client.join(request).await };
-    let joined: Result<v1::JoinResponse, CallError> = link.call(JOIN_TIMEOUT, call).await;
-    joined.map_err(|error| match error {
-        CallError::Status { status, .. } => {
-            let fact = format!("{peer} could not add this node: {}", status.message());
-            Problem::new("not_joined", fact, format!("farmctl node join {peer}"))
-        }
-        CallError::Refused { code, .. } if code == Denied::WrongProof.code() => {
-            let shown = secret_file.display();
-            let fact = format!("{peer} refuses this node: {shown} differs from the cluster's secret");
-            Problem::new("peer_refused", fact, format!("scp {}:{shown} {shown}", bracketed(peer.ip())))
-        }
-        CallError::Refused { code, reason, .. } => {
-            let fact = format!("{peer} refuses this node ({code}): {reason}");
-            Problem::new("peer_refused", fact, format!("farmctl help {code}"))
-        }
-        other => {
-            let fact = format!("no member responds at {peer}: {other}");
-            Problem::new("peer_unreachable", fact, "farmd doctor")
-        }
-    })
-}
-
-/// Formats `ip` as a host for scp, which needs brackets around IPv6 addresses.
-pub fn bracketed(ip: IpAddr) -> String {
-    if ip.is_ipv4() { ip.to_string() } else { format!("[{ip}]") }
 }

@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
+use farm_auth::tls::Session;
 use farm_core::Problem;
 use farm_proto::v1;
-use farm_wire::WireError;
+use farm_wire::{Wire, WireError};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::RaftOf;
 use crate::codec::{RaftWire, required, transfer_to_wire};
 use crate::gate::{Caller, Gate};
+use crate::listener::Origin;
 use crate::types::{RaftSnapshot, SnapshotMeta, Vote};
 
 /// Largest snapshot that is taken. A state of 32 nodes and 100 modules, every bucket in a state of its own, has 24 MiB.
@@ -23,7 +25,10 @@ pub trait PeerHandler: Send + Sync + 'static {
     async fn propose(&self, from: Caller, request: v1::ProposeRequest)
     -> Result<v1::ProposeResponse, Status>;
 
-    /// A node asks to become a member. The caller may have no id yet.
+    /// A node with any key asks to become a member. Nothing about it has been checked.
+    async fn admit(&self, from: Session, request: v1::AdmitRequest) -> Result<v1::AdmitResponse, Status>;
+
+    /// A node with the shared secret asks to become a member. The caller may have no id yet.
     async fn join(&self, from: Caller, request: v1::JoinRequest) -> Result<v1::JoinResponse, Status>;
 
     /// Reports how long the last lease granted to a node may still be valid.
@@ -98,6 +103,18 @@ fn member<T>(request: &Request<T>) -> Result<Caller, Status> {
     }
 }
 
+/// The caller, who must be a server: a witness neither controls applications nor reads their files.
+fn server<T>(request: &Request<T>) -> Result<Caller, Status> {
+    let caller = member(request)?;
+    if caller.witness { Err(Status::permission_denied(servers_only().fact)) } else { Ok(caller) }
+}
+
+/// The error for what a witness may not do.
+#[must_use]
+pub fn servers_only() -> Problem {
+    Problem::new("witness", "a witness may not do this: run the command on a server", "farmctl node list")
+}
+
 fn malformed(error: WireError) -> Status {
     Status::invalid_argument(error.to_string())
 }
@@ -114,6 +131,7 @@ impl v1::peer_server::Peer for PeerService {
         request: Request<v1::AppendRequest>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
         member(&request)?;
+        self.gate.note_contact();
         let request = AppendEntriesRequest::from_wire(request.into_inner()).map_err(malformed)?;
         // Entries that were committed before they arrived are late. Those that this node already had are not.
         let entries = &request.entries;
@@ -199,12 +217,12 @@ impl v1::peer_server::Peer for PeerService {
         &self,
         request: Request<v1::ControlRequest>,
     ) -> Result<Response<v1::ControlResponse>, Status> {
-        let from = member(&request)?;
+        let from = server(&request)?;
         self.answer(self.handler.control(from, request.into_inner()).await?)
     }
 
     async fn log(&self, request: Request<v1::LogRequest>) -> Result<Response<v1::ModuleLogLines>, Status> {
-        let from = member(&request)?;
+        let from = server(&request)?;
         let lines = self.handler.log(from, request.into_inner()).await;
         self.answer(lines.map_err(|problem| Status::data_loss(problem.fact))?)
     }
@@ -213,12 +231,12 @@ impl v1::peer_server::Peer for PeerService {
         &self,
         request: Request<v1::DrillRequest>,
     ) -> Result<Response<v1::PeerDrillResponse>, Status> {
-        let from = member(&request)?;
+        let from = server(&request)?;
         self.answer(self.handler.drill(from, request.into_inner()).await?)
     }
 
     async fn pause(&self, request: Request<v1::PauseRequest>) -> Result<Response<v1::PauseResponse>, Status> {
-        let from = member(&request)?;
+        let from = server(&request)?;
         self.answer(self.handler.pause(from, request.into_inner()).await?)
     }
 
@@ -228,7 +246,7 @@ impl v1::peer_server::Peer for PeerService {
     }
 
     async fn piece(&self, request: Request<v1::PieceRequest>) -> Result<Response<v1::PieceResponse>, Status> {
-        let from = member(&request)?;
+        let from = server(&request)?;
         self.answer(self.handler.piece(from, request.into_inner()).await?)
     }
 
@@ -246,6 +264,18 @@ impl v1::peer_server::Peer for PeerService {
     ) -> Result<Response<v1::ExamineResponse>, Status> {
         let from = member(&request)?;
         self.answer(self.handler.examine(from).await?)
+    }
+}
+
+#[tonic::async_trait]
+impl v1::admission_server::Admission for PeerService {
+    async fn admit(&self, request: Request<v1::AdmitRequest>) -> Result<Response<v1::AdmitResponse>, Status> {
+        let session = Origin::of(&request)?.session.ok_or_else(|| Status::internal("served without TLS"))?;
+        self.handler.admit(session, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn get_roster(&self, _: Request<v1::RosterRequest>) -> Result<Response<v1::Roster>, Status> {
+        Ok(Response::new(self.gate.credentials().roster().to_wire()))
     }
 }
 

@@ -38,8 +38,8 @@ pub(crate) async fn start_raft(options: Options) -> Result<Inner, StartError> {
     let generation = highest_generation(&disk, options.generation).await?;
     let generation = decided.as_ref().map_or(generation, |d| d.generation.max(generation));
     let (own, runs) = Runs::begin(options.me, &disk).await?;
-    let (cluster, proof) = (options.cluster, options.proof.clone());
-    let gate = Gate::new(options.me, cluster, options.level, proof, generation, runs.clone());
+    let (cluster, credentials) = (options.cluster, options.credentials.clone());
+    let gate = Gate::new(options.me, cluster, options.level, credentials, generation, runs.clone());
     let published = Published::new();
     tokio::spawn(runs.persist_changes(disk.clone(), published.state.subscribe()));
     let machine = Machine::recover(disk.clone(), options.watch.clone(), gate.clone(), published.clone())?;

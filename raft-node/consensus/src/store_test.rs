@@ -2,8 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
+use farm_auth::{Credentials, PrivateKey};
 use farm_core::command::{Body, Command};
 use farm_core::id::{ClusterId, EntryId, FeatureLevel, Generation, NodeId};
+use farm_core::keyring::Roster;
 use farm_core::model::Profile;
 use farm_core::run::{Extent, Run};
 use farm_core::state::Snapshot;
@@ -63,7 +65,7 @@ fn gate() -> Gate {
         NodeId(1),
         ClusterId([7; 16]),
         FeatureLevel(1),
-        "proof".into(),
+        Credentials::new(PrivateKey::from_seed(&[1; 32]), None, Roster::default()),
         Generation::default(),
         Runs::default(),
     )

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use crate::id::{ClusterId, EntryId, Epoch, FeatureLevel, Generation, NodeId};
+use crate::keyring::{KeyChange, Keyring, Newcomer};
 use crate::lease::Timing;
 use crate::model::{
-    BucketSet, HashKey, Maintenance, Mode, ModuleKind, ModuleName, Node, Outline, Profile, Readiness,
+    BucketSet, HashKey, Maintenance, Mode, ModuleKind, ModuleName, Node, Outline, Profile, Readiness, Role,
     Service, Weight,
 };
 use crate::tiebreak::{SelfTest, TieBreak};
@@ -78,9 +79,15 @@ pub enum Body {
         node: Node,
         /// Part of the first generation.
         nonce: u64,
+        /// The founder's key and the first data key; empty below feature level 3.
+        keyring: Box<Keyring>,
     },
     /// A node becomes a member (*epoch*: the filters learn its MACs).
     NodeJoin(Node),
+    /// Like [`Body::NodeJoin`], in a cluster that uses keys (*epoch*).
+    NodeAdmit(Box<Newcomer>),
+    /// Changes the keys.
+    Keys(KeyChange),
     /// A node's addresses or links changed (*epoch*).
     NodeUpdate(Node),
     /// A node goes away for a while (planned restart): it gets no buckets until it is back.
@@ -277,6 +284,13 @@ impl Body {
         match self {
             Self::Found { .. } => (1, &[Epoch, Leases]),
             Self::NodeJoin(_) => (1, &[Epoch, CanWait]),
+            Self::NodeAdmit(_) => (3, &[Epoch, CanWait]),
+            Self::Keys(KeyChange::List(_) | KeyChange::Seal(..) | KeyChange::EndSecret) => {
+                (3, &[Asked, Repeatable, CanWait])
+            }
+            Self::Keys(KeyChange::Use(_)) => (3, &[Asked, CanWait]),
+            Self::Keys(KeyChange::Rotate(_)) => (3, &[]),
+            Self::Keys(KeyChange::ShutOut(_)) => (3, &[Repeatable]),
             Self::NodeUpdate(_) | Self::NodeRemove(_) => (1, &[Epoch]),
             Self::NodeAway(_) | Self::NodeBack(_) | Self::NodeLeave(_) | Self::NodeOverrule(_) => (1, &[]),
             Self::TakeOver { .. } => (1, &[Epoch, Electors]),
@@ -333,6 +347,21 @@ impl Command {
     #[must_use]
     pub fn has(&self, property: Trait) -> bool {
         self.body.traits().1.contains(&property)
+    }
+
+    /// Whether the witness `id` may propose it: it reports about itself, and changes nothing else.
+    #[must_use]
+    pub fn is_allowed_for_witness(&self, id: NodeId) -> bool {
+        match &self.body {
+            Body::NodeUpdate(node) => (node.id, node.role) == (id, Role::Witness),
+            Body::NodeAway(node)
+            | Body::NodeBack(node)
+            | Body::NodeLeave(node)
+            | Body::RestartBegin { node, .. }
+            | Body::RestartEnd { node, .. } => *node == id,
+            // A new command is for servers until it is listed here.
+            _ => false,
+        }
     }
 
     /// The nodes that this command fences, each with the epoch below which an elector must not grant it a lease. A fence

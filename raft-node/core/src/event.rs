@@ -22,6 +22,9 @@ pub enum Kind {
     ClusterFounded { name: String },
     ClusterRenamed { name: String },
     NodeJoined { node: NodeId, name: String },
+    NodeShutOut { name: String },
+    SecretEnded,
+    DataKeyReplaced,
     NodeUpdated { name: String },
     NodeAway { name: String },
     NodeBack { name: String },
@@ -67,6 +70,9 @@ impl Kind {
             Self::ClusterFounded { .. } => "cluster_founded",
             Self::ClusterRenamed { .. } => "cluster_renamed",
             Self::NodeJoined { .. } => "node_joined",
+            Self::NodeShutOut { .. } => "node_shut_out",
+            Self::SecretEnded => "secret_ended",
+            Self::DataKeyReplaced => "data_key_replaced",
             Self::NodeUpdated { .. } => "node_updated",
             Self::NodeAway { .. } => "node_away",
             Self::NodeBack { .. } => "node_back",
@@ -111,6 +117,8 @@ impl Kind {
         match self {
             Self::ClusterFounded { .. }
             | Self::ClusterRenamed { .. }
+            | Self::SecretEnded
+            | Self::DataKeyReplaced
             | Self::ProfileSet { .. }
             | Self::TieBreakSet { .. }
             | Self::TieBreakTested { .. }
@@ -118,6 +126,7 @@ impl Kind {
             | Self::LevelFinalized { .. } => "cluster".into(),
             Self::NodeJoined { name, .. }
             | Self::NodeUpdated { name }
+            | Self::NodeShutOut { name }
             | Self::NodeAway { name }
             | Self::NodeBack { name }
             | Self::NodeLeaving { name }
@@ -168,6 +177,9 @@ impl Kind {
             Self::ClusterRenamed { name } => format!("the cluster is now called {name}"),
             Self::ClusterFounded { name } => format!("cluster {name} was created"),
             Self::NodeJoined { node, name } => format!("{name} joined as node {node}"),
+            Self::NodeShutOut { name } => format!("the key of {name} is no longer accepted"),
+            Self::SecretEnded => "the shared secret is no longer accepted".into(),
+            Self::DataKeyReplaced => "the data key was replaced, because a former server knew it".into(),
             Self::NodeUpdated { name } => format!("{name} has new addresses or links"),
             Self::NodeAway { name } => format!("{name} is being stopped, and remains a member"),
             Self::NodeBack { name } => format!("{name} is back"),

@@ -29,6 +29,7 @@ pub mod electors;
 pub mod event;
 pub mod id;
 pub mod incident;
+pub mod keyring;
 pub mod lease;
 pub mod life;
 pub mod limits;

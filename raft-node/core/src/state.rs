@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::electors::Electors;
 use crate::id::{ClusterId, EntryId, Epoch, FeatureLevel, Generation, NodeId};
+use crate::keyring::Keyring;
 use crate::lease::AppliedFences;
 use crate::model::{
     BUCKETS, HashKey, Maintenance, Membership, Module, ModuleName, Node, Pending, Profile, Readiness, Role,
@@ -34,6 +35,8 @@ pub struct ClusterState {
     pub electors: Electors,
     /// Members.
     pub nodes: BTreeMap<NodeId, Node>,
+    /// The members' keys.
+    pub keyring: Keyring,
     /// Servers in maintenance.
     pub maintenance: BTreeMap<NodeId, Maintenance>,
     /// Planned restarts of daemons, with what longer leases they allow.
@@ -93,6 +96,7 @@ impl ClusterState {
             hash_key: HashKey::default(),
             electors: Electors::default(),
             nodes: BTreeMap::new(),
+            keyring: Keyring::default(),
             maintenance: BTreeMap::new(),
             restarts: Restarts::new(),
             modules: BTreeMap::new(),

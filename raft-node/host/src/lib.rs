@@ -34,6 +34,7 @@ pub mod neighbour;
 pub mod pause;
 pub mod probe;
 pub mod processes;
+pub mod quota;
 pub mod reach;
 pub mod router;
 pub mod script;

@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use farm_core::id::NodeId;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
@@ -14,12 +15,17 @@ const TRIES: usize = 4;
 /// The lease thread answers within a few ms, on a busy machine too.
 const WAIT: Duration = Duration::from_millis(250);
 
-/// Probes `to` from the local address `own`. The inner error says why there was no answer.
+/// Probes `node` at `to` from the local address `own`. The inner error says why there was no answer.
 ///
 /// # Errors
 /// If a local error prevents the probe.
-pub async fn answers(own: IpAddr, to: SocketAddr, sealer: &Sealer) -> Result<Result<(), String>, String> {
-    match exchange(own, to, sealer).await {
+pub async fn answers(
+    own: IpAddr,
+    to: SocketAddr,
+    node: NodeId,
+    sealer: &Sealer,
+) -> Result<Result<(), String>, String> {
+    match exchange(own, to, node, sealer).await {
         Ok(true) => Ok(Ok(())),
         Ok(false) => Ok(Err(format!("no answer to {TRIES} datagrams"))),
         Err(error) if is_network_error(&error) => Ok(Err(error.to_string())),
@@ -33,11 +39,12 @@ fn is_network_error(error: &io::Error) -> bool {
     [ConnectionRefused, HostUnreachable, NetworkUnreachable].contains(&error.kind())
 }
 
-async fn exchange(own: IpAddr, to: SocketAddr, sealer: &Sealer) -> io::Result<bool> {
+async fn exchange(own: IpAddr, to: SocketAddr, node: NodeId, sealer: &Sealer) -> io::Result<bool> {
     let socket = UdpSocket::bind((own, 0)).await?;
     socket.connect(to).await?;
     let nonce: Nonce = farm_host::random()?;
-    let call = sealer.seal(&LeaseMessage::Call(nonce));
+    let call = sealer.seal(&LeaseMessage::Call(nonce), sealer.key_for(node));
+    let call = call.ok_or_else(|| io::Error::other("the node has been shut out"))?;
     for _ in 0..TRIES {
         socket.send(&call).await?;
         if let Ok(heard) = timeout(WAIT, echo(&socket, sealer, nonce)).await {
@@ -51,7 +58,7 @@ async fn echo(socket: &UdpSocket, sealer: &Sealer, nonce: Nonce) -> io::Result<(
     let mut buffer = [0; DATAGRAM_MAX];
     loop {
         let length = socket.recv(&mut buffer).await?;
-        if sealer.open(&buffer[..length]) == Ok(LeaseMessage::Echo(nonce)) {
+        if sealer.open(&buffer[..length]).is_ok_and(|(message, _)| message == LeaseMessage::Echo(nonce)) {
             return Ok(());
         }
     }

@@ -1,6 +1,9 @@
 //! One lease message per UDP datagram: protobuf, sealed with a keyed MAC (BLAKE3 in keyed mode).
 
-use farm_core::id::{ClusterId, FeatureLevel};
+use std::sync::Arc;
+
+use farm_auth::LeaseKeys;
+use farm_core::id::{ClusterId, FeatureLevel, NodeId};
 use farm_core::lease::{Grant, Renewal};
 use farm_core::reach::Reach;
 use farm_core::run::Mark;
@@ -40,13 +43,24 @@ pub enum LeaseMessage {
     Echo(Nonce),
 }
 
+impl LeaseMessage {
+    /// The node that the message claims to be from.
+    fn sender(&self) -> Option<NodeId> {
+        match self {
+            Self::Renewal(renewal, _) => Some(renewal.node),
+            Self::Grant(grant) => Some(grant.elector),
+            Self::Call(_) | Self::Echo(_) => None,
+        }
+    }
+}
+
 /// Why a datagram was not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DatagramError {
     /// Not protobuf, or a field is missing.
     #[error("malformed")]
     Malformed,
-    /// The MAC does not fit: another cluster's secret, or forged.
+    /// It is forged, speaks for another node, or has a key that does not count.
     #[error("not authentic")]
     NotAuthentic,
     /// The sender belongs to another cluster.
@@ -57,23 +71,43 @@ pub enum DatagramError {
     Newer,
 }
 
-/// Seals and opens datagrams of one cluster.
+/// Which key authenticates a datagram.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyOf {
+    /// The key from the shared secret.
+    Cluster,
+    /// The key between this node and that one.
+    Pair(NodeId),
+}
+
+/// Seals and opens the datagrams of one node.
 #[derive(Clone)]
 pub struct Sealer {
     cluster: ClusterId,
-    key: [u8; 32],
+    me: NodeId,
+    keys: Arc<LeaseKeys>,
 }
 
 impl Sealer {
-    /// For `cluster`, with the key derived from its secret.
+    /// For the node `me` of `cluster`.
     #[must_use]
-    pub fn new(cluster: ClusterId, key: [u8; 32]) -> Self {
-        Self { cluster, key }
+    pub fn new(cluster: ClusterId, me: NodeId, keys: LeaseKeys) -> Self {
+        Self { cluster, me, keys: Arc::new(keys) }
     }
 
-    /// The bytes to send.
+    /// The key for a request to `node`. An answer uses the key of its request, so nodes need not switch at the same time.
     #[must_use]
-    pub fn seal(&self, message: &LeaseMessage) -> Vec<u8> {
+    pub fn key_for(&self, node: NodeId) -> KeyOf {
+        if self.keys.sends_shared { KeyOf::Cluster } else { KeyOf::Pair(node) }
+    }
+
+    /// The bytes to send; `None` if this node does not have that key.
+    #[must_use]
+    pub fn seal(&self, message: &LeaseMessage, key: KeyOf) -> Option<Vec<u8>> {
+        let (key, from) = match key {
+            KeyOf::Cluster => (self.keys.shared?, 0),
+            KeyOf::Pair(node) => (self.keys.pairs.get(&node)?.send, self.me.0),
+        };
         let none = RenewalExtras::default();
         let (kind, extras) = match message {
             LeaseMessage::Renewal(r, extras) => (v1::lease_body::Kind::Renewal(r.to_wire()), extras),
@@ -82,8 +116,8 @@ impl Sealer {
             LeaseMessage::Echo(nonce) => (v1::lease_body::Kind::Echo(call(nonce)), &none),
         };
         let body = self.encode_body(Some(kind), extras, LEASE_LEVEL);
-        let mac = self.mac(&body).to_vec();
-        v1::Sealed { body: body.into(), mac: mac.into() }.encode_to_vec()
+        let mac = mac(&key, &body).to_vec();
+        Some(v1::Sealed { body: body.into(), mac: mac.into(), from }.encode_to_vec())
     }
 
     fn encode_body(
@@ -98,17 +132,29 @@ impl Sealer {
         v1::LeaseBody { cluster, feature_level: level.0, mark, reach, kind }.encode_to_vec()
     }
 
-    /// The message in `bytes`.
+    /// The message in `bytes`, and the key that authenticates it.
     ///
     /// # Errors
     /// [`DatagramError`]; nothing of an unauthentic datagram is interpreted.
-    pub fn open(&self, bytes: &[u8]) -> Result<LeaseMessage, DatagramError> {
+    pub fn open(&self, bytes: &[u8]) -> Result<(LeaseMessage, KeyOf), DatagramError> {
         let sealed = v1::Sealed::decode(bytes).map_err(|_| DatagramError::Malformed)?;
         let given: [u8; MAC_LEN] = sealed.mac.as_ref().try_into().map_err(|_| DatagramError::Malformed)?;
-        if !constant_time_eq(&given, &self.mac(&sealed.body)) {
+        let (key_of, key) = match NodeId(sealed.from) {
+            NodeId(0) => (KeyOf::Cluster, self.keys.shared),
+            from => (KeyOf::Pair(from), self.keys.pairs.get(&from).map(|pair| pair.receive)),
+        };
+        if !key.is_some_and(|key| constant_time_eq(&given, &mac(&key, &sealed.body))) {
             return Err(DatagramError::NotAuthentic);
         }
-        let body = v1::LeaseBody::decode(sealed.body).map_err(|_| DatagramError::Malformed)?;
+        let message = self.decode_body(&sealed.body)?;
+        match (key_of, message.sender()) {
+            (KeyOf::Pair(from), Some(claimed)) if claimed != from => Err(DatagramError::NotAuthentic),
+            _ => Ok((message, key_of)),
+        }
+    }
+
+    fn decode_body(&self, bytes: &[u8]) -> Result<LeaseMessage, DatagramError> {
+        let body = v1::LeaseBody::decode(bytes).map_err(|_| DatagramError::Malformed)?;
         if body.cluster.as_ref() != self.cluster.0 {
             return Err(DatagramError::ForeignCluster);
         }
@@ -127,13 +173,11 @@ impl Sealer {
         }
         .map_err(|_| DatagramError::Malformed)
     }
+}
 
-    fn mac(&self, body: &[u8]) -> [u8; MAC_LEN] {
-        let full = blake3::keyed_hash(&self.key, body);
-        let mut mac = [0; MAC_LEN];
-        mac.copy_from_slice(&full.as_bytes()[..MAC_LEN]);
-        mac
-    }
+fn mac(key: &[u8; 32], body: &[u8]) -> [u8; MAC_LEN] {
+    let full = blake3::keyed_hash(key, body);
+    std::array::from_fn(|at| full.as_bytes()[at])
 }
 
 fn call(nonce: &Nonce) -> v1::Call {

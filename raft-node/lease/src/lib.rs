@@ -16,6 +16,7 @@ mod thread;
 use std::io;
 
 use datagram::Sealer;
+use farm_auth::LeaseKeys;
 use farm_core::time::BootTime;
 use farm_dataplane::clock::boot_now;
 use farm_dataplane::realtime;
@@ -39,11 +40,11 @@ pub fn now() -> BootTime {
 /// If the thread or its wake-up socket pair cannot be created.
 pub fn spawn(
     identity: Identity,
-    key: [u8; 32],
+    keys: LeaseKeys,
     sockets: LeaseSockets,
 ) -> io::Result<(LeaseHandle, mpsc::Receiver<Observation>)> {
     let (handle, end, observations) = orders::queues()?;
-    let sealer = Sealer::new(identity.cluster, key);
+    let sealer = Sealer::new(identity.cluster, identity.me, keys);
     std::thread::Builder::new().name("farm-lease".into()).spawn(move || {
         realtime::first();
         // A panic here must not leave a daemon that looks alive and no longer renews.

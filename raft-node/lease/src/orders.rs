@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError};
 use std::sync::{Arc, Mutex, OnceLock, mpsc};
 
+use farm_auth::LeaseKeys;
 use farm_common::image::Image;
 use farm_core::command::Command;
 use farm_core::electors::Electors;
@@ -79,6 +80,8 @@ pub enum Order {
     Generation(Generation),
     /// The applied state changed.
     State(Box<LeaseState>),
+    /// The roster changed.
+    Keys(LeaseKeys),
     /// The filter was attached or adopted: write to it from now on.
     Filter(Box<dyn TableSink>),
     /// Any table that the previous run left in the filter has been adopted, and the state has reached its epoch. This

@@ -161,6 +161,7 @@ impl LeaseThread {
                 Order::Begin(state) => self.begin(*state),
                 Order::State(state) => self.update_state(*state),
                 Order::Generation(generation) => self.raise_generation(generation),
+                Order::Keys(keys) => self.sealer = Sealer::new(self.identity.cluster, self.identity.me, keys),
                 Order::Filter(sink) => self.take_filter(sink),
                 Order::Publish(image) => self.publish(image),
                 Order::Idle(epoch) => self.mark_applied(epoch),
@@ -411,12 +412,14 @@ impl LeaseThread {
         let open = renewal.leased && self.shut.is_none();
         let reach = self.reach.clone().filter(|_| open);
         let aside = RenewalExtras { mark: self.end.store.get().map(|mark| mark()), reach };
-        let bytes = self.sealer.seal(&LeaseMessage::Renewal(renewal, aside.clone()));
+        let message = LeaseMessage::Renewal(renewal, aside.clone());
         for elector in holder.electors().all() {
             match self.routes.get(&elector) {
                 _ if elector == self.identity.me => {}
                 Some(route) => {
-                    self.sockets.send(&bytes, route);
+                    if let Some(bytes) = self.sealer.seal(&message, self.sealer.key_for(elector)) {
+                        self.sockets.send(&bytes, route);
+                    }
                 }
                 None => tracing::debug!(%elector, "no route to an elector"),
             }
@@ -435,18 +438,18 @@ impl LeaseThread {
         let (sockets, readings) =
             (std::mem::replace(&mut self.sockets, LeaseSockets::none()), self.end.readings.clone());
         sockets.receive(BATCH, &mut buffer, |network, bytes| match sealer.open(bytes) {
-            Ok(LeaseMessage::Renewal(renewal, aside)) => {
+            Ok((LeaseMessage::Renewal(renewal, aside), key)) => {
                 readings.paths.heard(renewal.node, network, now());
-                self.grant(&renewal, aside).map(|grant| sealer.seal(&LeaseMessage::Grant(grant)))
+                self.grant(&renewal, aside).and_then(|grant| sealer.seal(&LeaseMessage::Grant(grant), key))
             }
-            Ok(LeaseMessage::Grant(grant)) => {
+            Ok((LeaseMessage::Grant(grant), _)) => {
                 readings.paths.heard(grant.elector, network, now());
                 arrived.push(grant);
                 None
             }
-            Ok(LeaseMessage::Call(nonce)) => Some(sealer.seal(&LeaseMessage::Echo(nonce))),
+            Ok((LeaseMessage::Call(nonce), key)) => sealer.seal(&LeaseMessage::Echo(nonce), key),
             // Probes use their own socket, so no echo is expected here.
-            Ok(LeaseMessage::Echo(_)) => None,
+            Ok((LeaseMessage::Echo(_), _)) => None,
             Err(_) => {
                 readings.refused.fetch_add(1, Ordering::Relaxed);
                 None

@@ -16,7 +16,6 @@ use tonic::Status;
 
 use super::refuse::{self, invalid, status};
 use crate::handles::Handles;
-use crate::store::set_aside;
 
 /// How long an address probe waits for a holder's answer: a few round trips of a busy LAN (RFC 5227 §1.1 waits 1 s per probe).
 const PROBE_WAIT: Duration = Duration::from_millis(500);
@@ -35,6 +34,9 @@ pub(super) async fn propose(handles: &Handles, body: Body) -> Result<v1::Done, S
 }
 
 pub(super) async fn submit(handles: &Handles, command: Command) -> Result<Proposed, Status> {
+    if !command.is_allowed_for_witness(handles.cluster.me()) {
+        handles.cluster.ensure_server().map_err(|p| refuse::refused(&p))?;
+    }
     handles.proposer.propose_and_learn(command).await.map_err(|e| refuse::not_proposed(&e))
 }
 
@@ -102,16 +104,6 @@ pub(super) async fn node_restart(
     // A client retries while another restart is in progress. The dry run keeps those refusals out of the log.
     state.dry_run(&Command::any(body.clone())).map_err(|p| status(tonic::Code::FailedPrecondition, &p))?;
     propose(handles, body).await
-}
-
-pub(super) async fn leave(handles: &Handles, request: v1::LeaveRequest) -> Result<v1::Done, Status> {
-    let node = named_or_own(handles, &request.node)?;
-    if handles.cluster.snapshot().state.nodes.len() == 1 {
-        let fact = "the last node cannot leave; to give up the cluster, stop farmd, set its log aside and start farmd \
-                    again";
-        return Err(invalid("last_node", fact, set_aside(&handles.store_dir)));
-    }
-    propose(handles, Body::NodeLeave(node)).await
 }
 
 pub(super) async fn node_set(handles: &Handles, request: v1::NodeSetRequest) -> Result<v1::Done, Status> {

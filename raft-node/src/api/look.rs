@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use farm_auth::Credentials;
 use farm_core::apply::LEVEL;
-use farm_core::id::Incarnation;
+use farm_core::id::{Incarnation, NodeId};
 use farm_core::model::ModuleName;
 use farm_core::notice::Open;
 use farm_core::time::BootTime;
@@ -12,9 +13,10 @@ use farm_proto::v1;
 use farm_store::{DiskPressure, Gauge};
 use farm_supervisor::Modules;
 use farm_traffic::HostView;
-use farm_wire::condition;
+use farm_wire::{Wire, condition};
 
 use crate::failover::prober::ProbeResults;
+use crate::membership::keys::SavedRoster;
 use crate::operations::notify::Notified;
 use crate::tiebreak::TieBreaker;
 
@@ -36,6 +38,12 @@ pub struct SelfReport {
     pub probes: Arc<ProbeResults>,
     /// Measures the free disk space.
     pub disk: Gauge,
+    /// This node.
+    pub me: NodeId,
+    /// Its keys.
+    pub credentials: Credentials,
+    /// The roster on its disk.
+    pub roster: SavedRoster,
 }
 
 impl SelfReport {
@@ -47,6 +55,8 @@ impl SelfReport {
             sockets: *sockets,
         };
         let probes = self.probes.get();
+        let key = self.credentials.key().public();
+        let key_proof = self.credentials.secret().map(|secret| secret.key_proof(self.me, &key));
         v1::LookResponse {
             lease_left_ms: BootTime(self.lease.deadline()).since(farm_lease::now()).as_millis(),
             filter_ok: self.host.sound(),
@@ -63,6 +73,9 @@ impl SelfReport {
             unreached: probes.unreached,
             service_down: probes.down,
             disk: pressure(&self.disk).into(),
+            key: key_proof.map(|_| key.to_wire()),
+            key_proof: key_proof.map(|proof| proof.as_bytes().to_vec()).unwrap_or_default().into(),
+            roster_saved: self.roster.index(),
         }
     }
 }

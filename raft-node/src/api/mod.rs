@@ -11,6 +11,7 @@ mod doctor;
 mod events;
 mod explain;
 mod files;
+mod keys;
 mod levels;
 pub mod look;
 mod modules;
@@ -100,8 +101,10 @@ calls! {
         api.daemon.clone().found(request).await.map_err(|p| refused(&p));
     Full join(request: JoinClusterRequest) -> v1::JoinClusterResponse =
         api.daemon.clone().join(request).await.map_err(|p| refused(&p));
+    Full invite(request: InviteRequest) -> v1::InviteResponse =
+        keys::invite(&*api.handles()?, &request);
     Full leave(request: LeaveRequest) -> v1::Done =
-        changes::leave(&*api.handles()?, request).await;
+        keys::leave(&*api.handles()?, request).await;
     ReadOnly status(_: StatusRequest) -> v1::StatusResponse =
         Ok(status::now(&*api.daemon).await);
     Full node_set(request: NodeSetRequest) -> v1::Done =
@@ -120,6 +123,8 @@ calls! {
         changes::module_weight(&*api.handles()?, request).await;
     Full cluster_finalize(_: ClusterFinalizeRequest) -> v1::Done =
         levels::finalize(&*api.handles()?).await;
+    Full cluster_secure(_: ClusterSecureRequest) -> v1::Done =
+        keys::secure(&*api.handles()?).await;
     Full cluster_rename(request: ClusterRenameRequest) -> v1::Done =
         levels::rename(&*api.handles()?, request).await;
     Full module_set(request: ModuleSetRequest) -> v1::Done =
@@ -161,7 +166,7 @@ calls! {
     Full collect(request: CollectRequest) -> Streamed<v1::CollectedPart> =
         collect::collect(api.handles()?, request);
     Full backup(_: BackupRequest) -> Streamed<v1::BackupPart> =
-        Ok(backup::parts(&*api.handles()?));
+        backup::parts(&*api.handles()?);
     Full notify_test(_: NotifyTestRequest) -> v1::NotifyTestResponse =
         Ok(api.handles()?.notifier.test().await);
     Full drill(request: DrillRequest) -> v1::DrillResponse =

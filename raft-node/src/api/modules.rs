@@ -63,7 +63,7 @@ pub(super) async fn rollback(
         number => revisions.iter().find(|r| r.number == number),
     };
     let wanted = wanted.ok_or_else(|| unknown_revision(&name, revisions))?;
-    let files = unpacked(&name, wanted)?;
+    let files = unpacked(handles, &name, wanted)?;
     apply_files(handles, name, files, request.dry_run).await
 }
 
@@ -83,12 +83,16 @@ async fn apply_files(
         Ok(outline) => outline,
         Err(found) => return Ok(findings(found)),
     };
-    let before = current_definition(&snapshot.state, &name)?;
+    let before = current_definition(handles, &snapshot.state, &name)?;
     let changes: Vec<v1::ModuleChange> = diff(before.as_ref(), &definition).into_iter().map(change).collect();
-    let content = definition.files.pack().into();
-    let body = Body::ModuleApply { module: name.clone(), outline, content };
+    // Evaluated again after the probes below, because the cluster may get its first data key in the meantime.
+    let command = || {
+        let packed = definition.files.pack();
+        let content = handles.cluster.vault().seal_files(&packed).unwrap_or(packed).into();
+        Command::any(Body::ModuleApply { module: name.clone(), outline: outline.clone(), content })
+    };
     let refused = |p| status(Code::FailedPrecondition, &p);
-    snapshot.state.dry_run(&Command::any(body.clone())).map_err(refused)?;
+    snapshot.state.dry_run(&command()).map_err(refused)?;
     let known: BTreeSet<VirtualIp> =
         snapshot.state.modules.get(&name).map(|m| m.vips.keys().copied().collect()).unwrap_or_default();
     let vips: BTreeSet<VirtualIp> = definition.services.iter().map(|(service, _)| service.vip).collect();
@@ -99,7 +103,7 @@ async fn apply_files(
     if dry_run || answer.changes.is_empty() {
         return Ok(answer);
     }
-    let done = done(submit(handles, Command::any(body)).await?)?;
+    let done = done(submit(handles, command()).await?)?;
     Ok(v1::ModuleApplyResponse { revision: done.index, epoch: done.epoch, index: done.index, ..answer })
 }
 
@@ -142,10 +146,14 @@ fn change(change: farm_module::Change) -> v1::ModuleChange {
 }
 
 /// Returns `None` if the module is new, or was created by single commands.
-fn current_definition(state: &ClusterState, name: &ModuleName) -> Result<Option<Definition>, Status> {
+fn current_definition(
+    handles: &Handles,
+    state: &ClusterState,
+    name: &ModuleName,
+) -> Result<Option<Definition>, Status> {
     let definition = state.modules.get(name).and_then(|m| m.definition.as_ref());
     let Some(revision) = definition.and_then(|d| d.revisions.last()) else { return Ok(None) };
-    let files = unpacked(name, revision)?;
+    let files = unpacked(handles, name, revision)?;
     // A definition that an older version accepted and this one rejects is shown as new.
     Ok(Definition::parse(&name.0, files).ok())
 }
@@ -171,8 +179,9 @@ fn unknown_revision(name: &ModuleName, revisions: &[Revision]) -> Status {
     invalid("unknown_revision", fact, format!("farmctl module show {name}"))
 }
 
-fn unpacked(name: &ModuleName, revision: &Revision) -> Result<Files, Status> {
-    Files::unpack(&revision.content).map_err(|error| {
+fn unpacked(handles: &Handles, name: &ModuleName, revision: &Revision) -> Result<Files, Status> {
+    handles.cluster.ensure_server().map_err(|p| refuse::refused(&p))?;
+    handles.cluster.vault().files(revision).map_err(|error| {
         let fact = format!("revision {} of {name} cannot be read: {error}", revision.number);
         status(Code::DataLoss, &Problem::new("bad_revision", fact, format!("farmctl module apply {name}")))
     })
@@ -190,7 +199,7 @@ pub(super) fn export(
         number => revisions.iter().find(|r| r.number == number),
     };
     let wanted = wanted.ok_or_else(|| unknown_revision(&name, revisions))?;
-    let files = files::to_wire(&unpacked(&name, wanted)?);
+    let files = files::to_wire(&unpacked(handles, &name, wanted)?);
     Ok(v1::ModuleFiles { module: name.0, revision: wanted.number, files })
 }
 

@@ -1,17 +1,16 @@
 //! Handles the calls from other nodes, except those of Raft itself.
 
-use std::sync::PoisonError;
+use std::sync::Arc;
 use std::time::Duration;
 
-use farm_consensus::{Caller, Handle, PeerHandler, ProposeError, Proposed, Proposer};
+use farm_auth::tls::Session;
+use farm_consensus::{Caller, Handle, PeerHandler, ProposeError, Proposed, Proposer, servers_only};
 use farm_core::Problem;
-use farm_core::command::{Body, Command};
-use farm_core::controller::{DrainState, Patience};
+use farm_core::command::Command;
+use farm_core::controller::DrainState;
 use farm_core::id::{Epoch, FeatureLevel, Leadership, NodeId};
 use farm_core::lease::{Ask, Expiry};
-use farm_core::model::{BucketSet, ModuleName, Node};
-use farm_core::time::BootTime;
-use farm_lease::LastRenewals;
+use farm_core::model::{BucketSet, ModuleName};
 use farm_proto::v1;
 use farm_wire::{Wire, WireError, problem_to_wire};
 use tokio::sync::{mpsc, watch};
@@ -20,7 +19,7 @@ use tonic::{Code, Status};
 use super::look::SelfReport;
 use super::refuse::status;
 use crate::failover::effects::Feedback;
-use crate::membership::newcomer;
+use crate::membership::admission::Admission;
 use crate::operations::collect::Collector;
 use crate::operations::drill;
 use crate::tiebreak::RouterTest;
@@ -42,83 +41,40 @@ pub struct PeerApi {
     pub collector: Collector,
     /// Decides on drills.
     pub drills: mpsc::Sender<drill::Call>,
-    /// Finds members that must have lost their store.
-    pub lost: LostStores,
+    /// Admits nodes.
+    pub admission: Arc<Admission>,
     /// Changes when an entry is appended, which wakes pending expiry queries.
     pub appended: watch::Receiver<u64>,
 }
 
-/// Distinguishes a member that rejoins after losing its store from one that is still running under the same name.
-pub struct LostStores {
-    /// This node.
-    pub me: NodeId,
-    /// Provides the voters and the agreed state.
-    pub raft: Handle,
-    /// The last lease renewal of each node.
-    pub heard: LastRenewals,
-    /// When this node began to listen for renewals.
-    pub since: BootTime,
-}
-
-impl LostStores {
-    /// The member called `name`, if it neither votes nor grants leases and has been silent for as long as it takes to remove
-    /// a voter. A node that grants no leases receives no renewals, and cannot tell.
-    fn find(&self, name: &str) -> Option<NodeId> {
-        let snapshot = self.raft.state().borrow().clone();
-        let (state, electors) = (&snapshot.state, snapshot.state.electors.all());
-        let id = state.nodes.values().find(|n| n.name == name && n.membership.stays())?.id;
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner).get(&id).map(|o| o.heard.at);
-        let silent = farm_lease::now().since(heard.unwrap_or(self.since));
-        let votes = self.raft.role().borrow().voters.contains(&id);
-        let known_absent = electors.contains(&self.me) && silent >= Patience::default().evict;
-        (known_absent && !votes && !electors.contains(&id)).then_some(id)
-    }
-}
-
 #[tonic::async_trait]
 impl PeerHandler for PeerApi {
-    async fn propose(&self, _: Caller, request: v1::ProposeRequest) -> Result<v1::ProposeResponse, Status> {
+    async fn propose(
+        &self,
+        from: Caller,
+        request: v1::ProposeRequest,
+    ) -> Result<v1::ProposeResponse, Status> {
         let command = request.command.ok_or_else(|| Status::invalid_argument("no command"))?;
         if let Some(early) = self.proposer.too_early(FeatureLevel(command.feature_level)) {
             return Ok(Proposed::refused(early).into_wire());
         }
         let command = Command::from_wire(command).map_err(invalid_argument)?;
+        if from.witness && !from.node.is_some_and(|id| command.is_allowed_for_witness(id)) {
+            return Ok(Proposed::refused(servers_only()).into_wire());
+        }
         self.proposer.propose_here(command).await.map(Proposed::into_wire).map_err(|e| not_proposed(&e))
     }
 
+    async fn admit(&self, from: Session, request: v1::AdmitRequest) -> Result<v1::AdmitResponse, Status> {
+        Ok(self.admission.admit(&from, request).await)
+    }
+
     async fn join(&self, _: Caller, request: v1::JoinRequest) -> Result<v1::JoinResponse, Status> {
-        let node = Node::from_wire(request.node.ok_or_else(|| Status::invalid_argument("no node"))?)
-            .map_err(invalid_argument)?;
-        let known = self.raft.state().borrow().clone();
-        let refuse = |refused: Problem| {
-            Ok(v1::JoinResponse { refused: Some(problem_to_wire(refused)), ..v1::JoinResponse::default() })
-        };
-        if let Some(refused) = newcomer::refuse(&known.state, &node, FeatureLevel(request.feature_level)) {
-            return refuse(refused);
+        // A member's key is no ticket for another node.
+        if self.raft.gate().credentials().secret().is_none() {
+            return Err(Status::permission_denied("the shared secret is no longer accepted"));
         }
-        // A former id that the cluster does not know, for example after a recovery, is treated as a new node.
-        let was_member = known.state.fences.contains_key(&NodeId(request.former));
-        if was_member && known.state.node_named(&node.name).is_none() {
-            let fact = format!("{} was removed from the cluster while it was away", node.name);
-            return refuse(Problem::new("let_go", fact, "farmctl node join PEER"));
-        }
-        if let Some(lost) = self.lost.find(&node.name) {
-            // This is refused if the node is an elector. The join then fails too, because the name is still taken.
-            let overrule = Command::any(Body::NodeOverrule(lost));
-            self.proposer.propose(overrule).await.map_err(|e| not_proposed(&e))?;
-        }
-        let command = Command::any(Body::NodeJoin(node));
-        let proposed = self.proposer.propose(command).await.map_err(|e| not_proposed(&e))?;
-        let snapshot = self.raft.state().borrow().clone();
-        Ok(v1::JoinResponse {
-            node: proposed.node.map_or(0, |n| n.0),
-            // Read from the gate, because a member that has just started may not have applied its log yet.
-            cluster: self.raft.gate().cluster().unwrap_or_default().0.to_vec().into(),
-            cluster_name: snapshot.state.name.clone(),
-            refused: proposed.refused.map(problem_to_wire),
-            profile: snapshot.state.profile.to_wire(),
-            generation: Some(self.raft.gate().generation().to_wire()),
-        })
+        Ok(self.admission.join(request).await)
     }
 
     async fn expiry(&self, _: Caller, request: v1::ExpiryRequest) -> Result<v1::ExpiryResponse, Status> {

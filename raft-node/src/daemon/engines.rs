@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 
+use farm_auth::random;
 use farm_common::layout;
 use farm_consensus::Handle;
 use farm_core::Problem;
@@ -20,7 +21,6 @@ use tokio::sync::mpsc;
 use super::start::{MemberId, Setup};
 use crate::config::Config;
 use crate::failover::fencing::Fencing;
-use crate::secret::random;
 
 pub(super) fn new_host(setup: &Setup) -> Result<FilterHost, Problem> {
     let MemberId { cluster, node } = setup.member_id;
@@ -49,7 +49,7 @@ pub(super) fn start_lease(
     let sockets = LeaseSockets::bind(&setup.config.addresses, setup.config.ports.lease)?;
     let identity =
         farm_lease::Identity { cluster: setup.member_id.cluster, me: setup.member_id.node, incarnation };
-    farm_lease::spawn(identity, setup.secret.lease_key(), sockets).map_err(|e| {
+    farm_lease::spawn(identity, setup.credentials.lease_keys(), sockets).map_err(|e| {
         Problem::new(
             "no_lease_thread",
             format!("cannot start the lease thread: {e}"),
@@ -64,7 +64,7 @@ pub(super) async fn start_raft(setup: &Setup, watch: Arc<Fencing>) -> Result<Han
         me: setup.member_id.node,
         cluster: setup.member_id.cluster,
         level: LEVEL,
-        proof: setup.secret.peer_proof(),
+        credentials: setup.credentials.clone(),
         generation: setup.generation,
         timing: setup.timing,
         yields: setup.config.role == farm_core::model::Role::Witness,

@@ -11,31 +11,33 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use farm_consensus::Gate;
+use farm_auth::{KeyFiles, Secret, Vault, random};
 use farm_core::Problem;
 use farm_core::apply::LEVEL;
 use farm_core::command::{Body, Command};
 use farm_core::id::{ClusterId, Generation, NodeId};
+use farm_core::keyring::{Roster, SecretUse};
 use farm_core::model::{HashKey, Link, Node, Profile};
 use farm_core::state::ClusterState;
 use farm_dataplane::realtime;
 use farm_host::{Netlink, links};
+use farm_lease::Order;
 use farm_proto::v1;
 use farm_store::{OpenOptions, Store};
 use farm_telemetry::journal::Journal;
 use farm_traffic::LinkConfig;
 use farm_web::Listening;
-use farm_wire::{Wire, problem_from_wire};
+use farm_wire::Wire;
 use tokio::sync::{Mutex, mpsc, watch};
 
 use self::start::{Member, MemberId, Setup};
-use crate::config::Config;
+use crate::config::{Config, DEFAULT_PEER_PORT};
 use crate::handles::{Handles, Lifecycle};
-use crate::membership::measure;
+use crate::membership::join::{Join, JoinCause, bad_answer};
 use crate::membership::program::Program;
 use crate::membership::rejoin::Rejoin;
 use crate::membership::restart::Replace;
-use crate::secret::{Secret, random};
+use crate::membership::{keys, measure};
 use crate::store::{set_aside, store_cure};
 
 /// Raft id of the node that founds a cluster.
@@ -44,8 +46,6 @@ const FOUNDER: NodeId = NodeId(1);
 const DISK_RETRY: Duration = Duration::from_secs(1);
 /// How long a stop waits for a change of membership that is under way.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-/// Port of the peer API if `node join` does not specify one.
-pub const DEFAULT_PEER_PORT: u16 = 7601;
 
 /// The running daemon, with or without a cluster.
 pub struct Daemon {
@@ -120,9 +120,8 @@ impl Daemon {
             return Ok(());
         };
         let here = self.describe().await?;
-        let secret = Secret::load(&self.config.secret_file)?;
         let member_id = MemberId { cluster, node };
-        let member = self.start(store, member_id, secret, Generation::default(), None).await?;
+        let member = self.start(store, member_id, Generation::default(), None).await?;
         member.announce_return(here);
         Ok(())
     }
@@ -134,31 +133,22 @@ impl Daemon {
         name: &str,
         peer: SocketAddr,
         former: NodeId,
+        cause: JoinCause,
     ) -> Result<v1::JoinClusterResponse, Problem> {
         let _guard = self.changing.lock().await;
         self.ensure_not_member()?;
-        let host = farm_consensus::bracketed(peer.ip());
-        let named = |problem: Problem| Problem { cure: problem.cure.replace("PEER", &host), ..problem };
-        let secret = Secret::load(&self.config.secret_file).map_err(named)?;
         // Check that this node can start before the cluster counts it as a member.
         let store = self.open_store()?;
         if farm_consensus::owner(&store).is_some() {
             let fact = format!("{} has the log of a previous membership", self.store_dir().display());
             return Err(Problem::new("old_log", fact, set_aside(&self.store_dir())));
         }
-        let gate = Gate::outsider(LEVEL, secret.peer_proof());
         let node = Node { name: name.to_owned(), ..self.describe().await? };
-        let answer = farm_consensus::ask_to_join(gate, peer, &node, former, &self.config.secret_file).await?;
-        if let Some(refused) = answer.refused {
-            return Err(problem_from_wire(refused));
-        }
-        let malformed = |what: &dyn std::fmt::Display| {
-            Problem::new(
-                "bad_answer",
-                format!("{peer} sent an answer that this version cannot read: {what}"),
-                "farmctl version",
-            )
-        };
+        let request =
+            v1::JoinRequest { node: Some(node.to_wire()), feature_level: LEVEL.0, former: former.0 };
+        let join = Join { peer, request, files: self.key_files(), secret_file: &self.config.secret_file };
+        let answer = join.run(cause).await?;
+        let malformed = |what: &dyn std::fmt::Display| bad_answer(peer, what);
         let cluster: [u8; 16] =
             answer.cluster.as_ref().try_into().map_err(|_| malformed(&"no cluster id"))?;
         let member_id = MemberId { cluster: ClusterId(cluster), node: NodeId(answer.node) };
@@ -166,7 +156,7 @@ impl Daemon {
             answer.generation.map(Generation::from_wire).transpose().map_err(|e| malformed(&e))?;
         let profile = Profile::from_wire(answer.profile).map_err(|e| malformed(&e))?;
         let timing = Some(farm_consensus::Timing::of(profile));
-        self.start(store, member_id, secret, generation.unwrap_or_default(), timing).await?;
+        self.start(store, member_id, generation.unwrap_or_default(), timing).await?;
         Ok(v1::JoinClusterResponse { node: answer.node, cluster: answer.cluster, name: answer.cluster_name })
     }
 
@@ -185,15 +175,25 @@ impl Daemon {
         self: &Arc<Self>,
         store: Store,
         member_id: MemberId,
-        secret: Secret,
         generation: Generation,
         timing: Option<farm_consensus::Timing>,
     ) -> Result<Arc<Member>, Problem> {
         let (config, journal) = (self.config.clone(), self.journal.of(member_id.node));
         let (program, replace) = (self.program.clone(), self.replace.clone());
         let http = self.http.clone();
-        let setup =
-            Setup { config, store, member_id, generation, timing, secret, journal, program, replace, http };
+        let credentials = keys::load(&config, &store, member_id.cluster, member_id.node)?;
+        let setup = Setup {
+            config,
+            store,
+            member_id,
+            generation,
+            timing,
+            credentials,
+            journal,
+            program,
+            replace,
+            http,
+        };
         let member = Member::start(setup).await?;
         self.member.send_replace(Some(member.clone()));
         // The rejoin is over, whether the node joined automatically or by command.
@@ -211,6 +211,8 @@ impl Daemon {
     async fn follow_membership(self: Arc<Self>, member: Arc<Member>) {
         tokio::select! {
             () = member.handles.cluster.removed() => {
+                // A node that was removed while it was cut off may have continued alone.
+                member.handles.lease.give(Order::End);
                 // Wait for the applications, because nothing stops them once the member is gone.
                 member.handles.modules.wait_stopped().await;
                 self.end_membership(member, None).await;
@@ -247,6 +249,9 @@ impl Daemon {
         let (kind, why) = rejoin.map_or(("left", "this node left the cluster"), |r| ("rejoining", &r.why));
         let failed = |error| format!("the log of the previous membership cannot be set aside: {error}");
         let aside = self.retry_until_done(|| farm_store::quarantine(&self.store_dir()).map_err(failed)).await;
+        if rejoin.is_none() {
+            self.retry_until_done(|| self.key_files().forget().map_err(|problem| problem.fact)).await;
+        }
         let text = format!("{why}; its log is kept in {}", aside.display());
         self.journal.note(kind, text);
         true
@@ -280,6 +285,10 @@ impl Daemon {
             "{fact}, as its only node; to give up the cluster, stop farmd, set its log aside and start farmd again"
         );
         Err(Problem::new("already_member", fact, set_aside(&self.store_dir())))
+    }
+
+    fn key_files(&self) -> KeyFiles {
+        KeyFiles::new(&self.config.data_dir)
     }
 
     fn store_dir(&self) -> PathBuf {
@@ -354,15 +363,25 @@ impl Lifecycle for Daemon {
         let cluster = ClusterId(random()?);
         let name = if request.name.is_empty() { "farm".to_string() } else { request.name };
         let (hash_key, nonce) = (HashKey(random()?), u64::from_le_bytes(random()?));
-        let body = Body::Found { cluster, name, hash_key, profile, node: node.clone(), nonce };
+        let (files, secret) = (self.key_files(), SecretUse::JoinOnly);
+        let key = files.next_key()?.public();
+        let keyring = Box::new(Vault::default().first_keyring(FOUNDER, key, secret)?);
+        let body = Body::Found { cluster, name, hash_key, profile, node: node.clone(), nonce, keyring };
         // A new cluster starts at the highest feature level of this version.
         let command = Command { level: LEVEL, ..Command::any(body) };
         ClusterState::default().dry_run(&command)?;
-        let secret = Secret::load_or_create(&self.config.secret_file)?;
+        Secret::load_or_create(&self.config.secret_file)?;
         let store = self.open_store()?;
+        files.use_next_key()?;
+        files.save(&Roster {
+            cluster,
+            secret,
+            members: [(FOUNDER, (key, node.role))].into(),
+            ..Roster::default()
+        })?;
         let member_id = MemberId { cluster, node: FOUNDER };
         let timing = Some(farm_consensus::Timing::of(profile));
-        let member = self.start(store, member_id, secret, Generation::default(), timing).await?;
+        let member = self.start(store, member_id, Generation::default(), timing).await?;
         member.found(&node, command).await?;
         let cluster = cluster.0.to_vec().into();
         Ok(v1::InitResponse { cluster, node: FOUNDER.0, profile: profile.to_wire(), reasons })
@@ -372,7 +391,12 @@ impl Lifecycle for Daemon {
         self: Arc<Self>,
         request: v1::JoinClusterRequest,
     ) -> Result<v1::JoinClusterResponse, Problem> {
-        self.join_as(&self.config.name, parse_peer(&request.peer)?, NodeId(0)).await
+        let cause = if request.token.is_empty() {
+            JoinCause::Command
+        } else {
+            JoinCause::Invited(request.token.parse()?)
+        };
+        self.join_as(&self.config.name, parse_peer(&request.peer)?, NodeId(0), cause).await
     }
 
     fn rejoining(&self) -> Option<v1::Condition> {

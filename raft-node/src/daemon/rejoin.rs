@@ -8,6 +8,7 @@ use farm_core::id::NodeId;
 use futures::future::BoxFuture;
 
 use super::Daemon;
+use crate::membership::join::JoinCause;
 use crate::membership::rejoin::Rejoin;
 
 /// Interval between rounds of join requests. A member may refuse until what this node held before has been released.
@@ -28,14 +29,14 @@ impl Daemon {
 
     /// Asks each peer once. Returns the last error if none adds this node.
     async fn ask_all(self: &Arc<Self>, rejoin: &Rejoin) -> Result<(), String> {
-        let mut last = "it knows no other member: run farmctl node join PEER".to_owned();
+        let mut last = "it knows no other member: run farmctl node invite on one".to_owned();
         for peer in &rejoin.peers {
-            let mut asked = self.join_as(&self.name(), *peer, NodeId(rejoin.former)).await;
+            let mut asked = self.join_as(&self.name(), *peer, NodeId(rejoin.former), JoinCause::Rejoin).await;
             // The node may have been renamed in farmd.toml, so retry with the name that the cluster knows. This does
             // not apply to a clone, which has its own addresses.
             let other = |p: &Problem| matches!(p.code.as_ref(), "address_taken" | "mac_taken" | "let_go");
             if rejoin.name != self.name() && asked.as_ref().is_err_and(other) {
-                asked = self.join_as(&rejoin.name, *peer, NodeId(rejoin.former)).await;
+                asked = self.join_as(&rejoin.name, *peer, NodeId(rejoin.former), JoinCause::Rejoin).await;
             }
             match asked {
                 Ok(_) => return Ok(()),

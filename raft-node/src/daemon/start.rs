@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use farm_auth::{Credentials, KeyFiles, Secret};
 use farm_consensus::{Cluster, Endpoint, Handle, PeerHandler, Peers, Proposer};
 use farm_core::Problem;
 use farm_core::command::Command;
 use farm_core::id::{ClusterId, Generation, NodeId};
 use farm_core::model::{Node, Role};
-use farm_lease::datagram::Sealer;
 use farm_lease::{LastRenewals, Observation, Order};
 use farm_store::Store;
 use farm_telemetry::journal::Journal;
@@ -19,7 +19,7 @@ use tokio::task::AbortHandle;
 use super::engines::{ModuleNetwork, bind_peers, new_host, random_incarnation, start_lease, start_raft};
 use super::tasks::{Tasks, abort_on_panic};
 use crate::api::look::SelfReport;
-use crate::api::peer::{LostStores, PeerApi};
+use crate::api::peer::PeerApi;
 use crate::config::Config;
 use crate::failover::driver::{Driver, INPUTS_MAX};
 use crate::failover::effects::{EffectContext, Effects, Feedback};
@@ -28,6 +28,8 @@ use crate::failover::fencing::Fencing;
 use crate::failover::prober::{ProbeResults, ProberContext};
 use crate::handles::Handles;
 use crate::health::{ConditionSource, Health, Outages, record_log_events};
+use crate::membership::admission::Admission;
+use crate::membership::keys::{self, SavedRoster};
 use crate::membership::program::Program;
 use crate::membership::restart::{Replace, Restarts};
 use crate::membership::{Generations, Presence};
@@ -37,7 +39,6 @@ use crate::operations::collect::Collector;
 use crate::operations::doctor::Doctor;
 use crate::operations::drill::{self, Drills};
 use crate::operations::notify::{Notified, Notifier};
-use crate::secret::Secret;
 use crate::tiebreak::{Routers, TieBreakStatus, TieBreaker};
 
 /// Capacity of the alarm queue. It is small because one alarm has the same effect as many.
@@ -64,8 +65,8 @@ pub struct Setup {
     pub generation: Generation,
     /// Election timing to use until the log provides the profile.
     pub timing: Option<farm_consensus::Timing>,
-    /// The cluster secret.
-    pub secret: Secret,
+    /// The keys of this node.
+    pub credentials: Credentials,
     /// The journal.
     pub journal: Journal,
     /// This daemon's program.
@@ -110,6 +111,7 @@ impl Member {
         let (feedback, inputs) = mpsc::channel(INPUTS_MAX);
         let (drills, drill_calls) = mpsc::channel(drill::CALLS_MAX);
         let probes = Arc::<ProbeResults>::default();
+        let roster = SavedRoster::new(h.credentials.clone());
         let report = SelfReport {
             run,
             lease: h.lease.clone(),
@@ -119,6 +121,9 @@ impl Member {
             told: h.notifier.told.clone(),
             probes: probes.clone(),
             disk: setup.store.gauge(),
+            me: raft.me(),
+            credentials: h.credentials.clone(),
+            roster: roster.clone(),
         };
         let peer_api: Arc<dyn PeerHandler> = Arc::new(PeerApi {
             proposer: h.proposer.clone(),
@@ -128,12 +133,7 @@ impl Member {
             drills,
             collector: collector(&setup, &h, heard.clone()),
             appended,
-            lost: LostStores {
-                me: raft.me(),
-                raft: raft.clone(),
-                heard: heard.clone(),
-                since: farm_lease::now(),
-            },
+            admission: h.admission.clone(),
         });
         h.peers.answer_with(&peer_api);
         raft.serve(listeners, peer_api).await.map_err(|e| {
@@ -143,6 +143,7 @@ impl Member {
         let stop = watch::Sender::new(false);
         let member = Self { handles: h, raft, heard, tasks, stop, announcing_return: OnceLock::new() };
         let (announce, announcements) = mpsc::channel(1);
+        member.start_keys(&setup.config, roster);
         member.start_health();
         member.start_traffic(&setup.config, host, announcements);
         member.start_failover(observations, (feedback, inputs), announce);
@@ -154,6 +155,15 @@ impl Member {
         member.start_supervisor(&setup);
         member.start_operations(&setup, drill_calls);
         Ok(Arc::new(member))
+    }
+
+    fn start_keys(&self, config: &Config, roster: SavedRoster) {
+        let h = &self.handles;
+        self.tasks.spawn_urgent(keys::update_lease_keys(h.credentials.clone(), h.lease.clone()));
+        self.tasks.spawn(roster.run(KeyFiles::new(&config.data_dir), h.journal.clone()));
+        self.tasks.spawn(self.raft.clone().refresh_roster());
+        self.tasks.spawn(keys::rotate_data_key(h.cluster.clone(), h.proposer.clone()));
+        self.tasks.spawn(keys::drop_clear_entries(self.raft.clone()));
     }
 
     fn start_health(&self) {
@@ -384,6 +394,8 @@ fn handles(
         told,
     });
     Handles {
+        admission: Arc::new(admission(setup, raft, &cluster, &proposer)),
+        credentials: setup.credentials.clone(),
         name,
         cluster,
         proposer,
@@ -400,6 +412,17 @@ fn handles(
     }
 }
 
+fn admission(setup: &Setup, raft: &Handle, cluster: &Cluster, proposer: &Proposer) -> Admission {
+    Admission {
+        cluster: cluster.clone(),
+        proposer: proposer.clone(),
+        raft: raft.clone(),
+        secret: Secret::load(&setup.config.secret_file).ok(),
+        since: farm_lease::now(),
+        invitations: Mutex::default(),
+    }
+}
+
 fn condition_sources(setup: &Setup, told: Arc<Notified>) -> Vec<ConditionSource> {
     let (name, http) = (setup.config.name.clone(), setup.http.clone());
     vec![Box::new(move || told.conditions(&name)), Box::new(move || metrics::conditions(&http))]
@@ -407,8 +430,8 @@ fn condition_sources(setup: &Setup, told: Arc<Notified>) -> Vec<ConditionSource>
 
 fn collector(setup: &Setup, h: &Handles, heard: LastRenewals) -> Collector {
     let (me, config) = (h.cluster.me(), setup.config.clone());
-    let sealer = Sealer::new(setup.member_id.cluster, setup.secret.lease_key());
-    let doctor = Doctor::new(me, config.clone(), sealer, h.cluster.states(), h.host.clone(), heard);
+    let doctor =
+        Doctor::new(me, config.clone(), h.credentials.clone(), h.cluster.states(), h.host.clone(), heard);
     Collector {
         config,
         journal: h.journal.clone(),

@@ -1,9 +1,12 @@
 //! How a node enters its cluster, restarts, hands over its clients, and rejoins.
 
+pub mod admission;
 mod generations;
+pub mod join;
+pub mod keys;
 mod macs;
 pub mod measure;
-pub mod newcomer;
+mod newcomer;
 pub mod presence;
 pub mod program;
 pub mod rejoin;

@@ -1,4 +1,4 @@
-//! Backups of the agreed state: on demand, and on every member once a day. The file format is:
+//! Backups of the agreed state: on demand, and on every server once a day. The file format is:
 //!
 //! ```text
 //! "farm backup 1\n"   CRC-32C of the rest, little endian   farm.v1.Backup
@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
+use farm_auth::Vault;
 use farm_consensus::Cluster;
 use farm_core::Problem;
 use farm_core::id::EntryId;
-use farm_core::state::{ClusterState, Snapshot};
+use farm_core::state::ClusterState;
 use farm_host::file;
 use farm_proto::v1;
 use farm_store::Gauge;
@@ -45,6 +46,8 @@ pub struct Backup {
     pub last: EntryId,
     /// The state after that entry.
     pub state: ClusterState,
+    /// The keys that open its module files.
+    pub vault: Vault,
 }
 
 /// Why a file cannot be decoded as a backup.
@@ -62,15 +65,20 @@ pub enum InvalidBackup {
 }
 
 impl Backup {
-    /// Creates a backup of `snapshot`.
-    #[must_use]
-    pub fn of(snapshot: &Snapshot) -> Self {
-        Self {
+    /// Creates a backup of the applied state.
+    ///
+    /// # Errors
+    /// `witness`, because its backup would lack the keys of the module files.
+    pub fn of(cluster: &Cluster) -> Result<Self, Problem> {
+        let snapshot = cluster.snapshot();
+        cluster.ensure_server()?;
+        Ok(Self {
             made_ms: now_ms(),
             version: env!("CARGO_PKG_VERSION").into(),
             last: snapshot.last_applied,
             state: snapshot.state.clone(),
-        }
+            vault: cluster.vault(),
+        })
     }
 
     /// Encodes the backup file.
@@ -81,6 +89,7 @@ impl Backup {
             version: self.version.clone(),
             last: Some(self.last.to_wire()),
             state: Some(self.state.to_wire()),
+            data_keys: self.vault.export().to_vec().into(),
         };
         let body = body.encode_to_vec();
         [MAGIC, &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
@@ -102,6 +111,7 @@ impl Backup {
             version: body.version,
             last: required("Backup.last", body.last)?,
             state: required("Backup.state", body.state)?,
+            vault: Vault::import(&body.data_keys),
         })
     }
 
@@ -191,15 +201,15 @@ impl DailyBackups {
     }
 
     /// Writes a backup if one is due. Returns the time until the next check.
-    fn write_if_due(&self, snapshot: &Snapshot, disk: &Gauge) -> io::Result<Duration> {
-        let rest = self.due_in(&snapshot.state.name, SystemTime::now())?;
+    fn write_if_due(&self, backup: &Backup, disk: &Gauge) -> io::Result<Duration> {
+        let rest = self.due_in(&backup.state.name, SystemTime::now())?;
         if rest.is_zero() {
             if !disk.has_room() {
                 return Err(io::Error::other(
                     "the disk is almost full: the remaining space is reserved for the log",
                 ));
             }
-            let path = self.write(&Backup::of(snapshot))?;
+            let path = self.write(backup)?;
             tracing::info!(path = %path.display(), "backed up the state of the cluster");
         }
         Ok(if rest.is_zero() { CHECK_INTERVAL } else { rest.min(CHECK_INTERVAL) })
@@ -215,8 +225,9 @@ impl DailyBackups {
             return;
         }
         loop {
-            let (backups, snapshot, disk) = (self.clone(), cluster.snapshot(), disk.clone());
-            let result = tokio::task::spawn_blocking(move || backups.write_if_due(&snapshot, &disk)).await;
+            let Ok(backup) = Backup::of(&cluster) else { return };
+            let (backups, disk) = (self.clone(), disk.clone());
+            let result = tokio::task::spawn_blocking(move || backups.write_if_due(&backup, &disk)).await;
             let rest = match result.map_err(io::Error::other).flatten() {
                 Ok(rest) => rest,
                 Err(error) => {
@@ -236,7 +247,13 @@ mod tests {
 
     fn backup(made_ms: u64) -> Backup {
         let state = ClusterState { name: "farm".into(), ..ClusterState::default() };
-        Backup { made_ms, version: "0.1.0".into(), last: EntryId::default(), state }
+        Backup {
+            made_ms,
+            version: "0.1.0".into(),
+            last: EntryId::default(),
+            state,
+            vault: Vault::import(&[7; 64]),
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use farm_auth::Credentials;
 use farm_core::id::NodeId;
 use farm_core::lease::Timing;
 use farm_core::model::{Mode, Node, Role};
@@ -31,7 +32,7 @@ const FLOODED: [&str; 4] = ["accept_owner", "accept_socket", "not_owner", "no_ow
 pub struct Doctor {
     me: NodeId,
     config: Config,
-    sealer: Sealer,
+    credentials: Credentials,
     state: watch::Receiver<Arc<Snapshot>>,
     host: Arc<HostView>,
     heard: LastRenewals,
@@ -45,12 +46,12 @@ impl Doctor {
     pub fn new(
         me: NodeId,
         config: Config,
-        sealer: Sealer,
+        credentials: Credentials,
         state: watch::Receiver<Arc<Snapshot>>,
         host: Arc<HostView>,
         heard: LastRenewals,
     ) -> Self {
-        Self { me, config, sealer, state, host, heard, running: tokio::sync::Mutex::default() }
+        Self { me, config, credentials, state, host, heard, running: tokio::sync::Mutex::default() }
     }
 
     /// Runs all checks. This takes a few seconds and does not affect clients.
@@ -64,7 +65,8 @@ impl Doctor {
         let mut facts = farm_doctor::look(&plan, Vec::new()).await;
         // Probe the peers afterwards, so that a stall caused by the probes is not blamed on the machine.
         let peers = peers(&state, self.me);
-        facts.pairs = join_all(peers.iter().map(|peer| self.pair(peer, &facts))).await;
+        let sealer = Sealer::new(state.cluster, self.me, self.credentials.lease_keys());
+        facts.pairs = join_all(peers.iter().map(|(id, peer)| self.pair(*id, peer, &sealer, &facts))).await;
         facts.clients = self.clients(self.accepted().saturating_sub(accepted), timing.silence());
         let findings = farm_doctor::judge(&facts);
         let after = self.flooded(&state);
@@ -78,7 +80,7 @@ impl Doctor {
         }
     }
 
-    async fn pair(&self, peer: &Peer, facts: &farm_doctor::Facts) -> Pair {
+    async fn pair(&self, id: NodeId, peer: &Peer, sealer: &Sealer, facts: &farm_doctor::Facts) -> Pair {
         let lease = SocketAddr::new(peer.ip, peer.ports.lease);
         let mtu = async {
             let own = facts.mtus.get(&peer.network).cloned();
@@ -87,7 +89,7 @@ impl Doctor {
         };
         let (peer_port, lease_port, mtu) = tokio::join!(
             farm_doctor::port_open(peer.ip, peer.ports.peer),
-            call::answers(peer.own, lease, &self.sealer),
+            call::answers(peer.own, lease, id, sealer),
             mtu
         );
         let Peer { name, network, ip, ports, .. } = peer.clone();
@@ -149,13 +151,13 @@ pub fn plan(config: &Config) -> Plan {
 }
 
 /// Every other node, on every network that this one has too.
-fn peers(state: &ClusterState, me: NodeId) -> Vec<Peer> {
+fn peers(state: &ClusterState, me: NodeId) -> Vec<(NodeId, Peer)> {
     let Some(own) = state.nodes.get(&me) else { return Vec::new() };
     let on = |node: &Node| {
         let ports = Ports { peer: node.peer_port, lease: node.lease_port, api: node.api_port, http: 0 };
         let shared = node.addresses.iter().filter_map(|(network, ip)| {
             let own = *own.addresses.get(network)?;
-            Some(Peer { name: node.name.clone(), network: network.clone(), own, ip: *ip, ports })
+            Some((node.id, Peer { name: node.name.clone(), network: network.clone(), own, ip: *ip, ports }))
         });
         shared.collect::<Vec<_>>()
     };

@@ -19,7 +19,7 @@ use farm_core::id::NodeId;
 use farm_core::model::{ModuleName, Readiness};
 use farm_core::state::ClusterState;
 use farm_core::time::Span;
-use farm_module::{Definition, Files};
+use farm_module::Definition;
 use farm_proto::v1;
 use farm_telemetry::journal::Journal;
 use tokio::sync::{mpsc, oneshot};
@@ -136,8 +136,7 @@ impl Drills {
     /// Automatic restarts that the application has left; `None` if the target is a node, or if the number is unknown.
     async fn loops_left(&self, target: &Target, state: &ClusterState) -> Option<u32> {
         let Target::Application(module, node) = target else { return None };
-        let revision = state.modules.get(module)?.definition.as_ref()?.revisions.last()?;
-        let files = Files::unpack(&revision.content).ok()?;
+        let files = self.cluster.vault().newest_files(state.modules.get(module)?)?;
         let most = Definition::parse(&module.0, files).ok()?.maxloop;
         let look = self.peers.look(*node).await?;
         let life = look.lives.iter().find(|life| life.module == module.0)?;

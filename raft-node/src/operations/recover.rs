@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
 
+use farm_auth::{KeyFiles, random};
 use farm_consensus::{StoredState, TakeOver};
 use farm_core::Problem;
 use farm_core::id::NodeId;
 use farm_telemetry::journal::Journal;
 
 use crate::config::Config;
-use crate::secret::random;
 use crate::store::{open, set_aside};
 
 /// The word that confirms the prompt.
@@ -42,6 +42,8 @@ pub fn recover(config: &Path, assume_yes: bool) -> Result<(), Problem> {
     refuse_if_peer_responds(config, &stored, &decision)?;
     println!("{}", summary(config, &stored, &decision));
     confirm(assume_yes, "farmctl recover --yes")?;
+    // The saved roster may be ahead of this log, which is the only history from now on.
+    KeyFiles::new(&config.data_dir).save(&stored.state.roster(stored.last.index))?;
     stored.decide(&store, &decision).map_err(|e| unreadable(config, &e))?;
     record_recovery(config, &stored, &decision);
     println!(

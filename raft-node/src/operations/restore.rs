@@ -3,10 +3,12 @@
 
 use std::path::Path;
 
+use farm_auth::{KeyFiles, PrivateKey, Secret, random};
 use farm_consensus::Endpoint;
 use farm_core::Problem;
 use farm_core::apply::NewCluster;
 use farm_core::id::{ClusterId, NodeId};
+use farm_core::keyring::{Keyring, SecretUse};
 use farm_core::state::ClusterState;
 use farm_store::Store;
 use farm_telemetry::journal::Journal;
@@ -14,7 +16,6 @@ use farm_telemetry::journal::Journal;
 use crate::config::Config;
 use crate::operations::backup::Backup;
 use crate::operations::recover::confirm;
-use crate::secret::{Secret, random};
 use crate::store::{open, options, set_aside};
 
 /// Restores the backup in `file`. Shows the result first, and asks for confirmation unless `assume_yes` is set.
@@ -29,15 +30,29 @@ pub fn restore(config: &Path, file: &Path, assume_yes: bool) -> Result<(), Probl
     let me = NodeId(backup.last.index + 1);
     let founder = farm_core::model::Node { id: me, ..config.described(Vec::new()) };
     let (cluster, nonce) = (ClusterId(random()?), u64::from_le_bytes(random()?));
-    let state = backup.state.restored_as(NewCluster { cluster, nonce, founder })?;
+    let seed = random()?;
+    let keyring = match backup.state.keyring.secret {
+        SecretUse::Required => Keyring::default(),
+        secret @ (SecretUse::Accepted | SecretUse::JoinOnly | SecretUse::Ended) => {
+            backup.vault.first_keyring(me, PrivateKey::from_seed(&seed).public(), secret)?
+        }
+    };
+    let state = backup.state.restored_as(NewCluster { cluster, nonce, founder, keyring })?;
     println!("{}", summary(config, &backup, &state));
     confirm(assume_yes, "farmctl restore FILE --yes")?;
-    Secret::load_or_create(&config.secret_file)?;
-    create_store(config, me, &state)?;
+    if state.keyring.secret != SecretUse::Ended {
+        Secret::load_or_create(&config.secret_file)?;
+    }
+    create_store(config, me, &state, &seed)?;
     let text = format!("cluster {} was restored from {}, made {}", state.name, file.display(), backup.made());
     Journal::open(&config.data_dir, &config.name).of(me).note_about("restored", "cluster", text, "");
     println!("Restored. Start the daemon.\n  next: systemctl restart farmd");
-    if state.awaited().next().is_some() {
+    if state.awaited().next().is_none() {
+        return Ok(());
+    }
+    if state.ensure_secured().is_ok() {
+        println!("Then invite each of the others: farmctl node invite");
+    } else {
         let peer = Endpoint::of(&state.nodes[&me]);
         let peer = peer.0.first().map(ToString::to_string).unwrap_or_default();
         println!(
@@ -78,8 +93,8 @@ fn summary(config: &Config, backup: &Backup, state: &ClusterState) -> String {
     .join("\n")
 }
 
-/// Creates the store of the new cluster atomically.
-fn create_store(config: &Config, me: NodeId, state: &ClusterState) -> Result<(), Problem> {
+/// Creates the store of the new cluster atomically, with the key from `seed`.
+fn create_store(config: &Config, me: NodeId, state: &ClusterState, seed: &[u8; 32]) -> Result<(), Problem> {
     let (dir, fresh) = (config.store_dir(), config.data_dir.join("log.restored"));
     let failed = |e: &dyn std::fmt::Display| {
         Problem::new(
@@ -95,6 +110,9 @@ fn create_store(config: &Config, me: NodeId, state: &ClusterState) -> Result<(),
     let (store, _) = Store::open(&fresh, &options()).map_err(|e| failed(&e))?;
     farm_consensus::found(&store, me, state).map_err(|e| failed(&e))?;
     drop(store);
+    let files = KeyFiles::new(&config.data_dir);
+    files.set_key(seed)?;
+    files.save(&state.roster(me.0))?;
     if dir.exists() {
         farm_store::quarantine(&dir).map_err(|e| failed(&e))?;
     }

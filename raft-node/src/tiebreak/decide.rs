@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use farm_auth::random;
 use farm_consensus::TakeOver;
 use farm_core::condition::Absence;
 use farm_core::id::{Decided, NodeId};
@@ -22,7 +23,6 @@ use tokio::time::MissedTickBehavior;
 
 use super::TieBreaker;
 use super::status::{LOST, OVER, WON};
-use crate::secret::random;
 use crate::tiebreak::watch::{Decision, Router, TieBreakWatch};
 
 /// Interval between two checks of the links to the routers: an interface may come up late, be created again, or get another

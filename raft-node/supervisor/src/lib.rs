@@ -140,7 +140,7 @@ fn managed_modules(cluster: &Cluster) -> Vec<ModuleName> {
     let snapshot = cluster.snapshot();
     // A node that is leaving stops its applications, and starts none.
     let runs = |node: &Node| node.role == Role::Server && node.membership != Membership::Leaving;
-    let known = snapshot.state.nodes.get(&cluster.me()).is_some_and(runs);
+    let known = snapshot.state.nodes.get(&cluster.me()).is_some_and(runs) && !cluster.is_shut_out();
     let has = |module: &Module| module.definition.as_ref().is_some_and(|d| d.application.is_some());
     let modules = snapshot.state.modules.iter().filter(|(_, module)| known && has(module));
     modules.map(|(name, _)| name.clone()).collect()

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use farm_core::model::{ModuleName, Readiness};
 use farm_host::cgroup::Cgroup;
 use farm_host::systemd::{self, Held};
-use farm_module::{Definition, Files, What};
+use farm_module::{Definition, What};
 use tokio::sync::watch;
 
 use crate::{Context, Settings};
@@ -73,8 +73,8 @@ async fn hold(context: &Context, name: &ModuleName, units: &[String]) -> Option<
 /// The units that the module's newest definition watches.
 fn units(context: &Context, name: &ModuleName) -> Vec<String> {
     let snapshot = context.cluster.snapshot();
-    let definition = snapshot.state.modules.get(name).and_then(|module| module.definition.as_ref());
-    let files = definition.and_then(|d| Files::unpack(&d.revisions.last()?.content).ok());
+    let files =
+        snapshot.state.modules.get(name).and_then(|module| context.cluster.vault().newest_files(module));
     let processes = files.and_then(|files| Definition::parse(&name.0, files).ok()).map(|d| d.processes);
     let units = processes.into_iter().flatten().filter_map(|process| match process.what {
         What::Unit(unit) => Some(unit),

@@ -1,6 +1,8 @@
 //! End to end: real daemons in network namespaces.
 
+mod access;
 mod announce;
+mod api;
 mod backup;
 mod balancer;
 mod checks;
@@ -13,11 +15,14 @@ mod documents;
 mod drain;
 mod drill;
 mod failure;
+mod flood;
 mod flows;
 mod http;
+mod https;
 mod incidents;
 mod installation;
 mod jumbo;
+mod keys;
 mod logs;
 mod members;
 mod module;
@@ -31,6 +36,7 @@ mod recover;
 mod refusals;
 mod released;
 mod restart;
+mod secrets;
 mod snapshot;
 mod splits;
 mod structure;

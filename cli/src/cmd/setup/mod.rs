@@ -273,7 +273,7 @@ fn own_node(state: &v1::StatusResponse) -> Option<&v1::Node> {
 
 async fn join(peer: &HostPort, daemon: &Daemon) -> Result<v1::JoinClusterResponse, Error> {
     let peer = resolve(peer).await?.to_string();
-    daemon.call(LONG, async |mut c| c.join(v1::JoinClusterRequest { peer }).await).await
+    daemon.call(LONG, async |mut c| c.join(v1::JoinClusterRequest { peer, token: String::new() }).await).await
 }
 
 /// Connects to the daemon as soon as it responds.

@@ -58,6 +58,7 @@ impl Founded {
             profile: PROFILE,
             node: member(0),
             nonce: 5,
+            keyring: Box::default(),
         });
         (1..nodes).for_each(|n| founded.any(Body::NodeJoin(member(usize::from(n)))));
         (1..electors).for_each(|n| founded.add_elector(n));

@@ -82,6 +82,7 @@ impl Founded {
             profile,
             node: member(0),
             nonce: 5,
+            keyring: Box::default(),
         });
         (1..nodes).for_each(|m| founded.any(Body::NodeJoin(member(m))));
         (1..nodes).for_each(|m| founded.add_elector(m));

@@ -7,6 +7,7 @@ use crate::Problem;
 use crate::electors::Electors;
 use crate::event::Kind;
 use crate::id::{ClusterId, EntryId, FeatureLevel, Generation, NodeId};
+use crate::keyring::Keyring;
 use crate::lease::Timing;
 use crate::model::{HashKey, Membership, Node, Profile, Role};
 use crate::state::ClusterState;
@@ -17,6 +18,7 @@ pub(super) struct Founding<'a> {
     pub name: &'a str,
     pub hash_key: HashKey,
     pub nonce: u64,
+    pub keyring: &'a Keyring,
     /// The level of the command, which is the level that the founder supports.
     pub level: FeatureLevel,
 }
@@ -54,6 +56,7 @@ impl ClusterState {
         self.hash_key = founding.hash_key;
         self.generation = Generation { number: 1, lonely: 0, survivor: id, nonce: founding.nonce };
         self.level = founding.level;
+        self.keyring = founding.keyring.clone();
         self.profile = profile;
         self.lease_bound = Timing::of(profile).lease;
         self.electors = Electors::new(BTreeSet::from([id]));

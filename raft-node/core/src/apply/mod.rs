@@ -4,6 +4,7 @@ mod changes;
 mod cluster;
 mod definition;
 mod electors;
+mod keys;
 mod maintenance;
 mod modules;
 mod nodes;
@@ -22,7 +23,7 @@ use crate::state::ClusterState;
 
 /// The highest feature level that this build supports. After a command above it, the node cannot take part until it is
 /// upgraded.
-pub const LEVEL: FeatureLevel = FeatureLevel(2);
+pub const LEVEL: FeatureLevel = FeatureLevel(3);
 
 /// The log holds a command that this build does not support. The state is unchanged and now out of date: the node must stop
 /// applying the log and stop accepting clients.
@@ -156,13 +157,21 @@ impl ClusterState {
 
     fn dispatch(&mut self, command: &Command, entry: EntryId) -> Done {
         match &command.body {
-            Body::Found { cluster, name, hash_key, profile, node, nonce } => {
+            Body::Found { cluster, name, hash_key, profile, node, nonce, keyring } => {
                 let level = command.level;
-                let founding =
-                    cluster::Founding { cluster: *cluster, name, hash_key: *hash_key, nonce: *nonce, level };
+                let founding = cluster::Founding {
+                    cluster: *cluster,
+                    name,
+                    hash_key: *hash_key,
+                    nonce: *nonce,
+                    level,
+                    keyring,
+                };
                 self.found(&founding, *profile, node, entry)
             }
-            Body::NodeJoin(node) => self.node_join(node, entry),
+            Body::NodeJoin(node) => self.node_join_without_key(node, entry),
+            Body::NodeAdmit(newcomer) => self.node_admit(newcomer, entry),
+            Body::Keys(change) => self.change_keys(change, entry),
             Body::NodeUpdate(node) => self.node_update(node),
             Body::NodeAway(node) => self.node_away(*node),
             Body::NodeBack(node) => self.node_back(*node),

@@ -87,6 +87,7 @@ impl ClusterState {
             Problem::new("served_alone", fact, "farmctl recover")
         })?;
         self.nodes.entry(id).and_modify(|n| n.membership = Membership::Leaving);
+        self.end_joining_by_secret();
         if doubted && !self.is_unsure() {
             // By removing the node, the operator discards any decision that it made.
             let Generation { survivor, nonce, .. } = self.generation;
@@ -111,6 +112,7 @@ impl ClusterState {
     /// Removes the node and its settings.
     pub(super) fn forget(&mut self, id: NodeId) {
         self.nodes.remove(&id);
+        self.keyring.nodes.remove(&id);
         self.maintenance.remove(&id);
         for module in self.modules.values_mut() {
             module.weights.remove(&id);

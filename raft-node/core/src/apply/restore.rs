@@ -6,6 +6,7 @@ use super::LEVEL;
 use crate::Problem;
 use crate::electors::Electors;
 use crate::id::{ClusterId, Generation};
+use crate::keyring::Keyring;
 use crate::model::{BucketState, Membership, Node, Role};
 use crate::restart::Restarts;
 use crate::state::ClusterState;
@@ -19,6 +20,8 @@ pub struct NewCluster {
     pub nonce: u64,
     /// Its first member. The id must be above every log index of the old cluster, whose ids were such.
     pub founder: Node,
+    /// The founder's key, and the data keys for it.
+    pub keyring: Keyring,
 }
 
 impl ClusterState {
@@ -30,9 +33,9 @@ impl ClusterState {
     ///
     /// # Errors
     /// The founder is invalid, or this version does not support the whole state (`old_version`).
-    pub fn restored_as(&self, anew: NewCluster) -> Result<Self, Problem> {
-        let NewCluster { cluster, nonce, founder } = anew;
-        let mut state = Self { cluster, ..self.clone() };
+    pub fn restored_as(&self, new: NewCluster) -> Result<Self, Problem> {
+        let NewCluster { cluster, nonce, founder, keyring } = new;
+        let mut state = Self { cluster, keyring, ..self.clone() };
         if state.level > LEVEL {
             let fact = format!("it uses feature level {}, but this version supports {LEVEL}", state.level);
             return Err(Problem::new("old_version", fact, "farmd --version"));

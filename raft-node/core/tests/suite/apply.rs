@@ -753,8 +753,8 @@ fn a_witness_serves_nothing_and_founds_nothing() {
     assert_eq!(log.any(Body::NodeLeave(NodeId(1))), Err("last_node"), "it is the last server");
     log.any(Body::NodeLeave(id)).unwrap();
     let founding = match founding().body {
-        Body::Found { cluster, name, hash_key, profile, nonce, .. } => {
-            Body::Found { cluster, name, hash_key, profile, nonce, node: witness(1) }
+        Body::Found { cluster, name, hash_key, profile, nonce, keyring, .. } => {
+            Body::Found { cluster, name, hash_key, profile, nonce, keyring, node: witness(1) }
         }
         other => other,
     };

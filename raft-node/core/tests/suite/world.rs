@@ -145,6 +145,7 @@ pub fn founding() -> Command {
         profile: Profile::Fast,
         node: node(1),
         nonce: 5,
+        keyring: Box::default(),
     })
 }
 

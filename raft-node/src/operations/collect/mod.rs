@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use farm_consensus::{Cluster, Peers};
-use farm_core::model::{BucketState, Module, ModuleName};
+use farm_core::model::{BucketState, ModuleName};
 use farm_core::state::ClusterState;
-use farm_module::Files;
 use farm_proto::v1;
 use farm_telemetry::journal::{Journal, KEPT};
 use farm_traffic::{HostView, counters};
@@ -57,7 +56,7 @@ impl Collector {
         ];
         let state = self.cluster.snapshot().state.clone();
         let of_modules = state.modules.iter().flat_map(|(name, module)| {
-            let files = files_of(module).unwrap_or_default();
+            let files = self.cluster.vault().newest_files(module).unwrap_or_default().0;
             let files = files.into_keys().map(move |path| format!("modules/{name}/files/{path}"));
             [format!("modules/{name}/log.txt")].into_iter().chain(files)
         });
@@ -121,7 +120,11 @@ impl Collector {
             return Ok((log.lines.join("\n") + "\n").into_bytes());
         }
         let path = piece.strip_prefix("files/").ok_or_else(gone)?;
-        files_of(module).and_then(|mut files| files.remove(path)).ok_or_else(gone)
+        self.cluster
+            .vault()
+            .newest_files(module)
+            .and_then(|mut files| Some(files.0.remove(path)?.bytes))
+            .ok_or_else(gone)
     }
 
     fn events(&self) -> Vec<u8> {
@@ -158,13 +161,6 @@ struct Findings {
 
 fn findings(examined: v1::ExamineResponse) -> Findings {
     Findings { findings: examined.findings }
-}
-
-/// The files of the newest revision.
-fn files_of(module: &Module) -> Option<BTreeMap<String, Vec<u8>>> {
-    let revision = module.definition.as_ref()?.revisions.last()?;
-    let files = Files::unpack(&revision.content).ok()?;
-    Some(files.0.into_iter().map(|(path, file)| (path, file.bytes)).collect())
 }
 
 /// The owners of the buckets: one line for each run of equal ones.

@@ -208,7 +208,8 @@ impl Keeper {
         let has =
             snapshot.state.modules.get(&self.name).is_some_and(farm_core::model::Module::has_application);
         let me = snapshot.state.nodes.get(&self.context.cluster.me());
-        has && me.is_some_and(|node| node.membership != Membership::Leaving)
+        has && !self.context.cluster.is_shut_out()
+            && me.is_some_and(|node| node.membership != Membership::Leaving)
     }
 
     fn note(&self, kind: &str, text: &str) {

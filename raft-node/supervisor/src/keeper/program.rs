@@ -6,7 +6,7 @@ use std::sync::Arc;
 use farm_core::model::Revision;
 use farm_core::state::Snapshot;
 use farm_host::cgroup::Cgroup;
-use farm_module::{Definition, Files};
+use farm_module::Definition;
 
 use super::{Keeper, Ready, WEIGHT};
 use crate::memory::Memory;
@@ -70,7 +70,7 @@ impl Keeper {
     fn write_revision(&self, revision: &Revision) -> Result<Program, String> {
         let number = revision.number;
         let failed = |why: &dyn std::fmt::Display| format!("revision {number} of {}: {why}", self.name);
-        let files = Files::unpack(&revision.content).map_err(|e| failed(&e))?;
+        let files = self.context.cluster.vault().files(revision).map_err(|e| failed(&e))?;
         let definition = Definition::parse(&self.name.0, files).map_err(|found| {
             let first = found.first().map(ToString::to_string).unwrap_or_default();
             failed(&first)

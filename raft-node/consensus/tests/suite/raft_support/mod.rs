@@ -249,6 +249,7 @@ impl Group {
             profile: Profile::Fast,
             node: node(me.0, "first", address),
             nonce: 42,
+            keyring: Box::default(),
         };
         group.do_at(me, body).await;
         group.do_at(me, Body::ModulePut { name: web(), kind: ModuleKind::Farm }).await;

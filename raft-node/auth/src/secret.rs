@@ -1,5 +1,4 @@
-//! The shared cluster secret and the keys derived from it. It authenticates datagrams and peers; it is
-//! never sent and never printed.
+//! The shared secret file, and the keys derived from it. [`farm_core::keyring::SecretUse`] says what it is still good for.
 
 use std::fmt;
 use std::fs::{OpenOptions, Permissions};
@@ -8,6 +7,10 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use farm_core::Problem;
+use farm_core::id::NodeId;
+use farm_core::keyring::NodeKey;
+
+use crate::invitation::JoinKey;
 
 /// Minimum length of a secret, in bytes.
 const SECRET_MIN: usize = 16;
@@ -19,6 +22,12 @@ pub struct Secret(Vec<u8>);
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret")
+    }
+}
+
+impl From<&[u8]> for Secret {
+    fn from(bytes: &[u8]) -> Self {
+        Self(bytes.to_vec())
     }
 }
 
@@ -76,6 +85,19 @@ impl Secret {
         }
     }
 
+    /// The key with which a node joins without an invitation.
+    #[must_use]
+    pub fn join_key(&self) -> JoinKey {
+        JoinKey(blake3::derive_key("farm 2026 join by secret v1", &self.0))
+    }
+
+    /// Proves that `key` comes from a node with the secret. [`Secret::peer_proof`] cannot, because it is sent in clear.
+    #[must_use]
+    pub fn key_proof(&self, node: NodeId, key: &NodeKey) -> blake3::Hash {
+        let message = [&node.0.to_be_bytes()[..], &key.tls, &key.exchange].concat();
+        blake3::keyed_hash(&blake3::derive_key("farm 2026 node key proof v1", &self.0), &message)
+    }
+
     /// Key for lease datagrams.
     #[must_use]
     pub fn lease_key(&self) -> [u8; 32] {
@@ -98,16 +120,6 @@ fn create(path: &Path) -> std::io::Result<()> {
     let random: [u8; 32] = farm_host::random()?;
     writeln!(file, "{}", blake3::Hash::from(random).to_hex())?;
     file.sync_all()
-}
-
-/// Random bytes for ids and secrets.
-///
-/// # Errors
-/// `no_randomness`.
-pub fn random<const N: usize>() -> Result<[u8; N], Problem> {
-    farm_host::random().map_err(|e| {
-        Problem::new("no_randomness", format!("the kernel provides no random numbers: {e}"), "dmesg")
-    })
 }
 
 #[cfg(test)]
