@@ -3,7 +3,7 @@
 //! A separate process ([`pump`]) writes it, at the other end of a pipe: an application that survives the daemon needs a
 //! reader for its output. Several processes may write into one directory; a line is one append.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -273,7 +273,7 @@ fn lock(directory: &Path, how: FlockArg) -> io::Result<Flock<File>> {
 }
 
 fn open(directory: &Path) -> io::Result<File> {
-    OpenOptions::new().create(true).append(true).open(file(directory, 0))
+    farm_files::open(&file(directory, 0), File::options().append(true))
 }
 
 /// Moves each file one number up. A second process finds a short file, and leaves it.

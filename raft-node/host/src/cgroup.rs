@@ -27,7 +27,8 @@ impl Cgroup {
     /// file system.
     pub fn open(name: &str) -> io::Result<Self> {
         let at = below_mount(name)?;
-        fs::create_dir_all(&at)?;
+        // Applications read their own limits here, also after they drop privileges.
+        farm_files::create_directories(&at, farm_files::PUBLIC_DIRECTORY)?;
         Ok(Self(at))
     }
 

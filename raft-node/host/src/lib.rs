@@ -27,7 +27,6 @@ pub mod cgroup;
 pub mod check;
 pub mod claim;
 pub mod fdb;
-pub mod file;
 pub mod links;
 pub mod multicast;
 pub mod neighbour;
@@ -44,6 +43,7 @@ pub mod sysctl;
 pub mod systemd;
 
 pub use error::Error;
+pub use farm_files as file;
 pub use netlink::Netlink;
 pub use random::random;
 

@@ -16,7 +16,7 @@ use crate::processes;
 
 /// Joins the cgroup `$0`, and creates it again if it was removed while empty. Resets the daemon's umask and OOM
 /// protection, then executes the script, which thus never runs outside the cgroup.
-pub const ENTER: &str = "[ -d \"$0\" ] || mkdir -p \"$0\"; echo 0 > \"$0\"/cgroup.procs || exit 126; umask 022; \
+pub const ENTER: &str = "umask 022; [ -d \"$0\" ] || mkdir -p \"$0\"; echo 0 > \"$0\"/cgroup.procs || exit 126; \
     { echo 0 > /proc/self/oom_score_adj; } 2>/dev/null; exec \"$@\"";
 /// What the shell says when it could not do either.
 const NOT_ENTERED: [i32; 2] = [126, 127];

@@ -94,7 +94,7 @@ impl Held {
             // A unit for other units. The lock is free, so that it ends at once; a missing unit is fine too.
             let _ = run(Command::new("systemctl").args(["stop", &service])).await;
         }
-        let file = File::create(lock)?;
+        let file = farm_files::open(lock, File::options().write(true))?;
         file.try_lock()?;
         if !known {
             let told = [

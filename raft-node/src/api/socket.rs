@@ -6,6 +6,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use farm_core::Problem;
+use farm_host::file;
 use futures::Stream;
 use futures::stream::unfold;
 use tokio::net::{UnixListener, UnixStream};
@@ -33,12 +34,13 @@ pub async fn bind(path: &Path) -> Result<UnixListener, Problem> {
         Problem::new("socket_failed", fact, format!("mkdir -p {}", path.parent().unwrap_or(path).display()))
     };
     if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent).map_err(failed)?;
+        file::create_directories(parent, file::PUBLIC_DIRECTORY).map_err(failed)?;
     }
     // No process listens there, so an existing file was left by a daemon that died.
     let _ = fs::remove_file(path);
     let listener = UnixListener::bind(path).map_err(failed)?;
-    fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(failed)?;
+    // `bind` follows no link, and until this line the daemon's own umask keeps other users out.
+    fs::set_permissions(path, fs::Permissions::from_mode(file::PRIVATE)).map_err(failed)?;
     Ok(listener)
 }
 

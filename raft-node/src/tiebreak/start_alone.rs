@@ -2,7 +2,9 @@
 //! lock for long enough, and a leader whose peers are missing takes the lock back every second.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io;
+use std::io::Write;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -168,7 +170,8 @@ impl TieBreaker {
     fn extend_licence(&self, at: BootTime, hold: Span) {
         self.lease.licence.set(Some(at + StartAlone::licence(hold)));
         // Saved for the next run of the daemon, which otherwise waits as long as after a reboot.
-        if let Err(error) = std::fs::write(&self.last_held, at.0.to_string()) {
+        let opened = farm_host::file::open(&self.last_held, File::options().write(true).truncate(true));
+        if let Err(error) = opened.and_then(|mut file| file.write_all(at.0.to_string().as_bytes())) {
             tracing::debug!(%error, "the time of the last claim was not saved");
         }
     }

@@ -10,13 +10,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use farm_files::{LINK_REFUSED, PRIVATE_DIRECTORY};
 use nix::fcntl::{Flock, FlockArg, PosixFadviseAdvice, posix_fadvise};
 use nix::sys::statfs::{self, FsType, statfs};
 
@@ -91,11 +91,12 @@ struct Opened {
 
 impl Site {
     fn prepare(dir: &Path, options: &OpenOptions) -> Result<Self, OpenError> {
-        fs::create_dir_all(dir).map_err(|source| site_error(dir, source))?;
+        farm_files::create_directories(dir, PRIVATE_DIRECTORY).map_err(|source| site_error(dir, source))?;
         check_filesystem(dir, options.allow_volatile)?;
         // It holds the cluster's key, and others may pass through the directory above.
-        fs::set_permissions(dir, fs::Permissions::from_mode(0o700))
-            .map_err(|source| site_error(dir, source))?;
+        farm_files::ensure_directory(dir, PRIVATE_DIRECTORY).map_err(|source| site_error(dir, source))?;
+        // sled follows links when it creates its files.
+        farm_files::ensure_no_links(dir).map_err(|source| site_error(dir, source))?;
         let lock = lock(dir).map_err(|source| site_error(dir, source))?;
         let lock = lock.ok_or_else(|| OpenError::Locked { dir: dir.to_owned() })?;
         Ok(Site { dir: dir.to_owned(), lock })
@@ -244,7 +245,7 @@ fn remove_files(dir: &Path, unwanted: impl Fn(&str) -> bool) -> io::Result<()> {
 
 /// The lock that keeps a second process out; `None` if another one has it.
 pub(crate) fn lock(dir: &Path) -> io::Result<Option<Flock<File>>> {
-    let file = fs::OpenOptions::new().write(true).create(true).truncate(false).open(dir.join(LOCK))?;
+    let file = farm_files::open(&dir.join(LOCK), File::options().write(true))?;
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(lock) => Ok(Some(lock)),
         Err((_, nix::errno::Errno::EWOULDBLOCK)) => Ok(None),
@@ -281,7 +282,7 @@ fn site_error(dir: &Path, source: io::Error) -> OpenError {
     if is_full(&source) {
         return OpenError::DiskFull { available: available(&dir).unwrap_or(0), dir, needed: OPEN_ROOM };
     }
-    if source.raw_os_error().is_some() {
+    if source.raw_os_error().is_some() || source.kind() == LINK_REFUSED {
         return OpenError::Io { what: format!("opening store {}", dir.display()), source };
     }
     OpenError::Damaged { dir, fact: source.to_string() }

@@ -4,7 +4,7 @@
 //! behind the end of the database file are reserved with `fallocate`. If that fails, a step of the ballast is given
 //! up and the reservation is tried once more. Only when the ballast is gone does the store fail.
 
-use std::fs::{self, File, Metadata};
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -80,12 +80,7 @@ pub(crate) struct Ballast {
 impl Ballast {
     /// Opens the ballast and makes it as large as fits, with `OPEN_ROOM` left over. Shrinks it if that is missing.
     pub(crate) fn open(dir: &Path, target: u64) -> io::Result<Self> {
-        let file = fs::OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(dir.join(BALLAST))?;
+        let file = farm_files::open(&dir.join(BALLAST), File::options().read(true).write(true))?;
         let len = Arc::new(AtomicU64::new(file.metadata()?.len()));
         let ballast = Ballast { file, len, target, dir: dir.to_owned() };
         let spare = available(dir)?.saturating_add(ballast.len());

@@ -4,7 +4,7 @@
 //! The watermark turns that loss into a refusal. It is written after each sync and not synced itself, so it is never
 //! ahead of the database, and behind it only after a power cut.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -30,7 +30,7 @@ impl Watermark {
     /// Opens it, or creates it without a mark.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let path = dir.join(WATERMARK);
-        let file = fs::OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = farm_files::open(&path, File::options().read(true).write(true))?;
         let (zero, one) = (read_slot(&file, 0)?, read_slot(&file, 1)?);
         Ok(Watermark { file, last: zero.max(one), slot: u64::from(one > zero) })
     }

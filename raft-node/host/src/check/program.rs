@@ -16,8 +16,8 @@ use crate::cgroup::Cgroup;
 use crate::script::{Outcome, Script};
 
 /// How much of the first line is kept, in bytes. The rest of the output is read and discarded, because a program whose
-/// output is not read would hang.
-const LINE_BYTES: usize = 300;
+/// output is not read would hang. This is far more than is shown, so that the caller sees whole secrets when it redacts.
+const LINE_BYTES: usize = 8 << 10;
 /// What a pipe holds at most, in bytes (pipe(7)): all that can be left in it when its writers have ended.
 const PIPE_BYTES: usize = 64 << 10;
 /// How long killed processes may take to end. Only a process that hangs in the kernel needs longer than an instant.
@@ -69,7 +69,7 @@ impl Program {
     async fn sweep(&self, limit: Limit) -> Found {
         let group = self.group();
         let swept = async {
-            std::fs::create_dir_all(group.path())?;
+            farm_files::create_directories(group.path(), farm_files::PUBLIC_DIRECTORY)?;
             // In any other directory the shell would make that file, and enter nothing.
             std::fs::metadata(group.path().join("cgroup.procs"))?;
             group.kill()?;

@@ -62,7 +62,7 @@ async fn one_that_is_not_installed_is_bad_and_a_host_that_starts_nothing_says_no
 async fn what_it_writes_is_bounded_and_made_readable() {
     let place = Place::new("check-flood");
     let flood = "head -c 20000000 /dev/zero | tr '\\0' x; exit 1";
-    assert_eq!(run(&place, flood, LONG).await, bad("x".repeat(300)));
+    assert_eq!(run(&place, flood, LONG).await, bad("x".repeat(8192)));
     assert_eq!(run(&place, "yes | head -c 20000000; exit 0", LONG).await, Finding::Good);
     let endless = run(&place, "echo y; touch written; exec yes", SHORT);
     let endless = limited_from(|| place.file("written").exists(), endless).await;
