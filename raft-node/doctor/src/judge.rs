@@ -4,7 +4,7 @@ mod links;
 mod machine;
 mod network;
 
-use crate::{Facts, Finding};
+use crate::{Facts, Finding, Level};
 
 /// Everything that is to be said, the worst first.
 #[must_use]
@@ -16,6 +16,14 @@ pub fn judge(facts: &Facts) -> Vec<Finding> {
     // In the order of the checks where they are equally bad.
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     findings
+}
+
+/// The warning for a module that does not say who may read its files.
+#[must_use]
+pub fn readable_module(name: &str) -> Finding {
+    let fact = format!("every user of this server can read the files of {name}, and any passwords in them");
+    let remedy = "set files = \"private\" (or \"public\") at the top of module.toml, then apply and restart the module";
+    Finding::new("module_files", Level::Warning, name, fact, remedy)
 }
 
 #[cfg(test)]

@@ -3,11 +3,12 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use farm_core::limits;
+use farm_core::id::FeatureLevel;
 use farm_core::model::{Mode, ModuleKind, ModuleName, Service, Weight, is_name};
 use farm_core::resource::Health;
 use farm_core::rule::{self, Condition};
 use farm_core::time::Span;
+use farm_core::{Problem, limits};
 
 use crate::action::Action;
 use crate::check::Check;
@@ -35,6 +36,28 @@ pub enum Boot {
     On,
     /// Leaves it stopped.
     Off,
+}
+
+/// Who may read the files of a module on the servers: the key `files`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Visibility {
+    /// Every user.
+    #[default]
+    Public,
+    /// Only root.
+    Private,
+}
+
+impl Visibility {
+    /// The feature level from which every node knows the key.
+    pub(crate) const LEVEL: FeatureLevel = FeatureLevel(3);
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Public => "public",
+            Self::Private => "private",
+        }
+    }
 }
 
 /// How scripts are run.
@@ -79,6 +102,8 @@ pub struct Definition {
     pub loop_interval: Span,
     /// The drain timeout after a planned change; `None` if not set.
     pub drain: Option<Span>,
+    /// Who may read its files; `None` if not set.
+    pub visibility: Option<Visibility>,
     /// Variables of the scripts, besides those of Farm.
     pub env: BTreeMap<String, String>,
     /// How scripts are run.
@@ -123,6 +148,7 @@ impl Definition {
             maxloop: 3,
             loop_interval: LOOP_INTERVAL,
             drain: None,
+            visibility: None,
             env: BTreeMap::new(),
             scripts: Scripts::default(),
             services: Vec::new(),
@@ -132,6 +158,21 @@ impl Definition {
             rules: Vec::new(),
             files: Files::default(),
         }
+    }
+
+    /// Checks that every node of a cluster at `level` can read this definition.
+    ///
+    /// # Errors
+    /// `level_not_final`.
+    pub fn ensure_supported(&self, level: FeatureLevel) -> Result<(), Problem> {
+        let needed = Visibility::LEVEL;
+        if self.visibility.is_none() || level >= needed {
+            return Ok(());
+        }
+        let fact = format!(
+            "the key `files` in {SETTINGS} needs feature level {needed}, but the cluster uses {level}: finish the upgrade, or remove the key"
+        );
+        Err(Problem::new("level_not_final", fact, "farmctl cluster finalize"))
     }
 
     /// Whether it starts and stops something; otherwise it is traffic only.

@@ -98,6 +98,8 @@ impl Changes {
             if *span == Span::ZERO { "no limit".into() } else { span.to_string() }
         });
         self.value(now, "drain", (&old.drain, &new.drain), |drain| or_nothing(drain.as_ref()));
+        let [before, after] = [old, new].map(|definition| definition.visibility.unwrap_or_default());
+        self.value(Effect::NextRun, "files", (&before, &after), |visibility| visibility.name().into());
     }
 
     fn traffic(&mut self, old: &Definition, new: &Definition) {

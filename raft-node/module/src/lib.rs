@@ -25,11 +25,11 @@ mod units;
 
 pub use action::Action;
 pub use check::{CHECKS, Check, Probe, RangeInclusiveStatus, Target, When};
-pub use definition::{Boot, CALLED, Definition, Scripts};
+pub use definition::{Boot, CALLED, Definition, Scripts, Visibility};
 pub use diff::{Change, Effect, diff};
 pub use files::{Damaged, FILE_BYTES, FILES, File, Files, PACKED_BYTES, TOTAL_BYTES};
 pub use finding::Finding;
 pub use process::{PROCESSES, Process, Scope, What};
 pub use rule::{RULES, Rule};
-pub use template::{TEMPLATES, template};
+pub use template::{TEMPLATES, template, template_for};
 pub use text::{text, toml_fact, unreadable_line};

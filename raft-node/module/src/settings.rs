@@ -8,7 +8,7 @@ use farm_core::model::{ModuleKind, Weight, is_name};
 use farm_core::time::Span;
 
 use crate::check::{self, Check};
-use crate::definition::{Boot, Definition, Scripts};
+use crate::definition::{Boot, Definition, Scripts, Visibility};
 use crate::files::Files;
 use crate::finding::Findings;
 use crate::macros;
@@ -95,6 +95,8 @@ fn read_plain<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition: &mu
     }
     let most = Duration::from_nanos(limits::DRAIN.0);
     definition.drain = reader.duration(root, "drain", Duration::ZERO..=most, "5m").map(span);
+    let visibilities = [Visibility::Private, Visibility::Public].map(|choice| (choice.name(), choice));
+    definition.visibility = reader.choice(root, "files", &visibilities);
 }
 
 /// Never cut off: a year of nanoseconds fits.

@@ -1,6 +1,10 @@
 //! Modules to begin with, as they lie in `conf/modules`.
 
+use farm_core::id::FeatureLevel;
+
+use crate::definition::Visibility;
 use crate::files::{File, Files};
+use crate::finding::SETTINGS;
 
 /// Their names.
 pub const TEMPLATES: [&str; 6] = ["nginx", "apache", "tomcat", "haproxy", "service", "container"];
@@ -45,4 +49,34 @@ pub fn template(name: &str) -> Option<Files> {
         ((*path).to_owned(), File { bytes: text.as_bytes().to_vec(), executable })
     };
     Some(Files(own.iter().chain(shared).map(file).collect()))
+}
+
+/// Like [`template`], for a cluster at `level`: a key that some of its nodes may not know is commented out.
+#[must_use]
+pub fn template_for(name: &str, level: FeatureLevel) -> Option<Files> {
+    let mut files = template(name)?;
+    if level < Visibility::LEVEL {
+        let settings = &mut files.0.get_mut(SETTINGS)?.bytes;
+        let disabled = "\n# Enable this after farmctl cluster finalize.\n#files = ";
+        *settings = String::from_utf8_lossy(settings).replace("\nfiles = ", disabled).into_bytes();
+    }
+    Some(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Definition;
+
+    #[test]
+    fn templates_are_private_once_every_node_knows_the_key() {
+        let (before, after) = (FeatureLevel(2), FeatureLevel(3));
+        for name in TEMPLATES {
+            let [old, new] = [before, after]
+                .map(|level| Definition::parse("shop", template_for(name, level).unwrap()).unwrap());
+            assert_eq!((old.visibility, new.visibility), (None, Some(Visibility::Private)), "{name}");
+            assert!(old.ensure_supported(before).is_ok() && new.ensure_supported(after).is_ok());
+            assert_eq!(new.ensure_supported(before).unwrap_err().code, "level_not_final");
+        }
+    }
 }

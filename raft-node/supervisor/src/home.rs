@@ -8,24 +8,16 @@
 //!                   log/                                          the application log
 //! ```
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use farm_core::model::ModuleName;
-use farm_module::Files;
+use farm_host::file::{self, PRIVATE_DIRECTORY, PUBLIC_DIRECTORY, TRAVERSABLE_DIRECTORY};
+use farm_module::{Files, Visibility};
 
 use crate::Token;
-
-/// Modes of the files of a revision. The executable bit is preserved.
-const MODE_FILE: u32 = 0o644;
-const MODE_PROGRAM: u32 = 0o755;
-/// Modes of a revision's directories and of their parents. Applications must reach their files after they drop privileges.
-const MODE_PUBLIC: u32 = 0o755;
-const MODE_TRAVERSE: u32 = 0o711;
-/// Mode of directories that only the owner may access.
-const MODE_PRIVATE: u32 = 0o700;
 
 /// The directory of one module.
 #[derive(Clone, Debug)]
@@ -62,25 +54,25 @@ impl Home {
         self.0.join(format!("revision-{number}"))
     }
 
-    /// Creates the directories and sets their permissions.
+    /// Creates the directories and sets their permissions. Applications must reach their files after they drop privileges.
     ///
     /// # Errors
     /// If a file system operation fails.
     pub fn make(&self) -> io::Result<()> {
         let all = self.0.parent().unwrap_or(&self.0);
-        fs::create_dir_all(all)?;
+        file::create_directories(all, TRAVERSABLE_DIRECTORY)?;
         if let Some(data) = all.parent() {
             // The other files in the data directory are protected by their own permissions.
             let mode = fs::metadata(data)?.permissions().mode();
-            fs::set_permissions(data, Permissions::from_mode(mode | MODE_TRAVERSE & 0o011))?;
+            fs::set_permissions(data, Permissions::from_mode(mode | 0o011))?;
         }
         for (directory, mode) in [
-            (all, MODE_TRAVERSE),
-            (self.0.as_path(), MODE_TRAVERSE),
-            (self.log().as_path(), MODE_PRIVATE),
-            (self.var().as_path(), MODE_PUBLIC),
+            (all, TRAVERSABLE_DIRECTORY),
+            (self.0.as_path(), TRAVERSABLE_DIRECTORY),
+            (self.log().as_path(), PRIVATE_DIRECTORY),
+            (self.var().as_path(), PUBLIC_DIRECTORY),
         ] {
-            make_directory(directory, mode)?;
+            file::ensure_directory(directory, mode)?;
         }
         Ok(())
     }
@@ -95,14 +87,11 @@ impl Home {
         match fs::read(&path).map(Token::try_from) {
             Ok(Ok(token)) => return Ok(token),
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            // A power failure truncated the file before any script received the token.
-            Ok(Err(_)) => fs::remove_file(&path)?,
-            Err(_) => {}
+            // No script has received a token that is missing or truncated.
+            Ok(Err(_)) | Err(_) => {}
         }
         let token: Token = farm_host::random()?;
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-        file.write_all(&token)?;
-        file.sync_all()?;
+        file::replace(&path, &token)?;
         Ok(token)
     }
 
@@ -110,21 +99,24 @@ impl Home {
     ///
     /// # Errors
     /// If a file system operation fails.
-    pub fn write(&self, number: u64, files: &Files) -> io::Result<PathBuf> {
+    pub fn write(&self, number: u64, files: &Files, visibility: Visibility) -> io::Result<PathBuf> {
         let place = self.revision(number);
-        if matches_on_disk(&place, files) {
+        if matches_on_disk(&place, files, visibility) {
             return Ok(place);
         }
         let fresh = place.with_extension("new");
         remove_directory(&fresh)?;
-        make_directory(&fresh, MODE_PUBLIC)?;
+        let directory_mode = mode_of(visibility, true);
+        file::create_directory(&fresh, directory_mode)?;
         for (path, file) in &files.0 {
             let at = fresh.join(path);
             let above: Vec<&Path> = at.ancestors().skip(1).take_while(|above| *above != fresh).collect();
-            above.into_iter().rev().try_for_each(|directory| make_directory(directory, MODE_PUBLIC))?;
-            let mut written = File::create(&at)?;
+            above
+                .into_iter()
+                .rev()
+                .try_for_each(|directory| file::create_directories(directory, directory_mode))?;
+            let mut written = file::create(&at, mode_of(visibility, file.executable))?;
             written.write_all(&file.bytes)?;
-            written.set_permissions(Permissions::from_mode(mode_of(file)))?;
             // Without this, the file could exist but be empty after a power failure.
             written.sync_all()?;
         }
@@ -155,14 +147,14 @@ impl Home {
     }
 }
 
-fn mode_of(file: &farm_module::File) -> u32 {
-    if file.executable { MODE_PROGRAM } else { MODE_FILE }
-}
-
-/// Creates a directory with exactly `mode`, regardless of the umask.
-fn make_directory(directory: &Path, mode: u32) -> io::Result<()> {
-    fs::create_dir_all(directory)?;
-    fs::set_permissions(directory, Permissions::from_mode(mode))
+/// The mode of a file of a revision. Directories count as executable.
+fn mode_of(visibility: Visibility, executable: bool) -> u32 {
+    match (visibility, executable) {
+        (Visibility::Private, false) => 0o600,
+        (Visibility::Private, true) => 0o700,
+        (Visibility::Public, false) => 0o644,
+        (Visibility::Public, true) => 0o755,
+    }
 }
 
 fn remove_directory(directory: &Path) -> io::Result<()> {
@@ -173,11 +165,12 @@ fn remove_directory(directory: &Path) -> io::Result<()> {
 }
 
 /// Whether all files are intact. The disk may have lost one, or an operator may have edited one.
-fn matches_on_disk(place: &Path, files: &Files) -> bool {
+fn matches_on_disk(place: &Path, files: &Files, visibility: Visibility) -> bool {
     files.0.iter().all(|(path, file)| {
         let at = place.join(path);
-        let mode = fs::metadata(&at).map(|m| m.permissions().mode() & 0o777);
-        mode.is_ok_and(|mode| mode == mode_of(file)) && fs::read(&at).is_ok_and(|bytes| bytes == file.bytes)
+        let mode = fs::symlink_metadata(&at).map(|m| m.permissions().mode() & 0o777);
+        mode.is_ok_and(|mode| mode == mode_of(visibility, file.executable))
+            && fs::read(&at).is_ok_and(|bytes| bytes == file.bytes)
     })
 }
 
@@ -196,20 +189,20 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         let home = Home::of(data.path(), &ModuleName("web".into()));
         home.make().unwrap();
-        let place = home.write(7, &files("one")).unwrap();
+        let place = home.write(7, &files("one"), Visibility::Public).unwrap();
         let script = place.join("bin/lib/start");
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(&script), mode(&place.join("bin/lib")), mode(&place)), (0o755, 0o755, 0o755));
         assert_eq!(mode(&home.log()), 0o700, "logs are nobody else's business");
         fs::write(&script, "").unwrap();
-        home.write(7, &files("one")).unwrap();
+        home.write(7, &files("one"), Visibility::Public).unwrap();
         assert_eq!(
             fs::read_to_string(&script).unwrap(),
             "one",
             "what a power cut has emptied is written again"
         );
         fs::set_permissions(&script, Permissions::from_mode(0o644)).unwrap();
-        home.write(7, &files("one")).unwrap();
+        home.write(7, &files("one"), Visibility::Public).unwrap();
         assert_eq!(mode(&script), 0o755);
     }
 

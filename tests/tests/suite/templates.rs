@@ -42,13 +42,34 @@ fn stops(farm: &Farm, app: &App) -> Result<()> {
 }
 
 /// A template that starts a server itself. Only its main process is killed, because workers that survive can hide the failure.
-fn server_lives(template: &str) -> Result<()> {
+fn server_lives(template: &str, pages: &str) -> Result<()> {
     let farm = Farm::up(template, Mode::Directed)?;
     let app = App::copy(template, "pages", VIP, PORT)?;
     lives(&farm, &app, || {
         let pid = std::fs::read_to_string(farm.directory(TWO)?.join("data/modules/pages/var/server.pid"))?;
         shell::run(farm.command(TWO, "sh")?.args(["-c", "kill -KILL $0", pid.trim()])).map(drop)
-    })
+    })?;
+    serves_private_pages(&farm, &app, pages)
+}
+
+/// The server drops its privileges, and still serves `pages` of the module. An unrelated user can read none of its files.
+fn serves_private_pages(farm: &Farm, app: &App, pages: &str) -> Result<()> {
+    app.edit("module.toml", |text| text.replace("/nonexistent", "html"))?;
+    let pages = app.directory().join(pages);
+    std::fs::create_dir_all(&pages)?;
+    std::fs::write(pages.join("index.html"), "a page of this module\n")?;
+    app.apply(farm, ONE)?;
+    farm.farmctl(ONE, &["module", "start", "pages", "--wait"])?;
+    let texts = app.texts(farm, Place::Client, 10)?;
+    ensure!(texts.iter().eq(["a page of this module"]), "{texts:?}");
+    // The configuration files have these words too, in a comment.
+    let search = "find . -type f -exec setpriv --reuid 12345 --regid 12345 --clear-groups grep -l 'of this module' {} +";
+    let home = farm.directory(ONE)?.join("data/modules/pages");
+    let found =
+        farm.command(ONE, "sh")?.current_dir(home).env("LC_ALL", "C").args(["-c", search]).output()?;
+    let refusals = String::from_utf8_lossy(&found.stderr);
+    ensure!(found.stdout.is_empty() && refusals.contains("index.html: Permission denied"), "{found:?}");
+    Ok(())
 }
 
 #[test]
@@ -56,24 +77,17 @@ fn nginx_is_kept_alive_and_serves_a_directory_of_its_module() -> Result<()> {
     let farm = Farm::up("nginx", Mode::Directed)?;
     let app = App::copy("nginx", "pages", VIP, PORT)?;
     lives(&farm, &app, || app.die(&farm, TWO))?;
-    app.edit("module.toml", |text| text.replace("/nonexistent", "html"))?;
-    std::fs::create_dir(app.directory().join("html"))?;
-    std::fs::write(app.directory().join("html/index.html"), "of the module\n")?;
-    app.apply(&farm, ONE)?;
-    farm.farmctl(ONE, &["module", "start", "pages", "--wait"])?;
-    let texts = app.texts(&farm, Place::Client, 10)?;
-    ensure!(texts.iter().eq(["of the module"]), "{texts:?}");
-    Ok(())
+    serves_private_pages(&farm, &app, "html")
 }
 
 #[test]
 fn apache_is_kept_alive() -> Result<()> {
-    server_lives("apache")
+    server_lives("apache", "html")
 }
 
 #[test]
 fn tomcat_is_kept_alive() -> Result<()> {
-    server_lives("tomcat")
+    server_lives("tomcat", "html/ROOT")
 }
 
 #[test]

@@ -53,7 +53,7 @@ fn values_of_the_module_itself() {
             &[(
                 2,
                 "booth is not known",
-                "known are macros, kind, boot, maxloop, loop_interval, drain, env, scripts, vip, service, weights, process, check, rule",
+                "known are macros, kind, boot, maxloop, loop_interval, drain, files, env, scripts, vip, service, weights, process, check, rule",
             )],
         ),
         (

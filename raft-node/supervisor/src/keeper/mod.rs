@@ -248,6 +248,7 @@ impl ActiveKeeper {
             && is_startup_script(run)
         {
             self.running = self.newest.clone();
+            self.prune_if_private();
         }
         self.runs = match step {
             Step::Check => true,
@@ -409,6 +410,7 @@ impl ActiveKeeper {
                 let kept = self.keeper.revisions(snapshot).map(|r| r.number);
                 let keep: Vec<u64> = kept.chain([self.running.revision]).collect();
                 self.keeper.home.prune_revisions(&keep);
+                self.prune_if_private();
             }
             Err(why) => self.keeper.note("module_unusable", &why),
         }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use farm_core::model::Revision;
 use farm_core::state::Snapshot;
 use farm_host::cgroup::Cgroup;
-use farm_module::Definition;
+use farm_module::{Definition, Visibility};
 
-use super::{Keeper, Ready, WEIGHT};
+use super::{ActiveKeeper, Keeper, Ready, WEIGHT};
 use crate::memory::Memory;
 use crate::systemd;
 
@@ -75,7 +75,19 @@ impl Keeper {
             let first = found.first().map(ToString::to_string).unwrap_or_default();
             failed(&first)
         })?;
-        let at = self.home.write(number, &definition.files).map_err(|e| failed(&e))?;
+        let at = self
+            .home
+            .write(number, &definition.files, definition.visibility.unwrap_or_default())
+            .map_err(|e| failed(&e))?;
         Ok(Program { revision: number, definition: Arc::new(definition), files: at })
+    }
+}
+
+impl ActiveKeeper {
+    /// Removes the unused revisions of a private module from the disk, because they may be public and have the same passwords.
+    pub(super) fn prune_if_private(&self) {
+        if self.newest.definition.visibility == Some(Visibility::Private) {
+            self.keeper.home.prune_revisions(&[self.running.revision, self.newest.revision]);
+        }
     }
 }
