@@ -6,6 +6,7 @@ use std::time::Duration;
 use farm_core::id::NodeId;
 use farm_core::model::ModuleName;
 use farm_proto::v1;
+use farm_telemetry::redact::LogRedactor;
 use futures::stream::{once, unfold};
 use futures::{StreamExt, future};
 use tokio::time::sleep;
@@ -22,18 +23,31 @@ const DEFAULT_LINES: u64 = 100;
 /// Interval between polls for new lines, short enough for a human reader.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Returns the last lines of the log, then new lines if the request sets `follow`.
+/// Returns the last lines of the log, then new lines if the request sets `follow`. Secrets are removed unless `verbatim`.
 pub(super) async fn stream(
     handles: Arc<Handles>,
     request: v1::ModuleApplogRequest,
+    verbatim: bool,
 ) -> Result<Streamed<v1::ModuleLogLines>, Status> {
     let name = ModuleName(request.module.clone());
     module(&handles.cluster.snapshot().state, &name)?;
     let node = named_or_own(&handles, &request.node)?;
     let last = if request.last == 0 { DEFAULT_LINES } else { request.last };
-    let asked = v1::LogRequest { module: request.module, last, ..v1::LogRequest::default() };
-    let first = handles.peers.log(node, asked.clone()).await.map_err(|p| status(Code::Unavailable, &p))?;
-    let follower = Follower { at: (first.file, first.offset), handles, node, asked, reachable: true };
+    // The requested lines may begin in the middle of a secret.
+    let context = if verbatim { 0 } else { LogRedactor::CONTEXT as u64 };
+    let asked = v1::LogRequest {
+        module: request.module,
+        last: last.saturating_add(context),
+        ..v1::LogRequest::default()
+    };
+    let mut first =
+        handles.peers.log(node, asked.clone()).await.map_err(|p| status(Code::Unavailable, &p))?;
+    let redactor = (!verbatim).then(LogRedactor::default);
+    let mut follower =
+        Follower { at: (first.file, first.offset), handles, node, asked, reachable: true, redactor };
+    follower.redact(&mut first.lines).await;
+    let extra = first.lines.len().saturating_sub(usize::try_from(last).unwrap_or(usize::MAX));
+    first.lines.drain(..extra);
     let begin = once(future::ready(Ok(first)));
     if !request.follow {
         return Ok(Box::pin(begin));
@@ -53,9 +67,19 @@ struct Follower {
     /// File and offset.
     at: (u64, u64),
     reachable: bool,
+    redactor: Option<LogRedactor>,
 }
 
 impl Follower {
+    async fn redact(&mut self, lines: &mut [String]) {
+        let Some(redactor) = &mut self.redactor else { return };
+        for line in lines {
+            *line = redactor.line(line);
+            // A long log must not delay other calls.
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
     /// Waits for new lines, even across a restart of the node. Adds a notice when the node stops or resumes responding.
     async fn next(&mut self) -> v1::ModuleLogLines {
         loop {
@@ -68,6 +92,7 @@ impl Follower {
             let batch = match answer {
                 Ok(mut more) => {
                     self.at = (more.file, more.offset);
+                    self.redact(&mut more.lines).await;
                     if !was_reachable {
                         more.lines.insert(0, "… the node responds again".into());
                     }

@@ -11,7 +11,7 @@ use tonic::Status;
 use super::Streamed;
 use super::changes::named_or_all;
 use crate::handles::Handles;
-use crate::operations::collect::{json, redact};
+use crate::operations::collect::{json, redacted};
 
 /// Pieces buffered for the client. The number is small because a piece can have several MiB.
 const QUEUE_CAPACITY: usize = 4;
@@ -36,10 +36,9 @@ pub(super) fn collect(
 
 async fn send_cluster_status(handles: Arc<Handles>, parts: Parts) {
     let status = handles.health.status().await;
-    let text = String::from_utf8_lossy(&json(&status)).into_owned();
     let part = v1::CollectedPart {
         path: "status.json".into(),
-        content: redact(&text).into_bytes().into(),
+        content: redacted("status.json", json(&status)).await.into(),
         ..Default::default()
     };
     // The client may have disconnected.
@@ -58,7 +57,9 @@ async fn send_node_pieces(handles: Arc<Handles>, id: NodeId, node: String, parts
     for path in names {
         let mut part = v1::CollectedPart { node: node.clone(), path, ..Default::default() };
         match handles.peers.piece(id, &part.path).await {
-            Ok(answer) => (part.content, part.missing) = (answer.content, answer.missing),
+            Ok(answer) if !answer.missing.is_empty() => part.missing = answer.missing,
+            // A node of an earlier version recognizes fewer secrets.
+            Ok(answer) => part.content = redacted(&part.path, answer.content.into()).await.into(),
             Err(problem) => part.missing = problem.fact,
         }
         if parts.send(Ok(part)).await.is_err() {

@@ -3,6 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use farm_telemetry::redact::excerpt;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::io::AsyncWriteExt;
@@ -10,8 +11,8 @@ use tokio::time::timeout;
 
 /// After this time the program and its process group are killed.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum characters of standard error in an error message.
-const STDERR_CHARS_MAX: usize = 200;
+/// Maximum bytes of standard error in an error message.
+const STDERR_BYTES_MAX: usize = 200;
 
 /// A program and its arguments.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,8 +60,7 @@ impl Command {
         if output.status.success() {
             return Ok(());
         }
-        let stderr: String =
-            String::from_utf8_lossy(&output.stderr).trim().chars().take(STDERR_CHARS_MAX).collect();
+        let stderr = excerpt(String::from_utf8_lossy(&output.stderr).trim(), STDERR_BYTES_MAX);
         Err(format!("{}: {stderr}", output.status))
     }
 }

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use farm_telemetry::redact::redact;
 use futures::{StreamExt, stream};
 use lettre::address::Envelope;
 use lettre::message::{Mailbox, SinglePart, header};
@@ -170,7 +171,7 @@ impl Smtp {
             transient: true,
         };
         sent.map_err(late)?.map(drop).map_err(|error| Refusal {
-            why: describe_error(&error),
+            why: redact(&describe_error(&error)),
             transient: !error.is_permanent() && !error.is_client(),
         })
     }

@@ -29,6 +29,7 @@ use farm_core::time::UnixTime;
 use farm_host::applog::{self, Cursor};
 use farm_module::Action;
 use farm_proto::v1;
+use farm_telemetry::redact::Redact;
 pub use home::Home;
 use keeper::Keeper;
 use readiness::Wanted;
@@ -343,6 +344,7 @@ impl Modules {
     }
 
     fn publish_status(&self, name: &ModuleName, life: v1::ModuleLife) {
+        let life = life.redacted();
         let new = self.lock().get_mut(name).is_some_and(|kept| {
             let new = kept.life != life;
             kept.life = life;

@@ -3,7 +3,7 @@
 //! recording an event never waits for the disk.
 
 use std::collections::VecDeque;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
 use crate::journald::Journald;
+use crate::redact::{Redact, redact};
 
 /// Events kept in memory: an incident with all its causes is some dozens.
 pub const KEPT: usize = 2000;
@@ -63,6 +64,12 @@ impl Record {
     /// indexes.
     fn is_same(&self, other: &Self) -> bool {
         self.index == other.index && self.id == other.id && self.text == other.text
+    }
+}
+
+impl Redact for Record {
+    fn redacted(self) -> Self {
+        Self { text: redact(&self.text), ..self }
     }
 }
 
@@ -197,8 +204,9 @@ impl Journal {
         id
     }
 
-    /// Adds a record. Skips duplicates that come from replaying the log after a restart.
+    /// Adds a record, without the secrets in its text. Skips duplicates that come from replaying the log after a restart.
     pub fn put(&self, record: Record) {
+        let record = record.redacted();
         if record.late && self.lock().records.iter().any(|known| known.is_same(&record)) {
             return;
         }
@@ -283,7 +291,9 @@ impl JournalFile {
 
 /// Opens the file for appending and starts a new line, because the previous run may have died in the middle of one.
 fn append_to(path: &Path) -> Option<File> {
-    let mut file = OpenOptions::new().create(true).append(true).open(path).ok()?;
+    let opened = farm_files::open(path, File::options().append(true));
+    let mut file =
+        opened.inspect_err(|error| tracing::warn!(%error, "events are kept in memory only")).ok()?;
     let torn = file.metadata().is_ok_and(|m| m.len() > 0);
     if torn { file.write_all(b"\n").ok().map(|()| file) } else { Some(file) }
 }
@@ -293,8 +303,8 @@ fn read_back(path: &Path) -> VecDeque<Record> {
     let lines = BufReader::new(file).split(b'\n').map_while(Result::ok);
     let mut records: VecDeque<Record> = lines.filter_map(|l| serde_json::from_slice(&l).ok()).collect();
     let extra = records.len().saturating_sub(KEPT);
-    records.drain(..extra);
-    records
+    // Earlier versions stored events without redacting them.
+    records.drain(extra..).map(Record::redacted).collect()
 }
 
 /// Wall clock in milliseconds since 1970, for display.
@@ -341,7 +351,7 @@ mod tests {
     fn writing_resumes_after_a_full_disk() {
         let dir = tempfile::tempdir().expect("tempdir");
         let path = dir.path().join("events.jsonl");
-        let full = OpenOptions::new().write(true).open("/dev/full").expect("a device that is always full");
+        let full = File::options().write(true).open("/dev/full").expect("a device that is always full");
         let mut file = JournalFile { journald: None, path: path.clone(), file: Some(full), has_room: None };
         let [lost, kept] = ["lost", "kept"].map(|kind| Record { kind: kind.into(), ..Record::default() });
         file.write(&lost);

@@ -2,7 +2,6 @@
 //! removed. A piece that fails reports the cause and does not affect the others.
 
 mod machine;
-mod redact;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +11,9 @@ use farm_core::model::{BucketState, ModuleName};
 use farm_core::state::ClusterState;
 use farm_proto::v1;
 use farm_telemetry::journal::{Journal, KEPT};
+use farm_telemetry::redact::{LogRedactor, redact_file};
 use farm_traffic::{HostView, counters};
 use farm_view::Stamped;
-pub use redact::redact;
 use serde::Serialize;
 
 use crate::config::Config;
@@ -81,7 +80,7 @@ impl Collector {
     /// Why the piece is unavailable.
     pub async fn read(&self, name: &str) -> Result<Vec<u8>, String> {
         // Redacted before it is cut, because the cut could remove the part that marks a secret.
-        let mut whole = redact(&String::from_utf8_lossy(&self.read_raw(name).await?));
+        let mut whole = redacted(name, self.read_raw(name).await?).await;
         let from = whole.ceil_char_boundary(whole.len().saturating_sub(PIECE_MAX));
         Ok(whole.split_off(from).into_bytes())
     }
@@ -143,7 +142,23 @@ impl Collector {
     }
 }
 
-/// Pretty-prints `body`, because [`redact()`] removes the rest of the line after anything that looks like a secret.
+/// The text of the piece `name` without its secrets. A blocking thread does the work, because a log has several MiB.
+pub async fn redacted(name: &str, content: Vec<u8>) -> String {
+    let name = name.to_owned();
+    let work = move || redact_piece(&name, &farm_module::text(&content));
+    // It fails only while the daemon stops.
+    tokio::task::spawn_blocking(work).await.unwrap_or_default()
+}
+
+fn redact_piece(name: &str, text: &str) -> String {
+    if !name.ends_with("/log.txt") || name.contains("/files/") {
+        return redact_file(name, text);
+    }
+    let mut redactor = LogRedactor::default();
+    text.lines().map(|line| redactor.line(line) + "\n").collect()
+}
+
+/// Pretty-prints `body`.
 #[must_use]
 pub fn json<T: Serialize>(body: &T) -> Vec<u8> {
     // Serialization cannot fail: all keys are strings, and no value is fallible.

@@ -1,6 +1,7 @@
 //! Rate limit for messages, so that a verbose script does not push important events out of the journal.
 
 use farm_core::time::UnixTime;
+use farm_telemetry::redact::redact;
 
 /// Lines that become events within [`WINDOW`]; all are in the application log.
 const LINES: u32 = 20;
@@ -28,9 +29,9 @@ impl RateLimiter {
     }
 }
 
-/// Truncates a line and replaces its control characters, for use in an event.
+/// Redacts and truncates a line, and replaces its control characters, for use in an event.
 pub(super) fn event_text(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(LENGTH).collect()
+    redact(text).chars().map(|c| if c.is_control() { ' ' } else { c }).take(LENGTH).collect()
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use farm_core::resource::Verdict;
 use farm_host::check::{self, AskOn, Finding, Page, Program};
 use farm_host::processes::{self, Scope, Spec, Watch};
 use farm_module::{Check, Probe, Process, What, When};
+use farm_telemetry::redact::excerpt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -164,12 +165,15 @@ fn target(at: &farm_module::Target) -> check::Target {
     check::Target { host: at.host.as_str().into(), port: at.port }
 }
 
-/// Turns the result of a check of the host into a verdict.
+/// The length of a check's detail in the status and in events: a few lines of a terminal.
+const DETAIL_BYTES: usize = 400;
+
+/// Turns the result of a check of the host into a verdict without secrets.
 pub fn verdict(found: Finding) -> Verdict {
     match found {
         Finding::Good => Verdict::Good,
-        Finding::Bad(why) => Verdict::Bad(why),
-        Finding::Unknown(why) => Verdict::Unknown(why),
+        Finding::Bad(why) => Verdict::Bad(excerpt(&why, DETAIL_BYTES)),
+        Finding::Unknown(why) => Verdict::Unknown(excerpt(&why, DETAIL_BYTES)),
     }
 }
 
