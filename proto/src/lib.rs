@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod json;
+pub mod schema;
 
 /// Package `farm.v1`.
 #[allow(missing_docs, clippy::all)]
@@ -16,3 +17,6 @@ pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "
 /// Longest message, in bytes, between nodes, and between them and clients. An append of 64 entries of 32 KiB (a Move of all
 /// buckets to 32 nodes) has 2 MiB, the log of an application 8 MiB.
 pub const MESSAGE_MAX: usize = 16 << 20;
+
+/// Metadata key of a request that is to be checked, but not carried out. A call that has no dry run refuses it.
+pub const DRY_RUN: &str = "farm-dry-run";

@@ -37,7 +37,9 @@ impl<'a> Browser<'a> {
         // Its own sandbox wants a user that is not root; what it opens here is the lab's alone.
         let options =
             json!({ "args": ["--headless", "--no-sandbox", "--disable-gpu", "--window-size=390,844"] });
-        let wanted = json!({ "capabilities": { "alwaysMatch": { "goog:chromeOptions": options } } });
+        // Chromium does not know the authority of the lab's farm. The tests with curl verify the certificates.
+        let capabilities = json!({ "goog:chromeOptions": options, "acceptInsecureCerts": true });
+        let wanted = json!({ "capabilities": { "alwaysMatch": capabilities } });
         let made = browser.ask("POST", "/session", &wanted)?;
         browser.session = format!("/session/{}", made["sessionId"].as_str().context("a session")?);
         Ok(browser)
@@ -67,6 +69,32 @@ impl<'a> Browser<'a> {
     pub fn await_true(&self, what: &str, expression: &str) -> Result<()> {
         let holds = || Ok((self.run(&format!("return !!({expression})"))? == json!(true)).then_some(()));
         shell::await_value(what, LIMIT, holds).with_context(|| self.text().unwrap_or_default())
+    }
+
+    /// Types into the field with this label.
+    ///
+    /// # Errors
+    /// There is no such field.
+    pub fn fill(&self, label: &str, text: &str) -> Result<()> {
+        let field = self.find(&format!("//label[text()='{label}']/input"))?;
+        self.ask("POST", &format!("{field}/value"), &json!({ "text": text })).map(drop)
+    }
+
+    /// Clicks the first button or link with this text.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn click(&self, text: &str) -> Result<()> {
+        let control = self.find(&format!("(//button|//a)[.='{text}']"))?;
+        self.ask("POST", &format!("{control}/click"), &json!({})).map(drop)
+    }
+
+    /// The driver's path for an element.
+    fn find(&self, xpath: &str) -> Result<String> {
+        let elements = format!("{}/element", self.session);
+        let found = self.ask("POST", &elements, &json!({ "using": "xpath", "value": xpath }))?;
+        let id = found.as_object().and_then(|reference| reference.values().next()?.as_str());
+        Ok(format!("{elements}/{}", id.context("the id of an element")?))
     }
 
     /// All that a person reads.

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, on};
 use farm_core::model::ModuleName;
 use farm_proto::v1;
-use farm_web::{CHECK, Listening};
+use farm_web::{CHECK, Listening, readers_only};
 use farm_wire::condition;
 
 use super::{Metrics, TYPE, ready};
@@ -26,7 +26,7 @@ struct Sources {
 pub fn routes(daemon: Arc<dyn Lifecycle>) -> Router {
     Router::new()
         .route("/healthz", on(CHECK, healthz))
-        .route("/metrics", get(metrics))
+        .route("/metrics", readers_only(get(metrics)))
         .route("/var/modules/{module}/ready.txt", on(CHECK, ready_txt))
         .with_state(Sources { daemon, metrics: Arc::default() })
 }

@@ -1,5 +1,6 @@
 //! An answer that is cached for a short time.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,15 +21,24 @@ impl<T: ?Sized> Cached<T> {
 
     /// The last answer; `make` computes a new one if it is too old. Requests that arrive in the meantime wait for it.
     pub async fn get(&self, make: impl Future<Output = Arc<T>>) -> Arc<T> {
+        let Ok(answer) = self.try_get(async { Ok::<_, Infallible>(make.await) }).await;
+        answer
+    }
+
+    /// Like [`Self::get`]. An error is not cached, because it may concern only this caller.
+    pub(crate) async fn try_get<E>(
+        &self,
+        make: impl Future<Output = Result<Arc<T>, E>>,
+    ) -> Result<Arc<T>, E> {
         let mut last = self.last.lock().await;
         if let Some((at, answer)) = &*last
             && at.elapsed() < self.max_age
         {
-            return answer.clone();
+            return Ok(answer.clone());
         }
-        let answer = make.await;
+        let answer = make.await?;
         *last = Some((Instant::now(), answer.clone()));
-        answer
+        Ok(answer)
     }
 }
 

@@ -1,135 +1,75 @@
-//! The HTTP server: health checks for load balancers, metrics for Prometheus, and a web page. It is read-only. It runs on
-//! the ordinary runtime, with a lower priority than everything that serves clients. The daemon works without it: if an
-//! address cannot be bound, that is a condition, and the server retries.
+//! The HTTP server: the API, the web pages, and the paths for monitoring. It is a client of `farm.v1.Farm`: it tells the daemon
+//! who is calling, and the daemon decides what is allowed.
 //!
-//! Tasks owned: one per address, given to the caller by [`serve`]; connections end with it.
+//! A request passes `server` (TLS and limits) and `guard` (credentials and the rules for browsers). Then `api`, `pages` or
+//! `live` answers it through a `client`.
+//!
+//! The server runs on the ordinary runtime, with a lower priority than everything that serves clients. The daemon works without it.
 #![forbid(unsafe_code)]
 
+mod api;
 mod cached;
+mod client;
+mod cookie;
+mod guard;
 mod live;
 mod opening;
-mod page;
-mod routes;
+mod pages;
+mod problem;
 mod server;
 
-use std::collections::BTreeMap;
-use std::io;
-use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::response::Response;
+use axum::routing::MethodFilter;
 pub use cached::Cached;
-use nix::errno::Errno;
-pub use routes::{CHECK, router};
-use server::Server;
-use socket2::{Domain, Protocol, Socket, Type};
-use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
+pub use client::Daemon;
+use farm_auth::access::Level;
+use farm_telemetry::journal::Journal;
+pub use guard::readers_only;
+pub use server::*;
+use tokio::sync::Semaphore;
 
-/// Pause before retrying an address. There is no notification when another program releases a port.
-const RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// Connections that may wait to be accepted: a load balancer and some browsers at the same time.
-const BACKLOG: i32 = 64;
-/// A connection is closed if the other end acknowledges nothing for this time (TCP_USER_TIMEOUT, tcp(7)).
-const DEAD_AFTER: Duration = Duration::from_secs(30);
+/// Methods of health checks: HAProxy uses OPTIONS by default. GET includes HEAD.
+pub const CHECK: MethodFilter = MethodFilter::GET.or(MethodFilter::OPTIONS);
+/// Limit on endless responses of one node, such as open pages: enough for a team and its screens.
+const STREAMS_MAX: usize = 64;
+/// Timeout for the start of an answer outside the API. Other nodes answer a request for their status much faster.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// The addresses on which the server cannot listen, and why.
-#[derive(Debug, Default)]
-pub struct Listening(Mutex<BTreeMap<SocketAddr, String>>);
-
-impl Listening {
-    /// The addresses that cannot be bound, with the system error.
-    #[must_use]
-    pub fn refused(&self) -> Vec<(SocketAddr, String)> {
-        self.lock().iter().map(|(at, why)| (*at, why.clone())).collect()
-    }
-
-    /// Records a failure, and logs it if it is new.
-    fn failed(&self, at: SocketAddr, error: &io::Error) {
-        let why = error.to_string();
-        if self.lock().insert(at, why.clone()).as_ref() != Some(&why) {
-            tracing::warn!(%at, %why, "HTTP cannot listen; retrying");
-        }
-    }
-
-    fn bound(&self, at: SocketAddr) {
-        self.lock().remove(&at);
-        tracing::info!(%at, "HTTP listens");
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, String>> {
-        // Every change of the map is atomic, so a panic cannot leave it inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+/// What the routes need to know about their server.
+#[derive(Debug)]
+pub struct Settings {
+    /// The DNS names by which browsers may reach it.
+    pub names: Vec<String>,
+    /// The access level of each call, for the description of the API.
+    pub levels: &'static [(&'static str, Level)],
 }
 
-/// Serves `router` on these addresses until the tasks are aborted.
-#[must_use]
-pub fn serve(router: axum::Router, at: &[SocketAddr], listening: &Arc<Listening>) -> Vec<JoinHandle<()>> {
-    let server = Server::new(router);
-    let listen = |at: &SocketAddr| tokio::spawn(listen(*at, server.clone(), listening.clone()));
-    at.iter().map(listen).collect()
+/// What all requests share.
+struct Site {
+    daemon: Arc<Daemon>,
+    settings: Settings,
+    streams: Arc<Semaphore>,
 }
 
-async fn listen(at: SocketAddr, server: Server, listening: Arc<Listening>) {
-    loop {
-        match bind(at) {
-            Ok(listener) => {
-                listening.bound(at);
-                server.run(listener).await;
-                return;
-            }
-            // This machine does not support the protocol, so no client can use such an address.
-            Err(error) if at.ip().is_unspecified() && is(&error, Errno::EAFNOSUPPORT) => return,
-            Err(error) => listening.failed(at, &error),
-        }
-        tokio::time::sleep(RETRY_INTERVAL).await;
-    }
+/// All routes, with those of `more`, which are public unless they use [`readers_only`].
+pub fn router(daemon: Arc<Daemon>, journal: Journal, settings: Settings, more: Router) -> Router {
+    let site = Arc::new(Site { daemon, settings, streams: Arc::new(Semaphore::new(STREAMS_MAX)) });
+    pages::routes()
+        .merge(live::routes(journal))
+        .merge(more)
+        .layer(from_fn(with_timeout))
+        .merge(api::routes())
+        .layer(from_fn_with_state(site, guard::identify))
+        .layer(from_fn(guard::security_headers))
 }
 
-fn is(error: &io::Error, errno: Errno) -> bool {
-    error.raw_os_error() == Some(errno as i32)
-}
-
-fn bind(at: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(at), Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
-    if at.is_ipv6() {
-        // IPv4 has its own socket.
-        socket.set_only_v6(true)?;
-    }
-    // Old connections must not prevent a restarted daemon from binding the port.
-    socket.set_reuse_address(true)?;
-    socket.set_tcp_user_timeout(Some(DEAD_AFTER))?;
-    socket.bind(&at.into())?;
-    socket.listen(BACKLOG)?;
-    TcpListener::from_std(socket.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_busy_port_is_reported_and_bound_once_free() {
-        let other = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-        let at = other.local_addr().expect("its address");
-        let listening = Arc::<Listening>::default();
-        listening.failed(at, &bind(at).expect_err("it is taken"));
-        let refused = listening.refused();
-        assert!(refused.len() == 1 && refused[0].0 == at && refused[0].1.contains("in use"), "{refused:?}");
-        drop(other);
-        bind(at).expect("it is free");
-        listening.bound(at);
-        assert!(listening.refused().is_empty());
-    }
-
-    #[tokio::test]
-    async fn ipv4_and_ipv6_bind_the_same_port() {
-        let four = bind("0.0.0.0:0".parse().expect("address")).expect("IPv4");
-        let port = four.local_addr().expect("its address").port();
-        match bind(SocketAddr::new(std::net::Ipv6Addr::UNSPECIFIED.into(), port)) {
-            Ok(_) => {}
-            Err(error) => assert!(is(&error, Errno::EAFNOSUPPORT), "{error}"),
-        }
-    }
+async fn with_timeout(request: Request, next: Next) -> Result<Response, StatusCode> {
+    tokio::time::timeout(ANSWER_WITHIN, next.run(request)).await.map_err(|_| StatusCode::GATEWAY_TIMEOUT)
 }

@@ -1,17 +1,16 @@
 //! The HTTP interface for load balancers, Prometheus and browsers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufRead, BufReader, Lines, Read, Write};
+use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
 use farm_lab::{FIRST_VIP, Mode, Place, WEB_MODULE, shell};
 use farm_tests::farm::{Farm, LIMIT};
-use farm_tests::web::{HTTP_PORT, ask, ask_itself, await_ready, ready};
+use farm_tests::web::{Caller, Followed, HTTP_PORT, ask, ask_itself, await_ready, ready};
 use serde_json::Value;
 use yaml_rust2::YamlLoader;
 
@@ -135,6 +134,7 @@ fn metrics(farm: &Farm, node: Place) -> Result<BTreeMap<String, f64>> {
 #[test]
 fn prometheus_reads_what_a_node_does() -> Result<()> {
     let farm = Farm::up("http-metrics", Mode::Directed)?;
+    farm.open_access()?;
     let app = App::nginx("shop", VIP, PORT)?;
     app.run(&farm)?;
     let accepted = |numbers: &BTreeMap<String, f64>| {
@@ -202,47 +202,15 @@ fn counts_connections(farm: &Farm) -> Result<()> {
     Ok(())
 }
 
-/// A browser that has the page open on `node`.
-struct Browser {
-    curl: Child,
-    lines: Lines<BufReader<ChildStdout>>,
-}
-
-impl Browser {
-    fn open(farm: &Farm, node: Place) -> Result<Self> {
-        let url = format!("http://{}:{HTTP_PORT}/api/live", node.address());
-        let mut curl = farm.command(Place::Client, "curl")?;
-        let limit = LIMIT.as_secs().to_string();
-        curl.args(["-s", "-N", "-m", &limit, &url]).stdout(Stdio::piped());
-        let mut curl = curl.spawn()?;
-        let lines = BufReader::new(curl.stdout.take().context("its output")?).lines();
-        Ok(Self { curl, lines })
-    }
-
-    /// What comes next of this kind, when `wanted` holds of it.
-    fn await_told(&mut self, kind: &str, wanted: impl Fn(&Value) -> bool) -> Result<Value> {
-        let mut of = String::new();
-        for line in self.lines.by_ref() {
-            let line = line?;
-            if let Some(name) = line.strip_prefix("event: ") {
-                name.clone_into(&mut of);
-            }
-            let Some(data) = line.strip_prefix("data: ").filter(|_| of == kind) else { continue };
-            let told: Value = serde_json::from_str(data)?;
-            ensure!(told["schema"] == 1, "{told}");
-            if wanted(&told) {
-                return Ok(told);
-            }
+/// The next server-sent event of this kind for which `wanted` holds.
+fn await_message(live: &mut Followed, kind: &str, wanted: impl Fn(&Value) -> bool) -> Result<Value> {
+    loop {
+        live.await_line(&format!("event: {kind}"))?;
+        let message: Value = serde_json::from_str(live.await_line("data: ")?.trim_start_matches("data: "))?;
+        ensure!(message["schema"] == 1, "{message}");
+        if wanted(&message) {
+            return Ok(message);
         }
-        bail!("the node ended the stream, or told nothing of the sort within {LIMIT:?}")
-    }
-}
-
-impl Drop for Browser {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.curl.kill();
-        let _ = self.curl.wait();
     }
 }
 
@@ -256,21 +224,22 @@ fn state_of_two(told: &Value) -> Option<&Value> {
 #[test]
 fn an_open_page_is_told_that_a_node_died_and_why() -> Result<()> {
     let farm = Farm::up("http-page", Mode::Directed)?;
+    farm.open_access()?;
     let page = ask(&farm, Place::Client, ONE.address().into(), "/")?;
     ensure!(
-        page.code == 200 && page.kind.starts_with("text/html") && page.body.contains("/api/live"),
+        page.code == 200 && page.kind.starts_with("text/html") && page.body.contains("overview.js"),
         "{page:?}"
     );
-    let mut browser = Browser::open(&farm, ONE)?;
+    let mut live = Caller::new(&farm, ONE)?.plain().follow("/api/live")?;
     let green = |told: &Value| told["open"].as_array().is_some_and(Vec::is_empty);
-    let told = browser.await_told("status", green)?;
+    let told = await_message(&mut live, "status", green)?;
     ensure!(state_of_two(&told).is_some_and(|s| s["level"] == "green"), "{told}");
 
     farm.kill_farmd(TWO)?;
     // It comes once; states come again and again.
-    browser.await_told("event", |told| told["kind"] == "buckets_moved")?;
+    await_message(&mut live, "event", |told| told["kind"] == "buckets_moved")?;
     let red = |told: &Value| state_of_two(told).is_some_and(|s| s["level"] == "red");
-    let told = browser.await_told("status", red)?;
+    let told = await_message(&mut live, "status", red)?;
     let said = told["open"].as_array().context("what is not green")?;
     let two = said.iter().find(|o| o["resource"] == TWO.to_string()).with_context(|| told.to_string())?;
     ensure!(two["cause"].as_str().is_some_and(|c| !c.is_empty()) && two["next"].is_string(), "{two}");
@@ -279,13 +248,14 @@ fn an_open_page_is_told_that_a_node_died_and_why() -> Result<()> {
     let cause = two["cause"].as_str().context("a cause")?;
     ensure!(shown.contains(cause.split(" for ").next().unwrap_or(cause)), "{cause} in {shown}");
     farm.start_farmd(TWO)?;
-    browser.await_told("status", |told| state_of_two(told).is_some_and(|s| s["level"] == "green"))?;
+    await_message(&mut live, "status", |told| state_of_two(told).is_some_and(|s| s["level"] == "green"))?;
     Ok(())
 }
 
 #[test]
 fn programs_are_told_what_the_command_line_prints() -> Result<()> {
     let farm = Farm::up("http-api", Mode::Directed)?;
+    farm.open_access()?;
     let json = |text: &str| serde_json::from_str::<Value>(text).with_context(|| text.to_owned());
     let answer = ask_itself(&farm, ONE, "/api/status")?;
     ensure!(answer.kind == "application/json", "{answer:?}");

@@ -1,11 +1,11 @@
 //! The web page in a real browser: it updates without a reload, and shows when it cannot.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use farm_lab::{Mode, Place};
 use farm_tests::browser::Browser;
 use farm_tests::farm::Farm;
-use farm_tests::web::HTTP_PORT;
-use serde_json::json;
+use farm_tests::web::{Caller, HTTP_PORT};
+use serde_json::{Value, json};
 
 const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
@@ -14,6 +14,7 @@ const CARD: &str = "document.querySelector('#nodes [data-node=node2]')";
 const GREEN: &str = "document.getElementById('summary').className === 'banner green'";
 
 fn open(farm: &Farm) -> Result<Browser<'_>> {
+    farm.open_access()?;
     let browser = Browser::start(farm, Place::Client)?;
     browser.open(&format!("http://{}:{HTTP_PORT}/", ONE.address()))?;
     browser.await_true("all is green", GREEN)?;
@@ -87,7 +88,7 @@ fn the_page_fits_a_phone_and_runs_nothing_that_it_did_not_bring() -> Result<()> 
     browser.run(
         "document.addEventListener('securitypolicyviolation', (e) => window.seen.push(e.effectiveDirective)); \
          const s = document.createElement('script'); s.textContent = 'window.evil = 1'; document.body.append(s); \
-         const i = new Image(); i.src = '/healthz'; document.body.append(i);",
+         const i = new Image(); i.src = 'data:,'; document.body.append(i);",
     )?;
     browser.await_true(
         "both are refused",
@@ -95,4 +96,34 @@ fn the_page_fits_a_phone_and_runs_nothing_that_it_did_not_bring() -> Result<()> 
     )?;
     ensure!(browser.run("return window.evil === undefined")? == json!(true));
     Ok(())
+}
+
+#[test]
+fn the_first_user_logs_in_and_out_and_sees_when_the_login_ends() -> Result<()> {
+    let farm = Farm::of("page-login", 1, |spec| spec)?;
+    ensure!(Caller::new(&farm, ONE)?.get("/login")?["needs_setup"] == true);
+    let browser = Browser::start(&farm, Place::Client)?;
+    let shows =
+        |text: &str| browser.await_true(text, &format!("document.body?.innerText.includes({text:?})"));
+    let setup: Value = farm.farmctl_json(ONE, &["access", "setup-link"])?;
+    browser.open(setup["link"].as_str().context("a link")?)?;
+    browser.fill("Password", "première phrase")?;
+    browser.fill("Repeat the password", "première phrase")?;
+    browser.click("Create and log in")?;
+    shows("admin (admin)")?;
+    shows("reported by node1")?;
+
+    ensure!(farm.farmctl_input(ONE, &["user", "password", "admin"], "deuxième phrase")?.status.success());
+    shows("You are not logged in")?;
+    browser.click("Log in")?;
+    shows("Your login has ended")?;
+    browser.fill("User name", "admin")?;
+    browser.fill("Password", "deuxième phrase")?;
+    browser.click("Log in")?;
+    shows("reported by node1")?;
+    browser.click("Log out")?;
+    shows("Forgot your password?")?;
+    browser.open(&format!("http://{}:{HTTP_PORT}/", ONE.address()))?;
+    browser
+        .await_true("the login form uses HTTPS", "location.protocol + location.pathname === 'https:/login'")
 }

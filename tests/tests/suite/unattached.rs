@@ -25,6 +25,7 @@ fn a_node_with_another_xdp_program_gets_no_clients_until_that_is_gone() -> Resul
     let (_stays, _) = foreign::attach(&farm, THREE)?;
     let unfiltered = BootTime::now();
     farm.run_cluster()?;
+    farm.open_access()?;
     farm.servers().try_for_each(|node| farm.start_nginx(node).map(drop))?;
     let reason = format!("interface eth0 runs another XDP program (id {program}, ");
     farm.await_status(ONE, "node2 says why it cannot serve", LIMIT, |s| says(s, &reason))?;

@@ -1,70 +1,3 @@
-<!doctype html>
-<html lang="en">
-<head>
-<meta charset="utf-8">
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<title>Farm</title>
-<style nonce="NONCE">
-:root {
-  color-scheme: light dark;
-  --back: #fff; --ink: #1b1f24; --soft: #57606a; --line: #d0d7de;
-  --green: #1a7f37; --yellow: #8a6100; --red: #b3261e;
-}
-@media (prefers-color-scheme: dark) {
-  :root {
-    --back: #0f1419; --ink: #e6edf3; --soft: #9aa4af; --line: #30363d;
-    --green: #4ac26b; --yellow: #d9a520; --red: #ff7b72;
-  }
-}
-* { box-sizing: border-box; }
-body { margin: 0 auto; max-width: 70rem; padding: 1rem; background: var(--back); color: var(--ink);
-  font: 16px/1.45 system-ui, sans-serif; overflow-wrap: anywhere; }
-h1 { font-size: 1.4rem; margin: 0; }
-h2 { font-size: 1.05rem; margin: 1.6rem 0 .5rem; }
-h3 { font-size: 1rem; margin: 0; }
-p { margin: .2rem 0; }
-code { font: .9em ui-monospace, monospace; user-select: all; }
-.soft { color: var(--soft); }
-.cards { display: grid; grid-template-columns: repeat(auto-fill, minmax(15rem, 1fr)); gap: .7rem; }
-.card { border: 1px solid var(--line); border-left-width: .5rem; border-radius: .4rem; padding: .6rem .8rem; }
-.green { border-left-color: var(--green); }
-.yellow { border-left-color: var(--yellow); }
-.red { border-left-color: var(--red); }
-.word { font-weight: 600; }
-.green .word { color: var(--green); }
-.yellow .word { color: var(--yellow); }
-.red .word { color: var(--red); }
-.banner { padding: .6rem .8rem; margin: .8rem 0; border: 2px solid currentColor; border-radius: .4rem; font-weight: 600; }
-.banner.green { color: var(--green); }
-.banner.yellow { color: var(--yellow); }
-.banner.red { color: var(--red); }
-.bar { height: .5rem; background: var(--line); border-radius: .25rem; overflow: hidden; }
-.bar i { display: block; height: 100%; background: var(--green); }
-.share { display: grid; grid-template-columns: 7rem 1fr 4rem; gap: .5rem; align-items: center; margin: .2rem 0; }
-.share span:last-child { text-align: right; font-variant-numeric: tabular-nums; }
-ol { list-style: none; margin: 0; padding: 0; }
-li { padding: .25rem 0; border-top: 1px solid var(--line); }
-.stale main { opacity: .45; }
-</style>
-</head>
-<body>
-<header>
-  <h1 id="name">Farm</h1>
-  <p id="head" class="soft">connecting to this node …</p>
-  <p id="lost" class="banner red" role="alert" hidden></p>
-  <p id="summary" class="banner" role="status" hidden></p>
-</header>
-<main>
-  <section id="conditions" aria-label="What is not green" class="cards"></section>
-  <h2>Nodes</h2>
-  <section id="nodes" class="cards"></section>
-  <h2>Modules</h2>
-  <section id="modules" class="cards"></section>
-  <h2>Events</h2>
-  <ol id="events"></ol>
-</main>
-<noscript><p class="banner red">This page needs JavaScript. farmctl cluster status shows the same.</p></noscript>
-<script nonce="NONCE">
 "use strict";
 // A node sends its state twice a second. After this time without it, the connection counts as lost.
 const LOST_MS = 3000;
@@ -76,6 +9,7 @@ const LIFE = { "not-ready": "not ready", transient: "on its way", ready: "ready"
 const $ = (id) => document.getElementById(id);
 let heard = null;
 let source = null;
+let loggedOut = false;
 const events = new Map();
 
 // All text is inserted as text nodes, so that names and messages are never interpreted as HTML.
@@ -206,14 +140,25 @@ function listen() {
   source.addEventListener("status", (e) => { heard = Date.now(); show(JSON.parse(e.data)); watch(); });
   source.addEventListener("event", (e) => { heard = Date.now(); tell(JSON.parse(e.data)); });
   // After some errors a browser does not reconnect by itself.
-  source.onerror = () => { if (source.readyState === EventSource.CLOSED) setTimeout(listen, AGAIN_MS); };
+  source.onerror = () => { if (source.readyState === EventSource.CLOSED) reconnect(); };
+  // The user has logged in again in another tab, perhaps with another name.
+  source.onopen = () => { if (loggedOut) location.reload(); };
+}
+
+// EventSource does not say why it was refused, so an ordinary request finds out.
+async function reconnect() {
+  const response = await fetch("/api/status", { method: "HEAD" }).catch(() => null);
+  if (response?.status === 401) loggedOut = true;
+  setTimeout(listen, AGAIN_MS);
 }
 
 const begun = Date.now();
 function watch() {
   const quiet = Date.now() - (heard || begun);
-  const lost = quiet > LOST_MS;
-  document.body.classList.toggle("stale", lost);
+  const lost = quiet > LOST_MS && !loggedOut;
+  document.body.classList.toggle("stale", lost || loggedOut);
+  $("expired").hidden = !loggedOut;
+  $("account").hidden = loggedOut;
   $("lost").hidden = !lost;
   if (lost) {
     $("lost").textContent = "No news since " + clock(heard || begun) + " (" + span(quiet)
@@ -224,6 +169,3 @@ function watch() {
 }
 setInterval(watch, 500);
 listen();
-</script>
-</body>
-</html>

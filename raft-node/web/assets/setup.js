@@ -1,0 +1,11 @@
+"use strict";
+// The set-up link has the code after "#", which browsers do not send to servers or proxies.
+function takeCode() {
+  if (location.hash.length < 2) return;
+  const fields = document.querySelector("form").elements;
+  fields.code.value = location.hash.slice(1);
+  fields.password.focus();
+  history.replaceState(null, "", location.pathname);
+}
+addEventListener("hashchange", takeCode);
+takeCode();

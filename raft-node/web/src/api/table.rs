@@ -1,0 +1,188 @@
+//! Every route of `/api/v1`. It has no roles, because the daemon decides who may make each call.
+
+use axum::http::Method;
+use farm_proto::v1::ModuleAction;
+
+use super::output::Json;
+use super::route::{Call, Label, Route};
+use super::{definitions, downloads, farm, login, modules, openapi, streams};
+use crate::client::rpc;
+
+/// Defines `routes()` from rows of the form `METHOD PATH ID: CALLS [=> HANDLER] [, OPTION]…;`. The options are methods of
+/// [`Route`]. Without a handler, the request and the response are the messages of the call.
+macro_rules! routes {
+    (@handler $call:ident) => {
+        |call: Call, request| async move { rpc!(call.client, $call, request).map(Json::new) }
+    };
+    (@handler $call:ident $handler:path) => { $handler };
+    ($(
+        #[doc = $summary:literal]
+        $method:ident $path:literal $id:ident: $call:ident $(+ $more:ident)* $(=> $handler:path)?
+        $(, $option:ident($($argument:expr),*))*;
+    )*) => {
+        pub(super) fn routes() -> Vec<Route> {
+            vec![$({
+                let calls = &[stringify!($call) $(, stringify!($more))*];
+                let label = Label { id: stringify!($id), summary: $summary, calls };
+                Route::new(Method::$method, $path, label, routes!(@handler $call $($handler)?))
+                    $(.$option($($argument),*))*
+            }),*]
+        }
+    };
+}
+
+/// The fields of `ModuleControl` that only health checks use.
+const CHECK_FIELDS: &[&str] = &["resource", "until_ms"];
+
+routes! {
+    /// Returns this description.
+    GET "/openapi.json" describe_api: access_show => openapi::serve;
+
+    /// Describes the caller.
+    GET "/login" who_am_i: who_am_i;
+    /// Logs in, and sets the cookie.
+    POST "/login" log_in: login => login::log_in, require(&["name", "password"]);
+    /// Logs out, and deletes the cookie.
+    DELETE "/login" log_out: logout => login::log_out;
+    /// Extends the login, as every change does.
+    POST "/login/renewal" renew_login: login_renew => login::renew;
+    /// Changes the password of the user who is logged in.
+    PUT "/login/password" change_password: password_change => login::change_password, require(&["current", "password"]);
+    /// Creates the first administrator with the set-up code, and logs in.
+    POST "/setup" create_first_user: first_user => login::first_user, require(&["code", "name", "password"]);
+
+    /// Returns the status of the farm.
+    GET "/farm" show_farm: status;
+    /// Creates a farm. Only the Unix socket allows this: use `farmctl cluster init`.
+    POST "/farm" create_farm: init;
+    /// Joins a farm. Only the Unix socket allows this: use `farmctl node join`.
+    POST "/farm/join" join_farm: join, require(&["peer"]);
+    /// Returns the set-up code. Only the Unix socket allows this: use `farmctl access setup-link`.
+    GET "/setup" show_setup_code: setup_code;
+    /// Changes the name or the timing profile.
+    PATCH "/farm" set_farm: cluster_rename + profile_set => farm::set, dry_run();
+    /// Reports what would happen if a node or a room failed now.
+    GET "/farm/survival" check_survival: cluster_check;
+    /// Completes an upgrade. This cannot be undone.
+    POST "/farm/finalize" finalize_farm: cluster_finalize, dry_run();
+    /// Replaces the shared secret by a key for each node. This cannot be undone.
+    POST "/farm/secure" secure_farm: cluster_secure;
+    /// Shows whether the farm can be read without a login.
+    GET "/farm/access" show_access: access_show;
+    /// Allows or forbids reading without a login.
+    PUT "/farm/access" set_access: access_set, require(&["open"]);
+    /// Returns the certificate of the farm's authority.
+    GET "/farm/authority" show_authority: authority;
+    /// Returns the tie-break.
+    GET "/farm/tie-break" show_tie_break: status => farm::tie_break;
+    /// Sets the tie-break, and runs its self-test.
+    PUT "/farm/tie-break" set_tie_break: tie_break_set, require(&["kind", "routers"]);
+    /// Removes the tie-break.
+    DELETE "/farm/tie-break" remove_tie_break: tie_break_set, without(&["kind", "routers", "address", "start_alone_ms"]);
+    /// Runs the self-test of the tie-break.
+    POST "/farm/tie-break/rehearsal" test_tie_break: tie_break_rehearse;
+    /// Downloads a backup for `farmctl restore`. It contains the secrets of the modules.
+    GET "/farm/backup" download_backup: backup => downloads::backup;
+    /// Downloads the archive for support, as tar.gz.
+    GET "/farm/support" download_support: collect => downloads::support;
+
+    /// Creates an invitation with which one node can join through the answering server.
+    POST "/invitations" invite: invite;
+    /// Lists the servers and witnesses.
+    GET "/servers" list_servers: status => farm::servers;
+    /// Returns the status of a node.
+    GET "/servers/{node}" show_server: status => farm::server;
+    /// Changes the addresses or the room of a node.
+    PATCH "/servers/{node}" set_server: node_set, dry_run();
+    /// Removes a node from the farm for good.
+    DELETE "/servers/{node}" remove_server: leave, accepted();
+    /// Moves the clients of a server to the other servers.
+    PUT "/servers/{node}/maintenance" begin_maintenance: maintenance_on, dry_run();
+    /// Ends the maintenance.
+    DELETE "/servers/{node}/maintenance" end_maintenance: maintenance_off, dry_run();
+    /// Restarts the daemon of a node, which keeps its clients.
+    POST "/servers/{node}/restart" restart_server: node_restart, dry_run(), accepted();
+    /// Returns the packet counters. Send the request to that node.
+    GET "/servers/{node}/counters" show_counters: counters => farm::counters;
+
+    /// Lists the templates for modules.
+    GET "/templates" list_templates: module_templates;
+    /// Returns the files of a template.
+    GET "/templates/{template}" show_template: module_template => definitions::template;
+
+    /// Lists the modules with their states.
+    GET "/modules" list_modules: status => modules::list;
+    /// Returns the files of a module, and its ETag.
+    GET "/modules/{module}" export_module: module_export => definitions::export, without(&["revision"]);
+    /// Creates a module, or replaces all its files.
+    PUT "/modules/{module}" apply_module: module_apply => definitions::apply,
+        require(&["files"]), dry_run(), conditional(), body_limit(definitions::BODY_BYTES);
+    /// Sets the drain timeout.
+    PATCH "/modules/{module}" set_module: module_set, require(&["drain_ms"]), dry_run();
+    /// Removes a stopped module.
+    DELETE "/modules/{module}" remove_module: module_remove;
+    /// Returns the shares of a module, and the state of its application on each server.
+    GET "/modules/{module}/status" show_module: status => modules::status;
+    /// Lists the stored revisions.
+    GET "/modules/{module}/versions" list_versions: status => modules::versions;
+    /// Returns the files of a revision.
+    GET "/modules/{module}/versions/{revision}" export_version: module_export => definitions::export;
+    /// Applies an earlier revision again.
+    POST "/modules/{module}/rollback" roll_back_module: module_rollback => definitions::rollback, dry_run();
+    /// Starts the application.
+    POST "/modules/{module}/start" start_module: module_control => modules::control,
+        fix("action", ModuleAction::Start), without(CHECK_FIELDS), without(&["no_drain"]), accepted();
+    /// Stops the application.
+    POST "/modules/{module}/stop" stop_module: module_control => modules::control,
+        fix("action", ModuleAction::Stop), without(CHECK_FIELDS), accepted();
+    /// Restarts the application.
+    POST "/modules/{module}/restart" restart_module: module_control => modules::control,
+        fix("action", ModuleAction::Restart), without(CHECK_FIELDS), accepted();
+    /// Stops the module completely, and starts it again.
+    POST "/modules/{module}/stopstart" stop_and_start_module: module_control => modules::control,
+        fix("action", ModuleAction::Stopstart), without(CHECK_FIELDS), accepted();
+    /// Disables or enables a health check.
+    PATCH "/modules/{module}/checks/{check}" set_check: module_control => modules::set_check, require(&["off"]);
+    /// Sets the weight of one server.
+    PUT "/modules/{module}/weights" set_weight: module_weight, require(&["node", "weight"]), dry_run();
+    /// Adds a service to a module without files, and creates the module if necessary.
+    POST "/modules/{module}/services" add_service: service_add => modules::add_service,
+        require(&["vip", "port"]), dry_run();
+    /// Removes a service from a module without files.
+    DELETE "/modules/{module}/services" remove_service: service_remove => modules::remove_service,
+        require(&["vip", "port"]), without(&["criterion", "mode"]), dry_run();
+    /// Explains which server serves a client.
+    GET "/modules/{module}/owner" explain_owner: explain => modules::owner, require(&["client"]);
+    /// Streams the events of a module, from all nodes by default.
+    GET "/modules/{module}/log" stream_module_log: events => streams::events, without(&["all"]);
+    /// Streams the output of the scripts and the application on one server.
+    GET "/modules/{module}/output" stream_module_output: module_applog => streams::output;
+
+    /// Streams events.
+    GET "/events" stream_events: events => streams::events;
+    /// Streams the status of the farm, several times a second.
+    GET "/live" stream_status: watch => streams::live;
+    /// Explains an incident from the events of all nodes.
+    GET "/incidents/latest" explain_incident: why;
+    /// Runs the checks of `farmctl doctor`. Takes a few seconds.
+    POST "/examinations" examine: doctor;
+    /// Causes a failure on purpose, if the farm would survive it now.
+    POST "/drills" start_drill: drill, dry_run(), accepted();
+    /// Sends a test notification through every channel of the answering node.
+    POST "/notifications/test" test_notifications: notify_test;
+
+    /// Lists the users.
+    GET "/users" list_users: user_list;
+    /// Adds a user.
+    POST "/users" add_user: user_add, require(&["name", "role", "password"]);
+    /// Changes the role or the password of a user.
+    PATCH "/users/{name}" set_user: user_set;
+    /// Removes a user.
+    DELETE "/users/{name}" remove_user: user_remove;
+    /// Lists the API tokens, without their values.
+    GET "/tokens" list_tokens: token_list;
+    /// Creates an API token. Its value is shown only once.
+    POST "/tokens" create_token: token_create, require(&["name", "role"]);
+    /// Revokes an API token.
+    DELETE "/tokens/{name}" revoke_token: token_revoke;
+}
