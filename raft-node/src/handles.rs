@@ -12,6 +12,7 @@ use farm_supervisor::Modules;
 use farm_telemetry::journal::Journal;
 use farm_traffic::HostView;
 
+use crate::config::Config;
 use crate::failover::fencing::Flushes;
 use crate::health::Health;
 use crate::membership::admission::Admission;
@@ -29,6 +30,9 @@ pub trait Lifecycle: Send + Sync {
         self: Arc<Self>,
         request: v1::JoinClusterRequest,
     ) -> Result<v1::JoinClusterResponse, Problem>;
+
+    /// The settings of `farmd.toml`.
+    fn config(&self) -> &Config;
 
     /// The handles, while this node belongs to a cluster.
     fn handles(&self) -> Option<Arc<Handles>>;

@@ -5,12 +5,14 @@
 
 #![forbid(unsafe_code)]
 
+mod archive;
 mod live;
 mod state;
 
 use farm_proto::{json, v1};
 use serde::Serialize;
 
+pub use archive::{Archive, Manifest};
 pub use farm_proto::json::{hex, mac};
 pub use live::Live;
 pub use state::{Level, NodeState, Open, State};

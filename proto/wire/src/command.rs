@@ -107,6 +107,7 @@ fn body_to_wire(body: &Body) -> Proto {
         Body::NodeJoin(node) => Proto::NodeJoin(v1::NodeJoin { node: Some(node.to_wire()) }),
         Body::NodeAdmit(newcomer) => Proto::NodeAdmit(newcomer.to_wire()),
         Body::Keys(change) => Proto::Keys(change.to_wire()),
+        Body::Access(change) => Proto::Access(change.to_wire()),
         Body::NodeUpdate(node) => Proto::NodeUpdate(v1::NodeUpdate { node: Some(node.to_wire()) }),
         Body::NodeAway(node) => Proto::NodeAway(v1::NodeAway { node: node.0 }),
         Body::NodeBack(node) => Proto::NodeBack(v1::NodeBack { node: node.0 }),
@@ -125,11 +126,7 @@ fn body_to_wire(body: &Body) -> Proto {
             module: module.0.clone(),
             service: Some(service.to_wire()),
         }),
-        Body::WeightSet { module, node, weight } => Proto::WeightSet(v1::WeightSet {
-            module: module.0.clone(),
-            node: node.0,
-            weight: weight.0.into(),
-        }),
+        Body::WeightSet { module, node, weight } => weight_to_wire(module, *node, *weight),
         Body::DrainSet { module, limit } => {
             Proto::DrainSet(v1::DrainSet { module: module.0.clone(), drain_ms: limit.as_millis() })
         }
@@ -171,6 +168,7 @@ fn parse_body(body: Proto) -> Result<Body, WireError> {
         Proto::NodeJoin(p) => Body::NodeJoin(required("NodeJoin.node", p.node)?),
         Proto::NodeAdmit(p) => Body::NodeAdmit(Box::new(Wire::from_wire(p)?)),
         Proto::Keys(p) => Body::Keys(Wire::from_wire(p)?),
+        Proto::Access(p) => Body::Access(Wire::from_wire(p)?),
         Proto::NodeUpdate(p) => Body::NodeUpdate(required("NodeUpdate.node", p.node)?),
         Proto::NodeAway(p) => Body::NodeAway(text::node("NodeAway.node", p.node)?),
         Proto::NodeBack(p) => Body::NodeBack(text::node("NodeBack.node", p.node)?),
@@ -191,11 +189,7 @@ fn parse_body(body: Proto) -> Result<Body, WireError> {
             module: text::module("ServiceRemove.module", p.module)?,
             service: required::<Service>("ServiceRemove.service", p.service)?,
         },
-        Proto::WeightSet(p) => Body::WeightSet {
-            module: text::module("WeightSet.module", p.module)?,
-            node: text::node("WeightSet.node", p.node)?,
-            weight: Weight(text::u16("WeightSet.weight", p.weight)?),
-        },
+        Proto::WeightSet(p) => parse_weight(p)?,
         Proto::DrainSet(p) => Body::DrainSet {
             module: text::module("DrainSet.module", p.module)?,
             limit: Span::millis(p.drain_ms.min(Span::MAX_MILLIS)),
@@ -243,6 +237,10 @@ fn module_apply_to_wire(module: &ModuleName, outline: &Outline, content: &[u8]) 
     })
 }
 
+fn weight_to_wire(module: &ModuleName, node: NodeId, weight: Weight) -> Proto {
+    Proto::WeightSet(v1::WeightSet { module: module.0.clone(), node: node.0, weight: weight.0.into() })
+}
+
 fn readiness_to_wire(module: &ModuleName, node: NodeId, readiness: Readiness) -> Proto {
     Proto::ModuleReadiness(v1::ModuleReadiness {
         module: module.0.clone(),
@@ -256,6 +254,14 @@ fn service_add_to_wire(module: &ModuleName, service: &Service, mode: Mode) -> Pr
         module: module.0.clone(),
         service: Some(service.to_wire()),
         mode: mode.to_wire(),
+    })
+}
+
+fn parse_weight(p: v1::WeightSet) -> Result<Body, WireError> {
+    Ok(Body::WeightSet {
+        module: text::module("WeightSet.module", p.module)?,
+        node: text::node("WeightSet.node", p.node)?,
+        weight: Weight(text::u16("WeightSet.weight", p.weight)?),
     })
 }
 

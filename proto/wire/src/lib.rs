@@ -23,6 +23,7 @@ macro_rules! wire_enum {
     };
 }
 
+mod access;
 mod command;
 mod condition;
 mod error;

@@ -36,6 +36,7 @@ impl Wire for ClusterState {
             modules: self.modules.iter().map(|(name, module)| module_to_wire(name, module)).collect(),
             fences: self.fences.iter().map(|(n, e)| v1::Fence { node: n.0, epoch: e.0 }).collect(),
             keyring: self.keyring.to_wire(),
+            access: self.access.to_wire(),
             lease_bound_ns: self.lease_bound.0,
             retired: self.retired.iter().map(retired_to_wire).collect(),
             restarts: self.restarts.iter().map(restart_to_wire).collect(),
@@ -56,6 +57,7 @@ impl Wire for ClusterState {
             electors: required::<Electors>("State.electors", p.electors)?,
             nodes: parse_nodes(p.nodes)?,
             keyring: Wire::from_wire(p.keyring)?,
+            access: Wire::from_wire(p.access)?,
             modules: p
                 .modules
                 .into_iter()

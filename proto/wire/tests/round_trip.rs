@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 
+use farm_core::access::{Access, AccessChange, ApiToken, Authority, User, UserRole};
 use farm_core::command::{Body, Command, Evidence, ModuleBuckets, Transfer};
 use farm_core::electors::{Change, Electors, Seal};
 use farm_core::id::{
     ClusterId, EntryId, Epoch, FeatureLevel, Generation, Incarnation, Leadership, NodeId, Seq,
 };
+use farm_core::keyring::{DataKeys, KeyChange, Keyring, Newcomer, NodeKey, SecretUse, Ticket};
 use farm_core::lease::{Grant, Renewal};
 use farm_core::model::{
     BUCKETS, BucketSet, BucketState, Criterion, Definition, HashKey, Link, Maintenance, Membership, Mode,
@@ -190,38 +193,38 @@ fn sets() -> impl Strategy<Value = Vec<ModuleBuckets>> {
 }
 
 fn members() -> impl Strategy<Value = Body> {
-    let found = (any::<[u8; 16]>(), name(), any::<[u8; 16]>(), profile(), node(), any::<u64>());
+    let found = (any::<[u8; 16]>(), name(), any::<[u8; 16]>(), profile(), node(), any::<u64>(), keyring());
     prop_oneof![
-            found.prop_map(|(cluster, name, key, profile, node, nonce)| Body::Found {
-                cluster: ClusterId(cluster),
-                name,
-                hash_key: HashKey(key),
-                profile,
-                node,
-                nonce,
-            keyring: Box::default(),
-            }),
-            node().prop_map(Body::NodeJoin),
-            node().prop_map(Body::NodeUpdate),
-            node_id().prop_map(Body::NodeAway),
-            node_id().prop_map(Body::NodeBack),
-            node_id().prop_map(Body::NodeLeave),
-            node_id().prop_map(Body::NodeOverrule),
-            (generation(), vec(node_id(), 0..3))
-                .prop_map(|(generation, overruled)| Body::TakeOver { generation, overruled }),
-            option::of(tie_break()).prop_map(Body::TieBreakSet),
-            (tie_break(), rehearsal().prop_map(Box::new))
-                .prop_map(|(tried, rehearsal)| Body::TieBreakTested { tried, rehearsal }),
-            node_id().prop_map(Body::NodeRemove),
-            (node_id(), 0..Span::MAX_MILLIS, any::<bool>()).prop_map(|(node, ms, everybody)| {
-                Body::RestartBegin { node, lease: Span::millis(ms), everybody }
-            }),
-            (node_id(), entry()).prop_map(|(node, begun)| Body::RestartEnd { node, begun }),
-            (node_id(), entry()).prop_map(|(node, begun)| Body::RestartForget { node, begun }),
-            (node_id(), maintenance()).prop_map(|(node, maintenance)| Body::MaintenanceOn { node, maintenance }),
-            (node_id(), option::of(any::<u64>()))
-                .prop_map(|(node, due)| Body::MaintenanceOff { node, due: due.map(UnixTime) }),
-        ]
+        found.prop_map(|(cluster, name, key, profile, node, nonce, keyring)| Body::Found {
+            cluster: ClusterId(cluster),
+            name,
+            hash_key: HashKey(key),
+            profile,
+            node,
+            nonce,
+            keyring: Box::new(keyring),
+        }),
+        node().prop_map(Body::NodeJoin),
+        node().prop_map(Body::NodeUpdate),
+        node_id().prop_map(Body::NodeAway),
+        node_id().prop_map(Body::NodeBack),
+        node_id().prop_map(Body::NodeLeave),
+        node_id().prop_map(Body::NodeOverrule),
+        (generation(), vec(node_id(), 0..3))
+            .prop_map(|(generation, overruled)| Body::TakeOver { generation, overruled }),
+        option::of(tie_break()).prop_map(Body::TieBreakSet),
+        (tie_break(), rehearsal().prop_map(Box::new))
+            .prop_map(|(tried, rehearsal)| Body::TieBreakTested { tried, rehearsal }),
+        node_id().prop_map(Body::NodeRemove),
+        (node_id(), 0..Span::MAX_MILLIS, any::<bool>()).prop_map(|(node, ms, everybody)| {
+            Body::RestartBegin { node, lease: Span::millis(ms), everybody }
+        }),
+        (node_id(), entry()).prop_map(|(node, begun)| Body::RestartEnd { node, begun }),
+        (node_id(), entry()).prop_map(|(node, begun)| Body::RestartForget { node, begun }),
+        (node_id(), maintenance()).prop_map(|(node, maintenance)| Body::MaintenanceOn { node, maintenance }),
+        (node_id(), option::of(any::<u64>()))
+            .prop_map(|(node, due)| Body::MaintenanceOff { node, due: due.map(UnixTime) }),
+    ]
 }
 
 fn configuration() -> impl Strategy<Value = Body> {
@@ -271,8 +274,110 @@ fn changes() -> impl Strategy<Value = Body> {
     ]
 }
 
+fn sealed() -> impl Strategy<Value = Arc<[u8]>> {
+    vec(any::<u8>(), 0..40).prop_map(Arc::from)
+}
+
+fn node_key() -> impl Strategy<Value = NodeKey> {
+    any::<([u8; 32], [u8; 32])>().prop_map(|(tls, exchange)| NodeKey { tls, exchange })
+}
+
+fn data_keys() -> impl Strategy<Value = DataKeys> {
+    (any::<u32>(), btree_map(node_key(), sealed(), 0..3))
+        .prop_map(|(count, wrapped)| DataKeys { count, wrapped })
+}
+
+fn keyring() -> BoxedStrategy<Keyring> {
+    let secret =
+        select(vec![SecretUse::Required, SecretUse::Accepted, SecretUse::JoinOnly, SecretUse::Ended]);
+    let filled = (secret, btree_map(node_id(), node_key(), 0..3), data_keys(), any::<u64>())
+        .prop_map(|(secret, nodes, data, clear_until)| Keyring { secret, nodes, data, clear_until });
+    prop_oneof![Just(Keyring::default()), filled].boxed()
+}
+
+fn keys() -> impl Strategy<Value = Body> {
+    let ticket = select(vec![Ticket::Invitation, Ticket::Secret, Ticket::OwnKey]);
+    let admit = (node(), node_key(), ticket, data_keys()).prop_map(|(node, key, ticket, data)| {
+        Body::NodeAdmit(Box::new(Newcomer { node, key, ticket, data }))
+    });
+    let change = prop_oneof![
+        btree_map(node_id(), node_key(), 0..3).prop_map(KeyChange::List),
+        data_keys().prop_map(KeyChange::Use),
+        (module(), any::<u64>(), sealed()).prop_map(|(module, n, files)| KeyChange::Seal(module, n, files)),
+        Just(KeyChange::EndSecret),
+        data_keys().prop_map(KeyChange::Rotate),
+        node_id().prop_map(KeyChange::ShutOut),
+    ];
+    prop_oneof![1 => admit, 6 => change.prop_map(Body::Keys)]
+}
+
+fn time() -> impl Strategy<Value = UnixTime> {
+    any::<u64>().prop_map(UnixTime)
+}
+
+fn user_role() -> impl Strategy<Value = UserRole> {
+    select(vec![UserRole::Monitor, UserRole::Control, UserRole::Admin])
+}
+
+fn user() -> impl Strategy<Value = User> {
+    (user_role(), sealed(), btree_set(time(), 0..3)).prop_map(|(role, password, logged_out)| User {
+        role,
+        password,
+        logged_out,
+    })
+}
+
+fn token() -> impl Strategy<Value = ApiToken> {
+    (user_role(), any::<[u8; 32]>(), time(), time()).prop_map(|(role, hash, created, expires)| ApiToken {
+        role,
+        hash,
+        created,
+        expires,
+    })
+}
+
+fn authority() -> impl Strategy<Value = Authority> {
+    (name(), sealed(), any::<u32>()).prop_map(|(certificate, key, data_key)| Authority {
+        certificate,
+        key,
+        data_key,
+    })
+}
+
+fn access() -> impl Strategy<Value = Access> {
+    (
+        any::<bool>(),
+        btree_map(name(), user(), 0..3),
+        btree_map(name(), token(), 0..3),
+        option::of(authority()),
+    )
+        .prop_map(|(closed, users, tokens, authority)| Access { closed, users, tokens, authority })
+}
+
+fn access_change() -> impl Strategy<Value = AccessChange> {
+    let set_user = |(name, role, password)| AccessChange::SetUser { name, role, password };
+    let set_authority = |(authority, replaces)| AccessChange::SetAuthority { authority, replaces };
+    prop_oneof![
+        any::<bool>().prop_map(AccessChange::SetClosed),
+        (name(), user()).prop_map(|(name, user)| AccessChange::AddUser(name, user)),
+        (name(), user()).prop_map(|(name, user)| AccessChange::AddFirstAdmin(name, user)),
+        (name(), option::of(user_role()), option::of(sealed())).prop_map(set_user),
+        name().prop_map(AccessChange::RemoveUser),
+        (name(), time()).prop_map(|(name, began)| AccessChange::LogOut(name, began)),
+        (name(), token()).prop_map(|(name, token)| AccessChange::AddToken(name, token)),
+        name().prop_map(AccessChange::RevokeToken),
+        (authority(), option::of(name())).prop_map(set_authority),
+    ]
+}
+
 fn command() -> impl Strategy<Value = Command> {
-    let body = prop_oneof![members(), configuration(), changes()];
+    let body = prop_oneof![
+        members(),
+        configuration(),
+        changes(),
+        keys().boxed(),
+        access_change().prop_map(Body::Access).boxed()
+    ];
     (any::<u32>(), any::<Option<u64>>(), body).prop_map(|(level, base, body)| Command {
         level: FeatureLevel(level),
         base: base.map(Epoch),
@@ -377,7 +482,8 @@ fn state() -> impl Strategy<Value = ClusterState> {
     let maintenance = (btree_map(node_id(), maintenance(), 0..3), restarts);
     let body =
         (electors(), vec(node, 0..4), modules, fences, any::<u64>(), vec(retired(), 0..3), maintenance);
-    (head, body).prop_map(|((cluster, name, generation, (epoch, level), profile, key), body)| {
+    (head, body, keyring(), access()).prop_map(|(head, body, keyring, access)| {
+        let (cluster, name, generation, (epoch, level), profile, key) = head;
         let (electors, nodes, modules, fences, lease_bound, retired, (maintenance, (restarts, tie_break))) =
             body;
         ClusterState {
@@ -397,7 +503,9 @@ fn state() -> impl Strategy<Value = ClusterState> {
             maintenance,
             restarts,
             tie_break,
-            ..ClusterState::default()
+            keyring,
+            access,
+            buckets: BUCKETS,
         }
     })
 }
@@ -451,11 +559,24 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
     fn states_survive(state in state()) { survives(&state) }
+
+    #[test]
+    fn rosters_survive(node in node(), key in node_key(), mut state in state(), index in any::<u64>()) {
+        state.nodes.insert(NodeId(1), node);
+        state.keyring.nodes.insert(NodeId(1), key);
+        survives(&state.roster(index));
+    }
 }
 
 #[test]
 fn the_state_before_the_first_entry_survives() {
     survives(&ClusterState::default())
+}
+
+#[test]
+fn a_state_without_keys_and_users_has_no_field_that_earlier_versions_lack() {
+    let proto = ClusterState::default().to_wire();
+    assert_eq!((proto.keyring, proto.access), (None, None));
 }
 
 /// 4096 buckets in three states are three bitmaps, and every bucket is in exactly one.

@@ -10,6 +10,8 @@ pub mod invitation;
 mod key;
 mod secret;
 pub mod tls;
+#[cfg(test)]
+mod tls_test;
 mod vault;
 
 pub use credentials::{Credentials, LeaseKeys, PairKey};

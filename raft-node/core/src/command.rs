@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::access::AccessChange;
 use crate::id::{ClusterId, EntryId, Epoch, FeatureLevel, Generation, NodeId};
 use crate::keyring::{KeyChange, Keyring, Newcomer};
 use crate::lease::Timing;
@@ -88,6 +89,8 @@ pub enum Body {
     NodeAdmit(Box<Newcomer>),
     /// Changes the keys.
     Keys(KeyChange),
+    /// Changes who has access.
+    Access(AccessChange),
     /// A node's addresses or links changed (*epoch*).
     NodeUpdate(Node),
     /// A node goes away for a while (planned restart): it gets no buckets until it is back.
@@ -291,6 +294,18 @@ impl Body {
             Self::Keys(KeyChange::Use(_)) => (3, &[Asked, CanWait]),
             Self::Keys(KeyChange::Rotate(_)) => (3, &[]),
             Self::Keys(KeyChange::ShutOut(_)) => (3, &[Repeatable]),
+            Self::Access(change) => match change {
+                AccessChange::SetClosed(false) => (3, &[Asked, Repeatable, CanWait]),
+                AccessChange::AddUser(..) | AccessChange::AddFirstAdmin(..) | AccessChange::AddToken(..) => {
+                    (3, &[Asked, CanWait])
+                }
+                AccessChange::SetAuthority { .. } | AccessChange::LogOut(..) => (3, &[CanWait]),
+                // An administrator must always be able to take access away.
+                AccessChange::SetClosed(true) => (3, &[Repeatable]),
+                AccessChange::SetUser { .. } | AccessChange::RemoveUser(_) | AccessChange::RevokeToken(_) => {
+                    (3, &[])
+                }
+            },
             Self::NodeUpdate(_) | Self::NodeRemove(_) => (1, &[Epoch]),
             Self::NodeAway(_) | Self::NodeBack(_) | Self::NodeLeave(_) | Self::NodeOverrule(_) => (1, &[]),
             Self::TakeOver { .. } => (1, &[Epoch, Electors]),

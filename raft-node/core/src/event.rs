@@ -1,5 +1,6 @@
 //! Events and their texts, shared by the CLI, the log, the web page and mail.
 
+use crate::access::AccessEvent;
 use crate::id::{EntryId, Epoch, FeatureLevel, NodeId};
 use crate::model::{Mode, ModuleName, Profile, Protocol, VirtualIp, Weight};
 use crate::tiebreak::TieBreak;
@@ -25,6 +26,7 @@ pub enum Kind {
     NodeShutOut { name: String },
     SecretEnded,
     DataKeyReplaced,
+    Access(AccessEvent),
     NodeUpdated { name: String },
     NodeAway { name: String },
     NodeBack { name: String },
@@ -73,6 +75,7 @@ impl Kind {
             Self::NodeShutOut { .. } => "node_shut_out",
             Self::SecretEnded => "secret_ended",
             Self::DataKeyReplaced => "data_key_replaced",
+            Self::Access(event) => event.code(),
             Self::NodeUpdated { .. } => "node_updated",
             Self::NodeAway { .. } => "node_away",
             Self::NodeBack { .. } => "node_back",
@@ -119,6 +122,7 @@ impl Kind {
             | Self::ClusterRenamed { .. }
             | Self::SecretEnded
             | Self::DataKeyReplaced
+            | Self::Access(_)
             | Self::ProfileSet { .. }
             | Self::TieBreakSet { .. }
             | Self::TieBreakTested { .. }
@@ -180,6 +184,7 @@ impl Kind {
             Self::NodeShutOut { name } => format!("the key of {name} is no longer accepted"),
             Self::SecretEnded => "the shared secret is no longer accepted".into(),
             Self::DataKeyReplaced => "the data key was replaced, because a former server knew it".into(),
+            Self::Access(event) => event.text(),
             Self::NodeUpdated { name } => format!("{name} has new addresses or links"),
             Self::NodeAway { name } => format!("{name} is being stopped, and remains a member"),
             Self::NodeBack { name } => format!("{name} is back"),

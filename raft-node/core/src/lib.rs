@@ -18,6 +18,7 @@ macro_rules! planted {
     };
 }
 
+pub mod access;
 pub mod apply;
 pub mod assignment;
 pub mod chronicle;

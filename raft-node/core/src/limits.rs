@@ -26,3 +26,5 @@ pub const REVISIONS: usize = 4;
 pub const REASON: usize = 200;
 /// Bytes of a name: a DNS label (RFC 1035 §2.3.4), which node and module names may become.
 pub const NAME: usize = 63;
+/// Users, and API tokens. They are in every copy of the state, and a call compares its token with each one.
+pub const ACCOUNTS: usize = 256;

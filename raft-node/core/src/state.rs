@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::access::Access;
 use crate::electors::Electors;
 use crate::id::{ClusterId, EntryId, Epoch, FeatureLevel, Generation, NodeId};
 use crate::keyring::Keyring;
@@ -37,6 +38,8 @@ pub struct ClusterState {
     pub nodes: BTreeMap<NodeId, Node>,
     /// The members' keys.
     pub keyring: Keyring,
+    /// Users and API tokens.
+    pub access: Access,
     /// Servers in maintenance.
     pub maintenance: BTreeMap<NodeId, Maintenance>,
     /// Planned restarts of daemons, with what longer leases they allow.
@@ -97,6 +100,7 @@ impl ClusterState {
             electors: Electors::default(),
             nodes: BTreeMap::new(),
             keyring: Keyring::default(),
+            access: Access::default(),
             maintenance: BTreeMap::new(),
             restarts: Restarts::new(),
             modules: BTreeMap::new(),

@@ -37,6 +37,15 @@ pub(super) async fn submit(handles: &Handles, command: Command) -> Result<Propos
     if !command.is_allowed_for_witness(handles.cluster.me()) {
         handles.cluster.ensure_server().map_err(|p| refuse::refused(&p))?;
     }
+    if super::dry_run::is_active() {
+        let state = &handles.cluster.snapshot().state;
+        return Ok(Proposed {
+            epoch: state.epoch,
+            index: 0,
+            node: None,
+            refused: state.dry_run(&command).err(),
+        });
+    }
     handles.proposer.propose_and_learn(command).await.map_err(|e| refuse::not_proposed(&e))
 }
 
@@ -123,14 +132,22 @@ pub(super) async fn node_set(handles: &Handles, request: v1::NodeSetRequest) -> 
         node.addresses.extend(addresses.iter().cloned());
         node.room = request.room.clone().unwrap_or_else(|| node.room.clone());
     };
-    let mut proposed = submit(handles, node_update(handles, id, set)?).await?;
+    propose_current(handles, || node_update(handles, id, set)).await
+}
+
+/// Proposes a command that depends on the current epoch, and builds it again if that epoch has passed.
+pub(super) async fn propose_current(
+    handles: &Handles,
+    command: impl Fn() -> Result<Command, Status>,
+) -> Result<v1::Done, Status> {
+    let mut proposed = submit(handles, command()?).await?;
     for _ in 0..STALE_RETRIES {
-        // The epoch changed between reading the node and writing it, and this node may not know that yet.
+        // The epoch changed between reading the state and proposing, and this node may not know that yet.
         if proposed.refused.as_ref().is_none_or(|problem| problem.code != "stale_epoch") {
             break;
         }
         tokio::time::sleep(STALE_RETRY_DELAY).await;
-        proposed = submit(handles, node_update(handles, id, set)?).await?;
+        proposed = submit(handles, command()?).await?;
     }
     done(proposed)
 }

@@ -35,8 +35,20 @@ pub(super) async fn doctor(
         compared.push(Node { name, answered });
     }
     findings.extend(across(&compared).into_iter().map(|finding| wire(finding, "")));
+    findings.extend(handles.health.recommendations().into_iter().map(advice));
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     Ok(v1::DoctorResponse { findings })
+}
+
+fn advice(recommendation: v1::Recommendation) -> v1::DoctorFinding {
+    v1::DoctorFinding {
+        check: recommendation.code,
+        level: v1::DoctorLevel::Advice.into(),
+        node: String::new(),
+        resource: "cluster".into(),
+        fact: recommendation.text,
+        remedy: recommendation.next,
+    }
 }
 
 fn answered(answer: v1::ExamineResponse, at_ms: u64) -> Answered {

@@ -1,20 +1,26 @@
 //! The gRPC services: `farm.v1.Farm` for clients in this file, and `farm.v1.Peer` for other nodes in [`peer`].
 //!
-//! The Unix socket has full access, because its file mode is the permission. TCP is read-only.
+//! The table at the end says who may make each call. It applies to all listeners: the Unix socket, gRPC on TCP, and HTTP.
 
+mod access;
+mod actions;
 mod applog;
+mod audit;
 mod backup;
 mod changes;
 mod collect;
 mod counters;
 mod doctor;
+mod dry_run;
 mod events;
 mod explain;
 mod files;
 mod keys;
 mod levels;
+mod login;
 pub mod look;
 mod modules;
+mod passwords;
 pub mod peer;
 mod refuse;
 pub mod socket;
@@ -22,31 +28,30 @@ pub mod standard;
 mod status;
 mod survival;
 mod tiebreak;
+mod users;
 
 use std::sync::Arc;
 
+use farm_core::access::Level;
 use farm_proto::v1;
 use farm_proto::v1::farm_server::Farm;
 use futures::stream::BoxStream;
 use refuse::refused;
 use tonic::{Request, Response, Status};
 
+use self::actions::Audited;
+use self::audit::Audit;
+use self::passwords::Passwords;
+use self::status::SharedStatus;
 use crate::handles::{Handles, Lifecycle};
 
-/// What a listener allows, and what a call needs.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Access {
-    /// TCP and HTTP, which are not authenticated.
-    ReadOnly,
-    /// The Unix socket.
-    Full,
-}
-
-/// The service behind one listener.
+/// The service. All listeners must use clones of one value, so that they share its limits.
 #[derive(Clone)]
 pub struct Api {
     daemon: Arc<dyn Lifecycle>,
-    access: Access,
+    audit: Arc<Audit>,
+    passwords: Arc<Passwords>,
+    status: Arc<SharedStatus>,
 }
 
 type Streamed<T> = BoxStream<'static, Result<T, Status>>;
@@ -54,30 +59,27 @@ type Streamed<T> = BoxStream<'static, Result<T, Status>>;
 impl Api {
     /// Serves `daemon`.
     #[must_use]
-    pub fn new(daemon: Arc<dyn Lifecycle>, access: Access) -> Self {
-        Self { daemon, access }
+    pub fn new(daemon: Arc<dyn Lifecycle>) -> Self {
+        let audit = Arc::new(Audit::new(daemon.clone()));
+        Self { daemon, audit, passwords: Arc::default(), status: Arc::default() }
     }
 
     fn handles(&self) -> Result<Arc<Handles>, Status> {
         self.daemon.handles().ok_or_else(refuse::not_member)
     }
-
-    fn authorize(&self, needed: Access) -> Result<(), Status> {
-        if self.access >= needed {
-            return Ok(());
-        }
-        Err(refuse::invalid(
-            "read_only",
-            "this address is read-only; make changes through the Unix socket of a node",
-            "farmctl --socket /run/farm/farmd.sock cluster status",
-        ))
-    }
 }
 
-/// Implements [`Farm`] from rows of the form `ACCESS call(REQUEST) -> RESPONSE = HANDLER;`. A call without a row, or a row
-/// without an access level, does not compile.
+/// Implements [`Farm`] from rows of the form `LEVEL call(REQUEST) -> RESPONSE = HANDLER;`, where `[RESPONSE]` is a stream. A call
+/// does not compile without a row, a level, and an entry in [`actions`].
 macro_rules! calls {
-    (|$api:ident| $($access:ident $call:ident($request:tt: $input:ident) -> $output:ty = $handler:expr;)*) => {
+    (@type [$item:ident]) => { Streamed<v1::$item> };
+    (@type $message:ident) => { v1::$message };
+    (@guard [$item:ident], $api:ident, $call:ident, $stream:expr) => { $api.while_allowed($call, $stream) };
+    (@guard $message:ident, $api:ident, $call:ident, $response:expr) => { $response };
+    (|$api:ident, $call:ident| $($level:ident $name:ident($request:tt: $input:ident) -> $output:tt = $handler:expr;)*) => {
+        /// What each call needs, by the name of its method.
+        pub const LEVELS: &[(&str, Level)] = &[$((stringify!($name), Level::$level)),*];
+
         #[tonic::async_trait]
         impl Farm for Api {
             type BackupStream = Streamed<v1::BackupPart>;
@@ -86,94 +88,136 @@ macro_rules! calls {
             type ModuleApplogStream = Streamed<v1::ModuleLogLines>;
             type WatchStream = Streamed<v1::StatusResponse>;
 
-            $(async fn $call(&self, request: Request<v1::$input>) -> Result<Response<$output>, Status> {
-                let ($api, $request) = (self, request.into_inner());
-                $api.authorize(Access::$access)?;
-                $handler.map(Response::new)
+            $(async fn $name(&self, request: Request<v1::$input>) -> Result<Response<calls!(@type $output)>, Status> {
+                let action = Audited::action(request.get_ref(), &self.daemon.config().name);
+                let ($api, $call) = (self, &self.admit(&request, Level::$level, action.as_ref())?);
+                let is_dry_run = dry_run::is_requested(stringify!($name), request.metadata())?;
+                let $request = request.into_inner();
+                let handled = dry_run::scope(is_dry_run, async { $handler });
+                let response = $api.audit.record($call, action.filter(|_| !is_dry_run), handled).await?;
+                Ok(Response::new(calls!(@guard $output, $api, $call, response)))
             })*
         }
     };
 }
 
 calls! {
-    |api|
-    Full init(request: InitRequest) -> v1::InitResponse =
-        api.daemon.clone().found(request).await.map_err(|p| refused(&p));
-    Full join(request: JoinClusterRequest) -> v1::JoinClusterResponse =
-        api.daemon.clone().join(request).await.map_err(|p| refused(&p));
-    Full invite(request: InviteRequest) -> v1::InviteResponse =
-        keys::invite(&*api.handles()?, &request);
-    Full leave(request: LeaveRequest) -> v1::Done =
-        keys::leave(&*api.handles()?, request).await;
-    ReadOnly status(_: StatusRequest) -> v1::StatusResponse =
-        Ok(status::now(&*api.daemon).await);
-    Full node_set(request: NodeSetRequest) -> v1::Done =
-        changes::node_set(&*api.handles()?, request).await;
-    Full tie_break_set(request: TieBreakRequest) -> v1::TieBreakResponse =
-        tiebreak::set(&*api.handles()?, request).await;
-    Full tie_break_rehearse(_: TieBreakRehearseRequest) -> v1::TieBreakResponse =
-        tiebreak::self_test(&*api.handles()?).await;
-    ReadOnly cluster_check(_: ClusterCheckRequest) -> v1::ClusterCheckResponse =
+    |api, call|
+    Public login(request: LoginRequest) -> LoginResponse =
+        login::login(api, call, request).await;
+    Public who_am_i(_: WhoAmIRequest) -> Identity =
+        Ok(api.describe(&call.caller));
+    Public first_user(request: FirstUserRequest) -> LoginResponse =
+        login::first_user(api, call, request).await;
+    Public authority(_: AuthorityRequest) -> AuthorityResponse =
+        users::authority(&*api.handles()?).await;
+
+    Read status(_: StatusRequest) -> StatusResponse =
+        Ok(status::now(api, &call.caller).await);
+    Read cluster_check(_: ClusterCheckRequest) -> ClusterCheckResponse =
         Ok(survival::check(&*api.handles()?).await);
-    Full service_add(request: ServiceAddRequest) -> v1::Done =
-        changes::service_add(&*api.handles()?, request).await;
-    Full service_remove(request: ServiceRemoveRequest) -> v1::Done =
-        changes::service_remove(&*api.handles()?, request).await;
-    Full module_weight(request: ModuleWeightRequest) -> v1::Done =
-        changes::module_weight(&*api.handles()?, request).await;
-    Full cluster_finalize(_: ClusterFinalizeRequest) -> v1::Done =
-        levels::finalize(&*api.handles()?).await;
-    Full cluster_secure(_: ClusterSecureRequest) -> v1::Done =
-        keys::secure(&*api.handles()?).await;
-    Full cluster_rename(request: ClusterRenameRequest) -> v1::Done =
-        levels::rename(&*api.handles()?, request).await;
-    Full module_set(request: ModuleSetRequest) -> v1::Done =
-        changes::module_set(&*api.handles()?, request).await;
-    Full module_apply(request: ModuleApplyRequest) -> v1::ModuleApplyResponse =
-        modules::apply(&*api.handles()?, request).await;
-    Full module_rollback(request: ModuleRollbackRequest) -> v1::ModuleApplyResponse =
-        modules::rollback(&*api.handles()?, request).await;
-    // Needs full access because scripts and their environment may contain secrets.
-    Full module_export(request: ModuleExportRequest) -> v1::ModuleFiles =
-        modules::export(&*api.handles()?, &request);
-    ReadOnly module_template(request: ModuleTemplateRequest) -> v1::ModuleFiles =
-        modules::template(&request);
-    Full module_remove(request: ModuleRemoveRequest) -> v1::Done =
-        modules::remove(&*api.handles()?, request).await;
-    Full module_control(request: ModuleControlRequest) -> v1::ModuleControlResponse =
-        modules::control(&*api.handles()?, request).await;
-    // Needs full access because application logs may contain secrets.
-    Full module_applog(request: ModuleApplogRequest) -> Streamed<v1::ModuleLogLines> =
-        applog::stream(api.handles()?, request).await;
-    Full script(request: ScriptRequest) -> v1::ScriptResponse =
-        modules::script(&*api.handles()?, &request).await;
-    Full node_restart(request: NodeRestartRequest) -> v1::Done =
-        changes::node_restart(&*api.handles()?, request).await;
-    Full maintenance_on(request: MaintenanceOnRequest) -> v1::Done =
-        changes::maintenance_on(&*api.handles()?, request).await;
-    Full maintenance_off(request: MaintenanceOffRequest) -> v1::Done =
-        changes::maintenance_off(&*api.handles()?, request).await;
-    Full profile_set(request: ProfileSetRequest) -> v1::Done =
-        changes::profile_set(&*api.handles()?, request).await;
-    ReadOnly explain(request: ExplainRequest) -> v1::ExplainResponse =
+    Read module_template(request: ModuleTemplateRequest) -> ModuleFiles =
+        modules::template(api.daemon.handles().as_deref(), &request);
+    Read explain(request: ExplainRequest) -> ExplainResponse =
         explain::explain(&*api.handles()?, request).await;
-    ReadOnly counters(_: CountersRequest) -> v1::CountersResponse =
+    Read counters(_: CountersRequest) -> CountersResponse =
         counters::counters(&*api.handles()?);
-    ReadOnly events(request: EventsRequest) -> Streamed<v1::Event> =
+    Read events(request: EventsRequest) -> [Event] =
         events::stream(api.handles()?, request).await;
-    ReadOnly why(request: WhyRequest) -> v1::WhyResponse =
+    Read why(request: WhyRequest) -> WhyResponse =
         Ok(api.handles()?.health.why(request).await);
-    Full collect(request: CollectRequest) -> Streamed<v1::CollectedPart> =
-        collect::collect(api.handles()?, request);
-    Full backup(_: BackupRequest) -> Streamed<v1::BackupPart> =
-        backup::parts(&*api.handles()?);
-    Full notify_test(_: NotifyTestRequest) -> v1::NotifyTestResponse =
+    Read watch(_: StatusRequest) -> [StatusResponse] =
+        status::stream(api, &call.caller);
+    Read access_show(_: AccessShowRequest) -> AccessShowResponse =
+        Ok(api.show_access());
+
+    Monitor module_applog(request: ModuleApplogRequest) -> [ModuleLogLines] =
+        applog::stream(api.handles()?, request, call.is_admin()).await;
+    Monitor module_templates(_: ModuleTemplatesRequest) -> ModuleTemplatesResponse =
+        Ok(modules::templates());
+    Monitor login_renew(_: LoginRenewRequest) -> LoginResponse =
+        login::renew(api, call);
+    Monitor logout(_: LogoutRequest) -> Done =
+        login::logout(&*api.handles()?, call).await;
+    Monitor password_change(request: PasswordChangeRequest) -> LoginResponse =
+        login::change_password(api, call, request).await;
+
+    Control tie_break_rehearse(_: TieBreakRehearseRequest) -> TieBreakResponse =
+        tiebreak::self_test(&*api.handles()?).await;
+    Control module_weight(request: ModuleWeightRequest) -> Done =
+        changes::module_weight(&*api.handles()?, request).await;
+    Control module_control(request: ModuleControlRequest) -> ModuleControlResponse =
+        modules::control(&*api.handles()?, request).await;
+    Control node_restart(request: NodeRestartRequest) -> Done =
+        changes::node_restart(&*api.handles()?, request).await;
+    Control maintenance_on(request: MaintenanceOnRequest) -> Done =
+        changes::maintenance_on(&*api.handles()?, request).await;
+    Control maintenance_off(request: MaintenanceOffRequest) -> Done =
+        changes::maintenance_off(&*api.handles()?, request).await;
+    Control collect(request: CollectRequest) -> [CollectedPart] =
+        collect::collect(api.handles()?, request).map(|parts| access::support_file_for(call, parts));
+    Control notify_test(_: NotifyTestRequest) -> NotifyTestResponse =
         Ok(api.handles()?.notifier.test().await);
-    Full drill(request: DrillRequest) -> v1::DrillResponse =
+    Control drill(request: DrillRequest) -> DrillResponse =
         api.handles()?.peers.drill(request).await.map_err(|p| refused(&p));
-    // Needs full access because it briefly puts load on the nodes.
-    Full doctor(request: DoctorRequest) -> v1::DoctorResponse =
+    Control doctor(request: DoctorRequest) -> DoctorResponse =
         doctor::doctor(&*api.handles()?, request).await;
-    ReadOnly watch(_: StatusRequest) -> Streamed<v1::StatusResponse> =
-        Ok(status::stream(api.handles()?.health.clone()));
+
+    Admin invite(request: InviteRequest) -> InviteResponse =
+        keys::invite(&*api.handles()?, &request);
+    Admin leave(request: LeaveRequest) -> Done =
+        keys::leave(&*api.handles()?, request).await;
+    Admin node_set(request: NodeSetRequest) -> Done =
+        changes::node_set(&*api.handles()?, request).await;
+    Admin tie_break_set(request: TieBreakRequest) -> TieBreakResponse =
+        tiebreak::set(&*api.handles()?, request).await;
+    Admin service_add(request: ServiceAddRequest) -> Done =
+        changes::service_add(&*api.handles()?, request).await;
+    Admin service_remove(request: ServiceRemoveRequest) -> Done =
+        changes::service_remove(&*api.handles()?, request).await;
+    Admin cluster_finalize(_: ClusterFinalizeRequest) -> Done =
+        levels::finalize(&*api.handles()?).await;
+    Admin cluster_secure(_: ClusterSecureRequest) -> Done =
+        keys::secure(&*api.handles()?).await;
+    Admin cluster_rename(request: ClusterRenameRequest) -> Done =
+        levels::rename(&*api.handles()?, request).await;
+    Admin module_set(request: ModuleSetRequest) -> Done =
+        changes::module_set(&*api.handles()?, request).await;
+    Admin module_apply(request: ModuleApplyRequest) -> ModuleApplyResponse =
+        modules::apply(&*api.handles()?, request).await;
+    Admin module_rollback(request: ModuleRollbackRequest) -> ModuleApplyResponse =
+        modules::rollback(&*api.handles()?, request).await;
+    Admin module_export(request: ModuleExportRequest) -> ModuleFiles =
+        modules::export(&*api.handles()?, &request);
+    Admin module_remove(request: ModuleRemoveRequest) -> Done =
+        modules::remove(&*api.handles()?, request).await;
+    Admin profile_set(request: ProfileSetRequest) -> Done =
+        changes::profile_set(&*api.handles()?, request).await;
+    Admin backup(_: BackupRequest) -> [BackupPart] =
+        backup::parts(&*api.handles()?);
+    Admin user_list(_: UserListRequest) -> UserListResponse =
+        Ok(users::list(&*api.handles()?));
+    Admin user_add(request: UserAddRequest) -> Done =
+        users::add(&*api.handles()?, &api.passwords, request).await;
+    Admin user_set(request: UserSetRequest) -> Done =
+        users::set(&*api.handles()?, &api.passwords, request).await;
+    Admin user_remove(request: UserRemoveRequest) -> Done =
+        users::remove(&*api.handles()?, request).await;
+    Admin token_list(_: TokenListRequest) -> TokenListResponse =
+        Ok(users::list_tokens(&*api.handles()?));
+    Admin token_create(request: TokenCreateRequest) -> TokenCreateResponse =
+        users::create_token(&*api.handles()?, request).await;
+    Admin token_revoke(request: TokenRevokeRequest) -> Done =
+        users::revoke_token(&*api.handles()?, request).await;
+    Admin access_set(request: AccessSetRequest) -> Done =
+        users::set_open(&*api.handles()?, request).await;
+
+    Local init(request: InitRequest) -> InitResponse =
+        api.daemon.clone().found(request).await.map_err(|p| refused(&p));
+    Local join(request: JoinClusterRequest) -> JoinClusterResponse =
+        api.daemon.clone().join(request).await.map_err(|p| refused(&p));
+    Local script(request: ScriptRequest) -> ScriptResponse =
+        modules::script(&*api.handles()?, &request).await;
+    Local setup_code(_: SetupCodeRequest) -> SetupCodeResponse =
+        login::show_setup_code(&*api.handles()?, api.daemon.config());
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use farm_core::Problem;
+use farm_core::apply::LEVEL;
 use farm_core::command::{Body, Command};
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Outline, Readiness, Revision, Role, VirtualIp};
@@ -14,7 +15,7 @@ use farm_supervisor::Verb;
 use futures::future::join_all;
 use tonic::{Code, Status};
 
-use super::changes::{check_vip_available, done, named_or_all, submit};
+use super::changes::{check_vip_available, done, named_or_all, propose_current, submit};
 use super::files;
 use super::refuse::{self, invalid, status};
 use crate::handles::Handles;
@@ -26,7 +27,8 @@ pub(super) async fn apply(
     let files = files::from_wire(request.files).as_saved_on_unix();
     let syntax_errors = syntax(&files).await;
     let dry_run = request.dry_run || !syntax_errors.is_empty();
-    let mut answer = apply_files(handles, ModuleName(request.module), files, dry_run).await?;
+    let mut answer =
+        apply_files(handles, ModuleName(request.module), files, request.expected_revision, dry_run).await?;
     if !syntax_errors.is_empty() {
         answer.changes.clear();
         answer.findings.extend(findings(syntax_errors).findings);
@@ -64,7 +66,7 @@ pub(super) async fn rollback(
     };
     let wanted = wanted.ok_or_else(|| unknown_revision(&name, revisions))?;
     let files = unpacked(handles, &name, wanted)?;
-    apply_files(handles, name, files, request.dry_run).await
+    apply_files(handles, name, files, None, request.dry_run).await
 }
 
 /// Proposes `files` as the module's new revision. All validation happens before anything is changed.
@@ -72,9 +74,11 @@ async fn apply_files(
     handles: &Handles,
     name: ModuleName,
     files: Files,
+    expected: Option<u64>,
     dry_run: bool,
 ) -> Result<v1::ModuleApplyResponse, Status> {
     let snapshot = handles.cluster.snapshot();
+    check_revision(&snapshot.state, &name, expected)?;
     let definition = match Definition::parse(&name.0, files) {
         Ok(definition) => definition,
         Err(found) => return Ok(findings(found)),
@@ -92,6 +96,7 @@ async fn apply_files(
         Command::any(Body::ModuleApply { module: name.clone(), outline: outline.clone(), content })
     };
     let refused = |p| status(Code::FailedPrecondition, &p);
+    definition.ensure_supported(snapshot.state.level).map_err(refused)?;
     snapshot.state.dry_run(&command()).map_err(refused)?;
     let known: BTreeSet<VirtualIp> =
         snapshot.state.modules.get(&name).map(|m| m.vips.keys().copied().collect()).unwrap_or_default();
@@ -103,8 +108,28 @@ async fn apply_files(
     if dry_run || answer.changes.is_empty() {
         return Ok(answer);
     }
-    let done = done(submit(handles, command()).await?)?;
+    let checked = || {
+        let state = &handles.cluster.snapshot().state;
+        check_revision(state, &name, expected)?;
+        // Every revision makes an epoch, so the base epoch keeps out one that is applied after this check.
+        Ok(Command { base: expected.map(|_| state.epoch), ..command() })
+    };
+    let done = propose_current(handles, checked).await?;
     Ok(v1::ModuleApplyResponse { revision: done.index, epoch: done.epoch, index: done.index, ..answer })
+}
+
+/// Refuses to overwrite a revision that the client has not seen. 0 stands for none.
+fn check_revision(state: &ClusterState, name: &ModuleName, expected: Option<u64>) -> Result<(), Status> {
+    let current = revisions(state, name).ok().and_then(<[_]>::last).map_or(0, |revision| revision.number);
+    let fact = match (expected.filter(|expected| *expected != current), current) {
+        (None, _) => return Ok(()),
+        (Some(0), _) => format!("{name} already exists, with revision {current}"),
+        (Some(expected), 0) => format!("revision {expected} of {name} was expected, but there is none"),
+        (Some(expected), _) => {
+            format!("revision {expected} of {name} was expected, but the current one is {current}")
+        }
+    };
+    Err(refuse::refused(&Problem::new("revision_conflict", fact, format!("farmctl module log {name}"))))
 }
 
 /// Extracts what the core needs from a definition, and resolves node names to ids.
@@ -203,8 +228,16 @@ pub(super) fn export(
     Ok(v1::ModuleFiles { module: name.0, revision: wanted.number, files })
 }
 
-pub(super) fn template(request: &v1::ModuleTemplateRequest) -> Result<v1::ModuleFiles, Status> {
-    let files = farm_module::template(&request.template).ok_or_else(|| {
+pub(super) fn templates() -> v1::ModuleTemplatesResponse {
+    v1::ModuleTemplatesResponse { templates: TEMPLATES.iter().map(ToString::to_string).collect() }
+}
+
+pub(super) fn template(
+    handles: Option<&Handles>,
+    request: &v1::ModuleTemplateRequest,
+) -> Result<v1::ModuleFiles, Status> {
+    let level = handles.map_or(LEVEL, |handles| handles.cluster.snapshot().state.level);
+    let files = farm_module::template_for(&request.template, level).ok_or_else(|| {
         let fact = format!("there is no template {:?}; there are {}", request.template, TEMPLATES.join(", "));
         invalid("unknown_template", fact, "farmctl module new NAME --template nginx")
     })?;

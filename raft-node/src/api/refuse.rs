@@ -2,6 +2,7 @@
 
 use farm_consensus::{ProposeError, no_leader};
 use farm_core::Problem;
+use farm_core::access::Denial;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
@@ -54,4 +55,19 @@ pub fn not_proposed(error: &ProposeError) -> Status {
             status(Code::Unknown, &Problem::new("outcome_unknown", error.to_string(), cure))
         }
     }
+}
+
+/// The caller may not make the call.
+#[must_use]
+pub fn denied(denial: Denial) -> Status {
+    let grpc = match denial {
+        Denial::LoginRequired | Denial::LoginExpired | Denial::TokenInvalid | Denial::TokenExpired { .. } => {
+            Code::Unauthenticated
+        }
+        Denial::TlsRequired | Denial::Forbidden { .. } | Denial::LocalOnly => Code::PermissionDenied,
+        // Clients of earlier versions expect these two.
+        Denial::ReadOnly => Code::InvalidArgument,
+        Denial::NotMember => Code::FailedPrecondition,
+    };
+    status(grpc, &denial.problem())
 }

@@ -20,7 +20,7 @@ use farm_core::keyring::{Roster, SecretUse};
 use farm_core::model::{HashKey, Link, Node, Profile};
 use farm_core::state::ClusterState;
 use farm_dataplane::realtime;
-use farm_host::{Netlink, links};
+use farm_host::{Netlink, file, links};
 use farm_lease::Order;
 use farm_proto::v1;
 use farm_store::{OpenOptions, Store};
@@ -69,7 +69,7 @@ impl Daemon {
     /// # Errors
     /// `data_dir` when its directory cannot be made.
     pub fn new(config: Config, program: Program, replace: mpsc::Sender<Replace>) -> Result<Self, Problem> {
-        std::fs::create_dir_all(&config.data_dir).map_err(|e| {
+        file::create_directories(&config.data_dir, file::TRAVERSABLE_DIRECTORY).map_err(|e| {
             let fact = format!("cannot create the data directory {}: {e}", config.data_dir.display());
             Problem::new("data_dir", fact, format!("mkdir -p {}", config.data_dir.display()))
         })?;
@@ -397,6 +397,10 @@ impl Lifecycle for Daemon {
             JoinCause::Invited(request.token.parse()?)
         };
         self.join_as(&self.config.name, parse_peer(&request.peer)?, NodeId(0), cause).await
+    }
+
+    fn config(&self) -> &Config {
+        &self.config
     }
 
     fn rejoining(&self) -> Option<v1::Condition> {

@@ -35,6 +35,7 @@ use crate::membership::restart::{Replace, Restarts};
 use crate::membership::{Generations, Presence};
 use crate::metrics;
 use crate::operations::backup::DailyBackups;
+use crate::operations::certificates::maintain_authority;
 use crate::operations::collect::Collector;
 use crate::operations::doctor::Doctor;
 use crate::operations::drill::{self, Drills};
@@ -164,6 +165,11 @@ impl Member {
         self.tasks.spawn(self.raft.clone().refresh_roster());
         self.tasks.spawn(keys::rotate_data_key(h.cluster.clone(), h.proposer.clone()));
         self.tasks.spawn(keys::drop_clear_entries(self.raft.clone()));
+        self.tasks.spawn(maintain_authority(
+            config.https.names.clone(),
+            h.cluster.clone(),
+            h.proposer.clone(),
+        ));
     }
 
     fn start_health(&self) {
@@ -382,6 +388,7 @@ fn handles(
         host: host.clone(),
         tie_break: tie_break.clone(),
         sources: condition_sources(setup, told.clone()),
+        configured_open: setup.config.https.open,
         history: Mutex::default(),
     });
     let notifier = Arc::new(Notifier {

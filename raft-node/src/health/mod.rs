@@ -7,6 +7,7 @@ mod foresight;
 mod log_events;
 mod outage;
 pub mod reach;
+mod recommendations;
 pub mod status;
 
 use std::sync::{Arc, Mutex};
@@ -44,6 +45,8 @@ pub struct Health {
     pub tie_break: Arc<TieBreaker>,
     /// Further conditions, in the order of the output.
     pub sources: Vec<ConditionSource>,
+    /// `[http] open` of this node.
+    pub configured_open: Option<bool>,
     /// When each condition began.
     pub history: Mutex<ConditionHistory>,
 }
@@ -53,6 +56,12 @@ impl Health {
     #[must_use]
     pub fn conditions(&self) -> Vec<v1::Condition> {
         conditions::conditions(self)
+    }
+
+    /// What would make the farm safer.
+    #[must_use]
+    pub fn recommendations(&self) -> Vec<v1::Recommendation> {
+        recommendations::of(&self.cluster.snapshot().state, self.cluster.me(), self.configured_open)
     }
 
     /// The status of the cluster. It asks every node that responds.

@@ -62,6 +62,7 @@ pub(super) async fn of(health: &Health) -> v1::StatusResponse {
         electors: state.electors.all().iter().map(|n| n.0).collect(),
         voters: role.voters.iter().map(|n| n.0).collect(),
         conditions,
+        recommendations: health.recommendations(),
         member: true,
         tie_break: state.tie_break.as_ref().map(Wire::to_wire),
         contest: health.tie_break.status.summary(),

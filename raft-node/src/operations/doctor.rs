@@ -17,6 +17,7 @@ use farm_dataplane::realtime;
 use farm_doctor::{Clients, Finding, Level, Pair, Peer, Plan, Ports};
 use farm_lease::datagram::Sealer;
 use farm_lease::{LastRenewals, call};
+use farm_module::Definition;
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_traffic::HostView;
@@ -68,7 +69,8 @@ impl Doctor {
         let sealer = Sealer::new(state.cluster, self.me, self.credentials.lease_keys());
         facts.pairs = join_all(peers.iter().map(|(id, peer)| self.pair(*id, peer, &sealer, &facts))).await;
         facts.clients = self.clients(self.accepted().saturating_sub(accepted), timing.silence());
-        let findings = farm_doctor::judge(&facts);
+        let mut findings = farm_doctor::judge(&facts);
+        findings.extend(self.module_files(&state));
         let after = self.flooded(&state);
         let known = |(network, mtu): (String, Result<u16, String>)| Some((network, mtu.ok()?.into()));
         v1::ExamineResponse {
@@ -78,6 +80,19 @@ impl Doctor {
             mtus: facts.mtus.into_iter().filter_map(known).collect(),
             flooded: before.zip(after).map(|(before, after)| after.saturating_sub(before)),
         }
+    }
+
+    /// Warns of modules whose files every user of this server can read, unless `module.toml` asks for that.
+    fn module_files(&self, state: &ClusterState) -> Vec<Finding> {
+        let vault = self.credentials.vault();
+        let on_disk =
+            state.modules.iter().filter(|(_, m)| self.config.role == Role::Server && m.has_application());
+        let definitions =
+            on_disk.filter_map(|(name, m)| Definition::parse(&name.0, vault.newest_files(m)?).ok());
+        definitions
+            .filter(|d| d.visibility.is_none())
+            .map(|d| farm_doctor::readable_module(&d.name.0))
+            .collect()
     }
 
     async fn pair(&self, id: NodeId, peer: &Peer, sealer: &Sealer, facts: &farm_doctor::Facts) -> Pair {

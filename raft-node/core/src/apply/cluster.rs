@@ -57,6 +57,8 @@ impl ClusterState {
         self.generation = Generation { number: 1, lonely: 0, survivor: id, nonce: founding.nonce };
         self.level = founding.level;
         self.keyring = founding.keyring.clone();
+        // A cluster without keys cannot have users, so it starts open.
+        self.access.closed = self.ensure_secured().is_ok();
         self.profile = profile;
         self.lease_bound = Timing::of(profile).lease;
         self.electors = Electors::new(BTreeSet::from([id]));

@@ -4,15 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::nodes::busy;
-use super::{Done, ensure, happened};
+use super::{Done, NO_EVENT, ensure, happened};
 use crate::Problem;
 use crate::event::Kind;
 use crate::id::{EntryId, NodeId};
 use crate::keyring::{DataKeys, KeyChange, Newcomer, NodeKey, SecretUse, Ticket};
 use crate::model::{Membership, ModuleName, Node, Role};
 use crate::state::ClusterState;
-
-const NO_EVENT: Done = Ok((Vec::new(), None));
 
 impl ClusterState {
     /// Refuses what is unsafe while nodes accept the shared secret.
@@ -167,7 +165,7 @@ fn not_invited(node: &Node) -> Problem {
     Problem::new("not_invited", fact, "farmctl node invite")
 }
 
-fn keys_changed() -> Problem {
+pub(super) fn keys_changed() -> Problem {
     let fact = "the members or their keys changed in the meantime: repeat the command";
     Problem::new("keys_changed", fact, "farmctl node list")
 }

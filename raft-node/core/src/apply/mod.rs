@@ -1,5 +1,6 @@
 //! What a command does to the replicated state. Pure and deterministic; validation here is the authority.
 
+mod access;
 mod changes;
 mod cluster;
 mod definition;
@@ -70,6 +71,8 @@ pub struct Applied {
 
 /// What a group of commands returns: its events, and the id of a node that it admitted.
 type Done = Result<(Vec<Event>, Option<NodeId>), Problem>;
+
+const NO_EVENT: Done = Ok((Vec::new(), None));
 
 /// One event that a person asked for.
 fn happened(kind: Kind) -> Done {
@@ -172,6 +175,7 @@ impl ClusterState {
             Body::NodeJoin(node) => self.node_join_without_key(node, entry),
             Body::NodeAdmit(newcomer) => self.node_admit(newcomer, entry),
             Body::Keys(change) => self.change_keys(change, entry),
+            Body::Access(change) => self.change_access(change),
             Body::NodeUpdate(node) => self.node_update(node),
             Body::NodeAway(node) => self.node_away(*node),
             Body::NodeBack(node) => self.node_back(*node),

@@ -52,8 +52,10 @@ impl ClusterState {
     }
 
     pub(super) fn node_update(&mut self, node: &Node) -> Done {
-        let membership = self.member(node.id)?.membership;
-        let node = Node { membership, ..node.clone() };
+        let known = self.member(node.id)?;
+        // The role decides which nodes get the data keys.
+        let role = if self.keyring.nodes.contains_key(&node.id) { known.role } else { node.role };
+        let node = Node { membership: known.membership, role, ..node.clone() };
         self.check_node(&node)?;
         let name = node.name.clone();
         self.nodes.insert(node.id, node);

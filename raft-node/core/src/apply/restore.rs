@@ -25,7 +25,7 @@ pub struct NewCluster {
 }
 
 impl ClusterState {
-    /// The first state of a new cluster with the name, timing, modules, weights, rooms and maintenance of this one.
+    /// The first state of a new cluster with the name, timing, modules, weights, rooms, maintenance and users of this one.
     ///
     /// The members of the old cluster are awaited by name, like nodes that a survivor overruled: a node that joins under
     /// such a name gets its room, weights and maintenance. Until then they have neither addresses nor a vote. No bucket has

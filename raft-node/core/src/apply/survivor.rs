@@ -30,6 +30,10 @@ impl ClusterState {
         let known = overruled.iter().copied().filter(|id| self.nodes.contains_key(id));
         let known: BTreeSet<NodeId> = known.collect();
         for id in &known {
+            if self.nodes[id].membership == Membership::Leaving && !self.keyring.secret.authenticates() {
+                // An overruled node may rejoin with its key, which would undo its removal.
+                self.keyring.nodes.remove(id);
+            }
             self.nodes.entry(*id).and_modify(|n| n.membership = Membership::Overruled);
         }
         let overruled = self.names(&known);

@@ -1,5 +1,6 @@
 //! Tests of the core from outside.
 
+mod access;
 mod apply;
 mod assignment;
 mod decider;
@@ -7,6 +8,7 @@ mod drill;
 mod elector;
 mod electors;
 mod holder;
+mod keys;
 mod life;
 mod planner;
 mod planted;

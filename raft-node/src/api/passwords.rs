@@ -1,0 +1,142 @@
+//! Hashes one password at a time on a blocking thread, so that logins use at most one processor and 19 MiB.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use farm_auth::access::password;
+use farm_consensus::{Cluster, servers_only};
+use farm_core::Problem;
+use farm_core::access::Throttle;
+use farm_core::time::Span;
+use tokio::sync::OwnedMutexGuard;
+use tonic::{Code, Status};
+
+use super::refuse::{refused, status};
+
+/// Logins that may wait for their turn: a few seconds of work.
+const WAITING_MAX: usize = 64;
+/// The same for one address, so that it cannot keep the others out.
+const WAITING_PER_ADDRESS_MAX: usize = 4;
+
+/// The queue and the throttle of this server.
+#[derive(Default)]
+pub(super) struct Passwords {
+    turn: Arc<tokio::sync::Mutex<()>>,
+    waiting: Mutex<Vec<IpAddr>>,
+    throttle: Mutex<Throttle>,
+}
+
+/// A place in the queue.
+struct Waiting<'a>(&'a Passwords, IpAddr);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        let mut waiting = lock(&self.0.waiting);
+        if let Some(at) = waiting.iter().position(|address| *address == self.1) {
+            waiting.swap_remove(at);
+        }
+    }
+}
+
+impl Passwords {
+    /// The stored form of a new password.
+    pub(super) async fn seal(
+        &self,
+        cluster: &Cluster,
+        name: &str,
+        password: String,
+    ) -> Result<Arc<[u8]>, Status> {
+        cluster.snapshot().state.ensure_secured().map_err(|p| refused(&p))?;
+        let (vault, name) = (cluster.vault(), name.to_owned());
+        let seal = move || password::seal(&vault, &name, &password)?.ok_or_else(servers_only);
+        hash(self.turn.clone().lock_owned().await, seal).await
+    }
+
+    /// The stored form of the password of `name`, if `password` matches it.
+    pub(super) async fn verify(
+        &self,
+        cluster: &Cluster,
+        address: IpAddr,
+        name: &str,
+        password: String,
+    ) -> Result<Option<Arc<[u8]>>, Status> {
+        let too_early = |wait| throttled("too many logins have failed", wait);
+        lock(&self.throttle).check(address, name, farm_lease::now()).map_err(too_early)?;
+        let _waiting = self.enqueue(address)?;
+        let turn = self.turn.clone().lock_owned().await;
+        // Counted only now, so that every entry in the throttle has cost a hash.
+        lock(&self.throttle).attempt(address, name, farm_lease::now()).map_err(too_early)?;
+        let stored = cluster.snapshot().state.access.users.get(name).map(|user| user.password.clone());
+        let (vault, user, expected) = (cluster.vault(), name.to_owned(), stored.clone());
+        if !hash(turn, move || password::verify(&vault, &user, expected.as_deref(), &password)).await? {
+            return Ok(None);
+        }
+        lock(&self.throttle).succeeded(address, name);
+        Ok(stored)
+    }
+
+    fn enqueue(&self, address: IpAddr) -> Result<Waiting<'_>, Status> {
+        let mut waiting = lock(&self.waiting);
+        let own = waiting.iter().filter(|other| **other == address).count();
+        if waiting.len() == WAITING_MAX || own == WAITING_PER_ADDRESS_MAX {
+            return Err(throttled("too many logins are in progress", Span::seconds(1)));
+        }
+        waiting.push(address);
+        Ok(Waiting(self, address))
+    }
+}
+
+/// The thread holds `turn`, because it continues if the client disconnects.
+async fn hash<T: Send + 'static>(
+    turn: OwnedMutexGuard<()>,
+    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Status> {
+    let hashed = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        work()
+    });
+    hashed.await.map_err(|error| Status::internal(error.to_string()))?.map_err(|p| refused(&p))
+}
+
+fn throttled(cause: &str, wait: Span) -> Status {
+    let seconds = wait.0.div_ceil(Span::seconds(1).0);
+    let problem = Problem::new(
+        "login_throttled",
+        format!("{cause}: try again in {seconds} s"),
+        "farmctl help login_throttled",
+    );
+    let mut status = status(Code::ResourceExhausted, &problem);
+    status.metadata_mut().insert("retry-after", seconds.into());
+    status
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_address_cannot_fill_the_queue() {
+        let passwords = Passwords::default();
+        let enqueue = |host| passwords.enqueue(IpAddr::from([192, 0, 2, host])).ok();
+        let of_one: Vec<_> = (0..200).filter_map(|_| enqueue(0)).collect();
+        let of_others: Vec<_> = (1..200).filter_map(enqueue).collect();
+        assert_eq!((of_one.len(), of_one.len() + of_others.len()), (WAITING_PER_ADDRESS_MAX, WAITING_MAX));
+        drop(of_one);
+        assert!(enqueue(0).is_some());
+    }
+
+    #[tokio::test]
+    async fn a_hash_keeps_its_turn_when_the_client_disconnects() {
+        let turn = Passwords::default().turn;
+        let (finish, finished) = std::sync::mpsc::channel::<()>();
+        let hashing = hash(turn.clone().lock_owned().await, move || Ok(finished.recv()));
+        assert!(futures::FutureExt::now_or_never(hashing).is_none());
+        assert!(turn.try_lock().is_err());
+        drop(finish);
+        drop(turn.lock().await);
+    }
+}
