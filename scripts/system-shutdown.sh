@@ -55,7 +55,6 @@ wire() {
 
 configure() {
     mkdir -p /var/lib/farm/node2 /run/farm2 /etc/farm
-    (umask 077 && head -c 32 /dev/urandom >/etc/farm/secret)
     printf '%s\n' 'name = "node1"' '[[address]]' 'network = "lan"' 'ip = "10.77.0.1"' '[interfaces]' 'service = ["eth0"]' \
         >/etc/farm/farmd.toml
     {
@@ -123,7 +122,7 @@ eval "of_node2 $(serve node2)"
 await farmctl version
 farmctl cluster init --name test
 farmctl cluster profile virtual
-farmctl --socket /run/farm2/farmd.sock node join 10.77.0.1
+farmctl node invite | farmctl --socket /run/farm2/farmd.sock node join 10.77.0.1 --token -
 module
 lives_on
 connect

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# From an installed package to a page behind a virtual IP: three servers, each a Debian with systemd in namespaces, on one
-# Ethernet. On each of them somebody runs `farmctl setup`, as the documents say. Prints what they see and how long it takes.
+# From an installed package to a page behind a virtual IP: three servers and a witness, each a Debian with systemd in
+# namespaces, on one Ethernet. They are set up as the documents say. Prints what an administrator sees and how long it takes.
 #
 #   FARM_PACKAGE=FILE   installs this Debian package on the running servers, as people do; else they have what `make install` writes
 set -euo pipefail
@@ -18,9 +18,9 @@ name=${root##*/}
 
 clean() {
     local place
-    for place in 1 2 3; do end "$groups/$name.$place"; done
+    for place in 1 2 3 4; do end "$groups/$name.$place"; done
     wait
-    for place in lan client 1 2 3; do ip netns delete "$name.$place" 2>/dev/null || true; done
+    for place in lan client 1 2 3 4; do ip netns delete "$name.$place" 2>/dev/null || true; done
     rm -rf --one-file-system "$root"
 }
 trap clean EXIT
@@ -89,13 +89,20 @@ refused() {
         { echo "farmctl setup ${*:3} was not refused with \"$2\": $said" && exit 1; }
 }
 
+# Checks that a command makes machine $1 a member, without the shared secret.
+joins() {
+    types "$@" | tee "$root/said"
+    grep -qx "web$1 is a member of the cluster web" "$root/said" || { echo "setup does not name server and cluster" && exit 1; }
+    [ ! -e "$root/$1/etc/farm/secret" ] || { echo "the secret was copied to web$1" && exit 1; }
+}
+
 asks() { ip netns exec "$name.client" curl --silent --show-error --fail --max-time 2 "http://$VIP/"; }
 
 debian=$(scripts/debian.sh bookworm)
 wire
 ssh-keygen -q -t ed25519 -N '' -f "$root/key"
-for place in 1 2 3; do server "$place"; done
-for place in 1 2 3; do ready "$place"; done
+for place in 1 2 3 4; do server "$place"; done
+for place in 1 2 3 4; do ready "$place"; done
 
 # One firewall of each kind; people who work over ssh have let it in.
 on 1 ufw allow ssh >/dev/null
@@ -105,7 +112,7 @@ on 2 systemctl start firewalld
 on 2 firewall-cmd --quiet --zone=internal --change-interface=eth0
 begun=$SECONDS
 if [ -n "${FARM_PACKAGE:-}" ]; then
-    for place in 1 2 3; do types "$place" apt-get install -qq -o Dpkg::Use-Pty=0 ./farm.deb; done
+    for place in 1 2 3 4; do types "$place" apt-get install -qq -o Dpkg::Use-Pty=0 ./farm.deb; done
 fi
 
 refused 3 eth9 --found web --interface eth9
@@ -114,12 +121,13 @@ refused 3 'tcp dport { 7600, 7601, 9010 } accept' --found web
 on 3 nft delete table inet own
 [ ! -e "$root/3/etc/farm/farmd.toml" ] || { echo "a refused configuration was written" && exit 1; }
 
-types 1 farmctl setup --found web
+types 1 farmctl setup --found web | tee "$root/said"
+grep -q 'https://192.0.2.11:9010/setup#' "$root/said" || { echo "setup prints no link for the first user" && exit 1; }
 refused 1 already_member --join 192.0.2.12
-for place in 2 3; do
-    types "$place" farmctl setup --join 192.0.2.11 | tee "$root/joined"
-    grep -qx "web$place is a member of the cluster web" "$root/joined" || { echo "setup does not name server and cluster" && exit 1; }
-done
+invitation=$(on 1 farmctl node invite)
+joins 2 $invitation
+# This one gets its invitation with ssh.
+joins 3 farmctl setup --join 192.0.2.11
 types 1 ufw allow 80/tcp
 types 2 firewall-cmd --zone=internal --add-port=80/tcp
 types 1 farmctl module new pages --template nginx
@@ -143,7 +151,14 @@ for try in $(seq 20); do
     sleep 1
 done
 [ -z "$idle" ] || { echo "no clients after $try tries:" $idle && exit 1; }
+# A witness does not run as root, so it must be able to read its configuration whatever root's umask is.
+invitation=$(on 1 farmctl node invite --role witness)
+joins 4 sh -c "umask 077 && $invitation"
+on 4 systemctl --quiet is-active farm-witness
+# A cluster that still uses its secret needs the file, not the default of the unit.
+on 4 sh -c 'umask 077 && echo "the secret of an upgraded cluster" >/etc/farm/secret && systemctl restart farm-witness'
+on 4 sh -c 'cmp /etc/farm/secret "/proc/$(systemctl show --property=MainPID --value farm-witness)/root/run/credentials/farm-witness.service/secret"'
 # A member whose daemon is stopped is only started.
 on 3 systemctl stop farmd
 types 3 farmctl setup --join 192.0.2.11
-echo "three servers were set up, and serve one address"
+echo "three servers and a witness were set up, and serve one address"

@@ -32,13 +32,19 @@ pub struct Global {
     /// Unix socket of the daemon
     #[arg(long, global = true, env = "FARM_SOCKET", default_value = SOCKET, value_name = "PATH")]
     pub socket: PathBuf,
-    /// Connect over TCP instead of the socket (default port: 7600). Over TCP, a daemon is read-only
+    /// Connect over TCP instead of the socket (default port: 7600). Without a token, only an open farm answers, read-only
     #[arg(long, global = true, value_parser = HostPort::api, value_name = "ADDR[:PORT]")]
     pub server: Option<HostPort>,
+    /// With --server: a file with a token of `token create`; or set FARM_API_TOKEN. It is only sent over TLS
+    #[arg(long, global = true, env = "FARM_API_TOKEN_FILE", value_name = "FILE")]
+    pub token_file: Option<PathBuf>,
+    /// With --server: use TLS, and trust the certificates in this file (`access certificate`) instead of the system's
+    #[arg(long, global = true, env = "FARM_CA_FILE", value_name = "FILE")]
+    pub ca_file: Option<PathBuf>,
     /// Print JSON. Field names are those of farm/v1/*.proto; `schema` is the version of the format
     #[arg(long, global = true)]
     pub json: bool,
-    /// Time to wait for an answer [default: 10s; 60s for cluster init, node join, node leave and doctor]
+    /// Time to wait for an answer [default: 10s; 60s for cluster init, cluster secure, node join, node leave and doctor]
     #[arg(long, global = true, value_parser = limit, value_name = "TIME")]
     pub timeout: Option<Duration>,
 }
@@ -56,7 +62,7 @@ pub enum Command {
     /// Create and show the cluster, set its timing, finish an upgrade
     #[command(subcommand)]
     Cluster(cmd::cluster::Cluster),
-    /// Manage nodes: join, leave, drain, maintenance, restart, list, set, counters
+    /// Manage nodes: invite, join, leave, drain, maintenance, restart, list, set, counters
     #[command(subcommand)]
     Node(cmd::node::Node),
     /// Manage virtual IPs and ports: add, list, remove
@@ -65,6 +71,15 @@ pub enum Command {
     /// Manage applications: apply, start, stop, show, log, applog, weights of the nodes, drain timeout
     #[command(subcommand)]
     Module(cmd::module::Module),
+    /// Manage the users who can log in: add, list, password, role, remove
+    #[command(subcommand)]
+    User(cmd::user::User),
+    /// Manage the tokens of scripts and other programs: create, list, revoke
+    #[command(subcommand)]
+    Token(cmd::token::Token),
+    /// Allow or forbid reading without a login; print the farm's certificate and the link for the first user
+    #[command(subcommand)]
+    Access(cmd::access::Access),
     /// Disable or enable a health check of a module
     #[command(subcommand)]
     Checker(cmd::checker::Checker),
@@ -118,9 +133,9 @@ pub enum Command {
     Recover(cmd::recover::Recover),
     /// Save the settings of the cluster to a file
     ///
-    /// The file contains the timing, the modules with their files, services, weights and rooms. It does not contain
-    /// farmd.toml, the secret or the data of your applications. In addition, every member saves a backup in its data
-    /// directory once a day.
+    /// The file contains the timing, the modules with their files, services, weights, rooms and users. Protect it
+    /// like a password. It does not contain farmd.toml, the keys of the nodes or the data of your applications. In
+    /// addition, every server saves a backup in its data directory once a day.
     Backup(cmd::backup::Backup),
     /// Create a new cluster from a backup, on a server that belongs to no cluster
     ///
@@ -189,7 +204,7 @@ pub fn parse_cure(cure: &str) -> Result<(), String> {
 }
 
 /// Placeholders in a fix, each with an example.
-const PLACEHOLDERS: [(&str, &str); 10] = [
+const PLACEHOLDERS: [(&str, &str); 11] = [
     ("CLIENT", "192.0.2.7"),
     ("DIR", "web"),
     ("IP", "192.0.2.100"),
@@ -199,6 +214,7 @@ const PLACEHOLDERS: [(&str, &str); 10] = [
     ("NODE", "node1"),
     ("PEER", "192.0.2.11"),
     ("PORT", "80"),
+    ("ROLE", "monitor"),
     ("VIP", "192.0.2.100"),
 ];
 

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use farm_proto::MESSAGE_MAX;
 use farm_proto::v1::farm_client::FarmClient;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status, Streaming};
 
 use crate::args::Global;
 use crate::error::{Error, Problem, START, innermost};
 use crate::exit::Exit;
+use crate::remote::{Bearer, CREATE_TOKEN, Tls, handshake_problem};
 
 /// Timeout of an ordinary call: several times a leader election with the slowest profile (2 s).
 pub const ORDINARY: Duration = Duration::from_secs(10);
@@ -19,10 +21,13 @@ pub const LONG: Duration = Duration::from_secs(60);
 /// Timeout of a connection: a host that is up answers immediately.
 const CONNECT: Duration = Duration::from_secs(3);
 
+/// The generated client, which sends the token if there is one.
+pub type Client = FarmClient<InterceptedService<Channel, Bearer>>;
+
 /// A connection to one daemon.
 #[derive(Debug)]
 pub struct Daemon {
-    client: FarmClient<Channel>,
+    client: Client,
     limit: Option<Duration>,
 }
 
@@ -30,17 +35,41 @@ impl Daemon {
     /// Connects to the daemon given by the options.
     ///
     /// # Errors
-    /// `unreachable`: no daemon responds there.
+    /// `unreachable`: no daemon responds there. `server_untrusted`, or a token or CA file that cannot be used.
     pub async fn connect(global: &Global) -> Result<Self, Error> {
+        Self::open(global, Tls::of(global)?).await
+    }
+
+    /// Connects for a request that contains a password or an invitation.
+    ///
+    /// # Errors
+    /// As [`Daemon::connect`]; `token_missing` if the request would cross the network in clear.
+    pub async fn connect_privately(global: &Global) -> Result<Self, Error> {
+        let tls = Tls::of(global)?;
+        if global.server.is_some() && tls.is_none() {
+            let fact = "with --server, this command needs a token: pass --token-file, or set FARM_API_TOKEN";
+            return Err(Problem::new(Exit::Usage, "token_missing", fact, CREATE_TOKEN).into());
+        }
+        Self::open(global, tls).await
+    }
+
+    async fn open(global: &Global, tls: Option<Tls>) -> Result<Self, Error> {
         let (uri, shown) = match &global.server {
             Some(server) => (format!("http://{server}"), server.to_string()),
             None => (format!("unix://{}", global.socket.display()), global.socket.display().to_string()),
         };
         let endpoint = Endpoint::from_shared(uri).map_err(|e| unreachable(global, &shown, &e))?;
         let wait = global.timeout.map_or(CONNECT, |limit| limit.min(CONNECT));
-        match tokio::time::timeout(wait, endpoint.connect()).await {
-            Ok(Ok(channel)) => {
-                let client = FarmClient::new(channel).max_decoding_message_size(MESSAGE_MAX);
+        let connecting = async {
+            match tls {
+                Some(tls) => tls.connect(&endpoint).await,
+                None => Ok((endpoint.connect().await?, Bearer::default())),
+            }
+        };
+        match tokio::time::timeout(wait, connecting).await {
+            Ok(Ok((channel, bearer))) => {
+                let client =
+                    FarmClient::with_interceptor(channel, bearer).max_decoding_message_size(MESSAGE_MAX);
                 Ok(Self { client, limit: global.timeout })
             }
             Ok(Err(error)) => Err(unreachable(global, &shown, &error)),
@@ -54,7 +83,7 @@ impl Daemon {
     /// The daemon's refusal, or `timeout`.
     pub async fn call<T, F>(&self, usual: Duration, call: F) -> Result<T, Error>
     where
-        F: AsyncFnOnce(FarmClient<Channel>) -> Result<Response<T>, Status>,
+        F: AsyncFnOnce(Client) -> Result<Response<T>, Status>,
     {
         let limit = self.limit.unwrap_or(usual);
         match tokio::time::timeout(limit, call(self.client.clone())).await {
@@ -104,6 +133,9 @@ pub async fn follow<T>(stream: &mut Streaming<T>) -> Result<T, Error> {
 }
 
 fn unreachable(global: &Global, shown: &str, error: &(dyn std::error::Error + 'static)) -> Error {
+    if let Some(problem) = handshake_problem(shown, error) {
+        return problem.into();
+    }
     let fact = format!("no daemon responds at {shown}: {}", innermost(error));
     let denied = fact.contains("Permission denied");
     let cure = match &global.server {

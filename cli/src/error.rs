@@ -67,6 +67,13 @@ impl Problem {
         Self::new(Exit::Local, "unwritable", fact, "df -h")
     }
 
+    /// A file on this machine cannot be read.
+    #[must_use]
+    pub fn unreadable(path: &Path, error: &io::Error) -> Self {
+        let fact = format!("cannot read {}: {error}", path.display());
+        Self::new(Exit::Local, "unreadable", fact, format!("ls -l {}", path.display()))
+    }
+
     /// The refusal of a daemon.
     #[must_use]
     pub fn from_status(status: &Status) -> Self {

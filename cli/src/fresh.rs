@@ -1,8 +1,7 @@
 //! A new file that is written completely or not at all.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::error::Problem;
@@ -24,14 +23,14 @@ impl Fresh {
     /// # Errors
     /// `exists`, `unwritable`.
     pub fn create(path: &Path, command: &str) -> Result<Self, Problem> {
-        if path.exists() {
+        if path.symlink_metadata().is_ok() {
             let fact = format!("{} already exists", path.display());
             return Err(Problem::new(Exit::Local, "exists", fact, command));
         }
         let mut partial = path.as_os_str().to_owned();
         partial.push(".partial");
         let partial = PathBuf::from(partial);
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&partial);
+        let file = farm_files::recreate(&partial, farm_files::PRIVATE);
         let file = file.map_err(|error| Problem::unwritable(path, &error))?;
         Ok(Self { path: path.to_owned(), partial, file, finished: false })
     }
@@ -64,5 +63,25 @@ impl Drop for Fresh {
             // If the incomplete file cannot be removed, its name shows that it is one.
             let _ = fs::remove_file(&self.partial);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_link_in_place_of_the_partial_file_is_not_followed() {
+        let directory = tempfile::tempdir().unwrap();
+        let [other, backup, partial] =
+            ["other", "backup", "backup.partial"].map(|name| directory.path().join(name));
+        fs::write(&other, "kept").unwrap();
+        std::os::unix::fs::symlink(&other, partial).unwrap();
+        let mut file = Fresh::create(&backup, "farmctl backup").unwrap();
+        file.write_all(b"new").and_then(|()| file.finish()).unwrap();
+        assert_eq!([&other, &backup].map(|path| fs::read_to_string(path).unwrap()), ["kept", "new"]);
+        assert_eq!(backup.symlink_metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
 }

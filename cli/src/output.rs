@@ -49,6 +49,14 @@ impl<'a> Output<'a> {
         self.text(&format!("{text}\n"))
     }
 
+    /// Writes a line only for a person at a terminal, so that a pipe or a file gets nothing but the result.
+    ///
+    /// # Errors
+    /// The output cannot be written.
+    pub fn hint(&mut self, text: &str) -> Result<(), Error> {
+        if self.terminal && !self.json { self.line(text) } else { Ok(()) }
+    }
+
     /// Writes `value` with the schema version as one JSON object on one line.
     ///
     /// # Errors

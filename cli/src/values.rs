@@ -55,6 +55,46 @@ pub enum Profile {
     Virtual,
 }
 
+/// What a node does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum NodeRole {
+    /// It serves clients, and votes.
+    Server,
+    /// It only votes.
+    Witness,
+}
+
+/// What a user or a token may do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum UserRole {
+    /// See states, events and logs.
+    Monitor,
+    /// Also start, stop and restart, set maintenance and weights, run drills.
+    Control,
+    /// Also change modules, nodes, users and tokens. Modules run scripts as root on every server.
+    #[value(alias = "administrator")]
+    Admin,
+}
+
+impl From<UserRole> for v1::UserRole {
+    fn from(value: UserRole) -> Self {
+        match value {
+            UserRole::Monitor => Self::Monitor,
+            UserRole::Control => Self::Control,
+            UserRole::Admin => Self::Admin,
+        }
+    }
+}
+
+impl From<NodeRole> for v1::NodeRole {
+    fn from(value: NodeRole) -> Self {
+        match value {
+            NodeRole::Server => Self::Server,
+            NodeRole::Witness => Self::Witness,
+        }
+    }
+}
+
 impl From<Protocol> for v1::Protocol {
     fn from(value: Protocol) -> Self {
         match value {
@@ -253,6 +293,23 @@ pub fn drain(text: &str) -> Result<Duration, String> {
     drain.map_err(|_| {
         format!("{text:?} is not a duration like 30s, 10m or 2h (0s cuts connections immediately)")
     })
+}
+
+/// How long a token is valid: a duration with its unit, or the time until a day or a moment in UTC.
+///
+/// # Errors
+/// One sentence.
+pub fn validity(text: &str) -> Result<Duration, String> {
+    if text.ends_with('M') {
+        return Err(format!("{text:?} could mean minutes or months: write 6min or 6months"));
+    }
+    let end = instant(text).or_else(|| instant(&format!("{text}T00:00")));
+    let left = end.map(|end| end.duration_since(SystemTime::now()).unwrap_or_default());
+    match left.or_else(|| length(text).ok()) {
+        Some(valid) if valid.as_millis() > 0 => Ok(valid),
+        Some(_) => Err(format!("{text:?} is not in the future")),
+        None => Err(format!("{text:?} is neither a duration (12h, 90d, 1y) nor a date in UTC (2030-01-31)")),
+    }
 }
 
 /// A time in UTC, with or without seconds.

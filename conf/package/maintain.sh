@@ -39,7 +39,8 @@ installed() {
     elif [ -e "$WITNESS" ]; then
         start farm-witness
     else
-        say "to create or join a cluster, run: farmctl setup"
+        say "to create a cluster, run: farmctl setup"
+        say "to join one, run farmctl node invite on one of its servers, and paste the result here"
     fi
 }
 

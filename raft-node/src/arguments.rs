@@ -108,6 +108,10 @@ struct Applog {
 #[must_use]
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    // Manual pages are for every user.
+    if !matches!(arguments.part, Some(Part::Man { .. })) {
+        farm_host::file::set_private_umask();
+    }
     let done = match arguments {
         Arguments { part: Some(Part::Applog(log)), .. } => applog(&log),
         Arguments { part: Some(Part::Doctor(options)), config, role, .. } => {
@@ -239,5 +243,6 @@ mod tests {
             unit.contains("LoadCredential=secret:")
                 && include_str!("../../conf/witness.toml").contains(secret)
         );
+        assert!(unit.contains("\nSetCredential=secret:"), "systemd needs the file unless it has a default");
     }
 }

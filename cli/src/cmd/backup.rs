@@ -66,7 +66,7 @@ pub(super) async fn run(backup: Backup, global: &Global, out: &mut Output<'_>) -
     let written = Written { file: path.display().to_string(), cluster, bytes };
     out.show(&written, || {
         format!("{} has the settings of cluster {}.\n", written.file, written.cluster)
-            + "Copy it to another machine, with farmd.toml and the secret.\n"
+            + "Copy it to another machine, with farmd.toml. Protect it: it has the passwords in your modules.\n"
     })?;
     Ok(Exit::Done)
 }

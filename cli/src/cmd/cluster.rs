@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use farm_proto::v1;
 
-use super::{ask_status, done, tiebreak};
+use super::{ask_status, done, status, tiebreak};
 use crate::args::Global;
 use crate::client::{Daemon, LONG, ORDINARY};
 use crate::error::Error;
@@ -35,6 +35,11 @@ pub enum Cluster {
     TieBreak(tiebreak::TieBreak),
     /// After an upgrade: use the new features that all members support. Older versions can then no longer join
     Finalize,
+    /// After `finalize`: replace the shared secret by a key for each node. All members must run; clients do not notice
+    ///
+    /// Nodes then encrypt their calls, and a new node needs an invitation. This cannot be undone. If it is interrupted,
+    /// run it again.
+    Secure,
     /// Rename the cluster
     Rename {
         /// The new name
@@ -56,6 +61,7 @@ pub(super) async fn run(command: Cluster, global: &Global, out: &mut Output<'_>)
         Cluster::Check => check(global, out).await,
         Cluster::TieBreak(command) => tiebreak::run(command, global, out).await,
         Cluster::Finalize => finalize(global, out).await,
+        Cluster::Secure => secure(global, out).await,
         Cluster::Rename { name } => rename(name, global, out).await,
         Cluster::Profile { profile } => set_profile(profile, global, out).await,
     }
@@ -104,7 +110,25 @@ async fn finalize(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> 
     let daemon = Daemon::connect(global).await?;
     let request = v1::ClusterFinalizeRequest {};
     let answer = daemon.call(ORDINARY, async |mut c| c.cluster_finalize(request).await).await?;
-    done(out, &answer, "upgrade finished: all members use the new features")
+    done(out, &answer, "upgrade finished: all members use the new features")?;
+    recommend(&daemon, out).await
+}
+
+async fn secure(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+    let daemon = Daemon::connect(global).await?;
+    let answer = daemon.call(LONG, async |mut c| c.cluster_secure(v1::ClusterSecureRequest {}).await).await?;
+    out.show(&answer, || render::secured(&answer))?;
+    recommend(&daemon, out).await
+}
+
+/// Names the remaining steps of an upgrade. The change has been made, so a status that cannot be read is no error.
+async fn recommend(daemon: &Daemon, out: &mut Output<'_>) -> Result<Exit, Error> {
+    if !out.json
+        && let Ok(status) = status(daemon).await
+    {
+        out.text(&render::recommendations(&status))?;
+    }
+    Ok(Exit::Done)
 }
 
 async fn rename(name: String, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {

@@ -1,5 +1,6 @@
 //! One file per command group, with its arguments, its calls and its output.
 
+pub mod access;
 pub mod backup;
 pub mod checker;
 pub mod cluster;
@@ -12,6 +13,7 @@ pub mod explain;
 pub mod help;
 pub mod lab;
 pub mod man;
+mod membership;
 pub mod module;
 pub mod node;
 pub mod notify;
@@ -23,6 +25,8 @@ pub mod setup;
 mod shutdown;
 pub mod snapshot;
 pub mod tiebreak;
+pub mod token;
+pub mod user;
 pub mod version;
 pub mod watch;
 pub mod why;
@@ -49,6 +53,9 @@ pub async fn run(cli: Cli, out: &mut Output<'_>) -> Result<Exit, Error> {
         Command::Node(command) => node::run(command, global, out).await,
         Command::Service(command) => service::run(command, global, out).await,
         Command::Module(command) => module::run(command, global, out).await,
+        Command::User(command) => user::run(command, global, out).await,
+        Command::Token(command) => token::run(command, global, out).await,
+        Command::Access(command) => access::run(command, global, out).await,
         Command::Checker(command) => checker::run(command, global, out).await,
         Command::Script(command) => script::run(command, global, out).await,
         Command::Explain(command) => explain::run(command, global, out).await,

@@ -1,34 +1,43 @@
 //! `farmctl node …`
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
 use clap::{Args, Subcommand};
 use farm_proto::v1;
 
-use super::{ask_status, done, drain, names, restart, shutdown, status};
+use super::{ask_status, done, drain, membership, names, restart, shutdown, status};
 use crate::args::Global;
-use crate::client::{Daemon, LONG, ORDINARY};
+use crate::client::{Daemon, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::output::Output;
-use crate::values::{HostPort, NetworkAddress, Until, name};
+use crate::values::{NetworkAddress, NodeRole, Until, name};
 use crate::{render, view};
 
 /// Manage the nodes of the cluster.
 #[derive(Debug, Subcommand)]
 pub enum Node {
-    /// Let this node join the cluster of PEER
-    Join {
-        /// A member of the cluster; the default port is 7601
-        #[arg(value_parser = HostPort::peer, value_name = "PEER[:PORT]")]
-        peer: HostPort,
+    /// Print the command with which one new node joins the cluster. It works once, for 15 minutes
+    Invite {
+        /// Role of the new node
+        #[arg(long, default_value = "server", ignore_case = true)]
+        role: NodeRole,
     },
+    /// Let this node join the cluster of PEER
+    ///
+    /// Paste the line that `farmctl node invite` has printed. If farmd does not run on this machine, that line first sets it
+    /// up, as `farmctl setup` does. A cluster that still uses a shared secret needs that file instead of a token.
+    Join(membership::Join),
     /// Remove a node from the cluster; its clients are moved to other nodes first
+    ///
+    /// The node needs a new invitation to return, unless the cluster still uses a shared secret.
     Leave {
         /// The node [default: this one]
         #[arg(value_parser = name)]
         name: Option<String>,
+        /// Shut out a lost or stolen node immediately; its open connections are cut. Run this on another server
+        #[arg(long, requires = "name")]
+        now: bool,
     },
     /// Drain a node and wait for the last connection. It gets no clients until `node maintenance off`, also after a
     /// restart
@@ -113,8 +122,10 @@ pub enum Maintenance {
 
 pub(super) async fn run(command: Node, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     match command {
-        Node::Join { peer } => join(&peer, global, out).await,
-        Node::Leave { name } => leave(name, global, out).await,
+        Node::Invite { role } => membership::invite(role, global, out).await,
+        Node::Join(join) => membership::join(join, global, out).await,
+        Node::Leave { name: Some(name), now: true } => membership::shut_out(&name, global, out).await,
+        Node::Leave { name, .. } => membership::leave(name, global, out).await,
         Node::Drain { name, terms } => drain::run(name, terms, global, out).await,
         Node::Restart { name, all } => restart::run(name, all, global, out).await,
         Node::Shutdown => shutdown::run(global, out).await,
@@ -133,35 +144,6 @@ pub(super) async fn run(command: Node, global: &Global, out: &mut Output<'_>) ->
             set(request, global, out).await
         }
     }
-}
-
-async fn join(peer: &HostPort, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
-    let peer = resolve(peer).await?.to_string();
-    let daemon = Daemon::connect(global).await?;
-    let request = v1::JoinClusterRequest { peer, token: String::new() };
-    let answer = daemon.call(LONG, async |mut c| c.join(request).await).await?;
-    out.show(&answer, || render::join(&answer))?;
-    Ok(Exit::Done)
-}
-
-/// Resolves the name of `peer`. A daemon uses only addresses, so that it can start without a name server.
-pub(super) async fn resolve(peer: &HostPort) -> Result<SocketAddr, Problem> {
-    let unknown = |why: String| {
-        let fact = format!("cannot resolve {}: {why}", peer.host);
-        Problem::new(Exit::Local, "unknown_host", fact, format!("getent hosts {}", peer.host))
-    };
-    let mut found =
-        tokio::net::lookup_host((peer.host.as_str(), peer.port)).await.map_err(|e| unknown(e.to_string()))?;
-    found.next().ok_or_else(|| unknown("the name server returned no address".into()))
-}
-
-async fn leave(name: Option<String>, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
-    let daemon = Daemon::connect(global).await?;
-    let said = name.clone().unwrap_or_else(|| "this node".into());
-    // An empty name means the node that answers.
-    let request = v1::LeaveRequest { node: name.unwrap_or_default(), now: false };
-    let answer = daemon.call(LONG, async |mut c| c.leave(request).await).await?;
-    done(out, &answer, &format!("{said} is leaving the cluster; its clients are being moved to other nodes"))
 }
 
 async fn maintenance_on(

@@ -1,11 +1,13 @@
 //! Output for people: plain aligned text. Colours only repeat what the text says. Everything that is not green
 //! comes with a next step.
 
+mod access;
 mod changes;
 mod counters;
 mod explain;
 pub mod live;
 mod losses;
+mod membership;
 mod module;
 mod reach;
 mod screen;
@@ -19,14 +21,16 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use farm_proto::v1;
 
+pub use access::{access, setup_link, token_created, tokens, user_role, users};
 pub use changes::changes;
 pub use counters::counters;
 pub use explain::explain;
 pub use losses::losses;
+pub use membership::{init, join, secured, shut_out};
 pub use module::{applied, controlled, life, module, module_list};
 pub use reach::{reached, servers};
 pub use screen::screen;
-pub use status::{node_list, status};
+pub use status::{node_list, recommendations, status};
 pub use tiebreak::tie_break;
 
 use crate::view::{self, BUCKETS};
@@ -93,34 +97,12 @@ pub fn services(status: &v1::StatusResponse, list: &view::Services) -> String {
 const NO_CLUSTER: &str = "\
 This node belongs to no cluster yet. On the first node, create one:
   next: farmctl cluster init
-On every other node, join it:
-  next: farmctl node join PEER
+To join one, run this on one of its servers, and paste the result here:
+  next: farmctl node invite
 ";
 
 /// The text if there is no service.
 const NO_SERVICE: &str = "There are no services yet.\n  next: farmctl service add --help\n";
-
-/// The answer to `cluster init`.
-#[must_use]
-pub fn init(name: &str, answer: &v1::InitResponse) -> String {
-    let reasons: String = answer.reasons.iter().map(|r| format!("  because {r}\n")).collect();
-    format!(
-        "cluster {name} created ({}); this node has id {}\nprofile {}\n{reasons}On every other node, join it:\n  next: farmctl node join PEER\n",
-        view::hex(&answer.cluster),
-        answer.node,
-        view::profile(answer.profile)
-    )
-}
-
-/// The answer to `node join`.
-#[must_use]
-pub fn join(answer: &v1::JoinClusterResponse) -> String {
-    let v1::JoinClusterResponse { node, cluster, name } = answer;
-    format!(
-        "this node has joined cluster {name} ({}) with id {node}\n  next: farmctl cluster status\n",
-        view::hex(cluster)
-    )
-}
 
 /// One event on one line.
 #[must_use]

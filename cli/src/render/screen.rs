@@ -13,6 +13,8 @@ const LINES: usize = 24;
 const FIXED: usize = 7;
 /// Lines that are reserved for what is not green, because that matters most.
 const PROBLEMS: usize = 6;
+/// Most lines for recommendations: one for each step that secures an upgraded farm.
+const RECOMMENDATIONS: usize = 2;
 
 /// A line of a table, and its level.
 pub(super) type Row = (Level, Vec<Text>);
@@ -27,7 +29,9 @@ pub fn screen(status: &v1::StatusResponse, colour: bool) -> String {
     let problems = problems(status);
     let nodes: Vec<Row> = status.nodes.iter().filter_map(|node| node_row(status, node)).collect();
     let modules: Vec<Row> = status.modules.iter().filter_map(|m| module_row(status, m, &names)).collect();
-    let room = LINES - FIXED;
+    let line = |r: &v1::Recommendation| format!("recommended: {} ({})\n", r.next, r.text);
+    let recommended: Vec<String> = status.recommendations.iter().take(RECOMMENDATIONS).map(line).collect();
+    let room = LINES - FIXED - recommended.len();
     let wanted = problems.len().min(PROBLEMS);
     let for_nodes = nodes.len().min((room - wanted).saturating_sub(modules.len()).max((room - wanted) / 2));
     let for_modules = modules.len().min(room - wanted - for_nodes);
@@ -36,9 +40,10 @@ pub fn screen(status: &v1::StatusResponse, colour: bool) -> String {
         head(status, &names, &problems, colour),
         table(&["NODE", "STATE", "RAFT", "APPLICATIONS"], nodes, for_nodes, colour),
         table(&["MODULE", "STATE", "SERVICES", "SHARES"], modules, for_modules, colour),
-        listed(&problems, for_problems, colour),
+        listed(&problems, for_problems, colour) + &recommended.concat(),
     ];
-    let next = problems.first().map_or("nothing to do", |problem| problem.next.as_str());
+    let mut steps = problems.iter().map(|p| &p.next).chain(status.recommendations.iter().map(|r| &r.next));
+    let next = steps.next().map_or("nothing to do", String::as_str);
     format!("{}Next: {next}\n", parts.join("\n"))
 }
 

@@ -14,7 +14,13 @@ pub fn status(status: &v1::StatusResponse, colour: bool) -> String {
         return alone(status, colour);
     }
     let parts = [head(status), nodes(status, colour), modules(status, colour), open(status, colour)];
-    parts.join("\n")
+    parts.join("\n") + &recommendations(status)
+}
+
+/// What would make the farm safer, with the commands.
+#[must_use]
+pub fn recommendations(status: &v1::StatusResponse) -> String {
+    status.recommendations.iter().map(|r| format!("recommended: {}\n  next: {}\n", r.text, r.next)).collect()
 }
 
 /// The text for a node that is no member: why, and the next step.

@@ -76,7 +76,7 @@ fn bad_input_is_one_sentence_that_names_the_thing() {
         ("farmctl", "needs a subcommand"),
         (
             "farmctl cluster",
-            "farmctl cluster needs a subcommand: init, status, check, tie-break, finalize, rename, profile",
+            "farmctl cluster needs a subcommand: init, status, check, tie-break, finalize, secure, rename, profile",
         ),
         ("farmctl clutser status", "clutser"),
         ("farmctl cluster init --profile slow", "slow"),
@@ -130,6 +130,23 @@ fn bad_input_is_one_sentence_that_names_the_thing() {
         let fact = fact(line);
         assert!(fact.contains(named), "{line}: {fact}");
         assert!(!fact.contains('\n'), "{line}: {fact}");
+    }
+}
+
+#[test]
+fn commands_about_access_do_not_guess() {
+    for (line, named) in [
+        ("farmctl node leave --now", "<NAME>"),
+        ("farmctl node join 192.0.2.1 --role witness", "--token"),
+        ("farmctl setup --found --token abc", "--token"),
+        ("farmctl user add ann", "--role"),
+        ("farmctl user role ann root", "monitor, control, admin"),
+        ("farmctl token create ci --role admin --expires 90", "neither a duration"),
+        ("farmctl token create ci --role admin --expires 6M", "minutes or months"),
+        ("farmctl token create ci --role admin --expires 0s", "not in the future"),
+        ("farmctl token create ci --role admin --expires 2020-01-31", "not in the future"),
+    ] {
+        assert!(fact(line).contains(named), "{line}: {}", fact(line));
     }
 }
 

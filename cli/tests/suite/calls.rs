@@ -19,13 +19,13 @@ use farmctl::error::{Error, Problem};
 use farmctl::exit::Exit;
 use farmctl::output::Output;
 use farmctl::{cmd, told};
-use nix::sys::termios::{Termios, tcgetattr};
+use nix::sys::termios::{LocalFlags, Termios, tcgetattr};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::UnixListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio_stream::wrappers::UnixListenerStream;
+use tokio_stream::wrappers::{TcpListenerStream, UnixListenerStream};
 use tokio_stream::{Stream, StreamExt, iter};
 use tonic::transport::Server;
 use tonic::{Code, Request, Response, Status};
@@ -121,6 +121,16 @@ fn event(id: &str) -> v1::Event {
     }
 }
 
+/// Calls that are recorded and get an empty answer. They have the form that `async_trait` gives to the others.
+macro_rules! empty_answers {
+    ($($call:ident($input:ident) -> $output:ident;)+) => { $(
+        fn $call<'a: 'b, 'b>(&'a self, r: Request<v1::$input>)
+            -> Pin<Box<dyn Future<Output = Result<Response<v1::$output>, Status>> + Send + 'b>> {
+            Box::pin(self.answer(r, v1::$output::default()))
+        }
+    )+ };
+}
+
 #[tonic::async_trait]
 impl Farm for Fake {
     type BackupStream = Streamed<v1::BackupPart>;
@@ -128,6 +138,29 @@ impl Farm for Fake {
     type EventsStream = Streamed<v1::Event>;
     type ModuleApplogStream = Streamed<v1::ModuleLogLines>;
     type WatchStream = Streamed<v1::StatusResponse>;
+
+    empty_answers! {
+        invite(InviteRequest) -> InviteResponse;
+        cluster_secure(ClusterSecureRequest) -> Done;
+        module_templates(ModuleTemplatesRequest) -> ModuleTemplatesResponse;
+        login(LoginRequest) -> LoginResponse;
+        login_renew(LoginRenewRequest) -> LoginResponse;
+        logout(LogoutRequest) -> Done;
+        who_am_i(WhoAmIRequest) -> Identity;
+        password_change(PasswordChangeRequest) -> LoginResponse;
+        setup_code(SetupCodeRequest) -> SetupCodeResponse;
+        first_user(FirstUserRequest) -> LoginResponse;
+        user_list(UserListRequest) -> UserListResponse;
+        user_add(UserAddRequest) -> Done;
+        user_set(UserSetRequest) -> Done;
+        user_remove(UserRemoveRequest) -> Done;
+        token_list(TokenListRequest) -> TokenListResponse;
+        token_create(TokenCreateRequest) -> TokenCreateResponse;
+        token_revoke(TokenRevokeRequest) -> Done;
+        access_show(AccessShowRequest) -> AccessShowResponse;
+        access_set(AccessSetRequest) -> Done;
+        authority(AuthorityRequest) -> AuthorityResponse;
+    }
 
     async fn init(&self, r: Request<v1::InitRequest>) -> Result<Response<v1::InitResponse>, Status> {
         let (profile, reasons) = (v1::Profile::Fast.into(), vec!["stalls stay below 5 ms".into()]);
@@ -527,8 +560,8 @@ async fn every_change_says_what_it_did_and_asks_what_it_was_told() {
         ("node join 192.0.2.1", "has joined cluster prod", "peer: \"192.0.2.1:7601\""),
         ("node join 2001:db8::1", "with id 4", "peer: \"[2001:db8::1]:7601\""),
         ("node join localhost:7700", "with id 4", ":7700"),
-        ("node leave", "this node is leaving", "node: \"\" }"),
-        ("node leave node3", "node3 is leaving", "node: \"node3\" }"),
+        ("node leave", "this node is leaving", "node: \"\", now: false"),
+        ("node leave node3", "node3 is leaving", "node: \"node3\", now: false"),
         (
             "node set node1 --address lan=192.0.2.9",
             "node1 updated",
@@ -582,6 +615,71 @@ async fn every_change_says_what_it_did_and_asks_what_it_was_told() {
         assert_eq!(result.unwrap(), Exit::Done, "{line}");
         assert!(text.contains(said), "{line}: {text}");
         assert!(daemon.asked().contains(asked), "{line}: {}", daemon.asked());
+    }
+}
+
+#[tokio::test]
+async fn commands_about_access_send_what_was_typed() {
+    for (line, said, asked) in [
+        ("node invite", "\n", "InviteRequest { role: Server }"),
+        ("node invite --role Witness", "\n", "InviteRequest { role: Witness }"),
+        ("node join 192.0.2.1 --role witness --token abc", "has joined", "token: \"abc\""),
+        ("cluster secure", "You may delete the shared secret", "ClusterSecureRequest"),
+        ("user role ann Administrator", "ann now has the role admin", "role: Admin, password: None"),
+        ("user remove ann", "ann was removed", "UserRemoveRequest { name: \"ann\" }"),
+        ("token create ci --role control --expires 2D", "\n", "role: Control, valid_ms: 172800000"),
+        ("token revoke ci", "ci was revoked", "TokenRevokeRequest { name: \"ci\" }"),
+        ("access open", "the farm is open", "open: true"),
+        ("access close", "the farm is closed", "open: false"),
+    ] {
+        let daemon = Daemon::start(Answers::Good);
+        let (result, text) = daemon.run(line).await;
+        assert_eq!(result.unwrap(), Exit::Done, "{line}");
+        assert!(text.contains(said) && daemon.asked().contains(asked), "{line}: {text} {}", daemon.asked());
+    }
+}
+
+#[tokio::test]
+async fn a_daemon_that_would_ignore_now_is_not_asked_to_shut_a_node_out() {
+    let daemon = Daemon::start(Answers::Good);
+    assert_eq!(problem(daemon.run("node leave node3 --now").await.0).code, "secret_in_use");
+    assert_eq!(daemon.asked(), "StatusRequest");
+}
+
+#[tokio::test]
+async fn no_token_or_password_is_sent_to_a_server_without_tls() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = format!("--server {}", listener.local_addr().unwrap());
+    let fake = Fake { answers: Answers::Good, asked: Arc::default() };
+    let serving = Server::builder().add_service(FarmServer::new(fake.clone()));
+    tokio::spawn(serving.serve_with_incoming(TcpListenerStream::new(listener)));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "farm_abc\n").unwrap();
+    let refused = problem(run(&format!("{server} --token-file {} status", file.path().display())).await.0);
+    assert!(refused.fact.contains("does not answer with TLS"), "{refused:?}");
+    for line in ["user add ann --role admin", "user password ann", "node join 192.0.2.1 --token abc"] {
+        assert_eq!(problem(run(&format!("{server} {line}")).await.0).code, "token_missing");
+    }
+    assert_eq!(fake.asked.lock().unwrap().len(), 0);
+    assert_eq!(run(&format!("{server} status")).await.0.unwrap(), Exit::Done);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_password_is_typed_twice_without_echo() {
+    for (second, code) in
+        [("correct horse\n", 0), ("correct house\n", 2), ("correct horse\x03", 2), ("\x04", 2)]
+    {
+        let daemon = Daemon::start(Answers::Good);
+        let (mut user, usual) = OnTerminal::start(&daemon.socket(), "user add ann --role admin");
+        for (prompt, typed) in [("for ann: ", "correct horse\n"), ("Repeat the password: ", second)] {
+            user.until(prompt);
+            assert!(!tcgetattr(&user.terminal).unwrap().local_flags.contains(LocalFlags::ECHO));
+            user.terminal.write_all(typed.as_bytes()).unwrap();
+        }
+        user.until(if code == 0 { "ann can log in" } else { "nothing was changed" });
+        assert_eq!(user.child.wait().unwrap().code(), Some(code));
+        assert_eq!(tcgetattr(&user.terminal).unwrap(), usual);
+        assert_eq!(daemon.asked().contains("password: \"correct horse\""), code == 0, "{second:?}");
     }
 }
 
@@ -928,13 +1026,14 @@ struct OnTerminal {
 }
 
 impl OnTerminal {
-    fn watch(socket: &Path) -> (Self, Termios) {
+    fn start(socket: &Path, line: &str) -> (Self, Termios) {
         let size = nix::libc::winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
         let pty = nix::pty::openpty(&size, None).unwrap();
         let usual = tcgetattr(&pty.master).unwrap();
         let slave = || Stdio::from(pty.slave.try_clone().unwrap());
         let mut command = Command::new(env!("CARGO_BIN_EXE_farmctl"));
-        command.arg("watch").env("FARM_SOCKET", socket).env("TERM", "xterm").stdin(slave()).stdout(slave());
+        command.args(line.split(' ')).env("FARM_SOCKET", socket).env("TERM", "xterm");
+        command.stdin(slave()).stdout(slave()).stderr(slave());
         let child = command.spawn().unwrap();
         let terminal = std::fs::File::from(pty.master);
         let (tell, drawn) = std::sync::mpsc::channel();
@@ -978,7 +1077,7 @@ impl Drop for OnTerminal {
 async fn watch_fills_a_terminal_and_gives_it_back() {
     let daemon = Daemon::start(Answers::Steady);
     for (key, code) in [("q", 0), ("\x1b", 0), ("\x03", 0)] {
-        let (mut watch, usual) = OnTerminal::watch(&daemon.socket());
+        let (mut watch, usual) = OnTerminal::start(&daemon.socket(), "watch");
         watch.until("\x1b[?1049h");
         watch.until("GREEN");
         watch.until("leads");
@@ -986,7 +1085,7 @@ async fn watch_fills_a_terminal_and_gives_it_back() {
         watch.terminal.write_all(key.as_bytes()).unwrap();
         assert_eq!(watch.end(&usual), Some(code), "{key:?}");
     }
-    let (watch, usual) = OnTerminal::watch(&daemon.socket());
+    let (watch, usual) = OnTerminal::start(&daemon.socket(), "watch");
     watch.until("GREEN");
     let id = nix::unistd::Pid::from_raw(watch.child.id().try_into().unwrap());
     nix::sys::signal::kill(id, nix::sys::signal::Signal::SIGTERM).unwrap();
@@ -998,7 +1097,7 @@ async fn watch_says_since_when_it_knows_nothing_and_comes_back_by_itself() {
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("farmd.sock");
     let daemon = Mortal::start(&socket, Answers::Steady);
-    let (mut watch, usual) = OnTerminal::watch(&socket);
+    let (mut watch, usual) = OnTerminal::start(&socket, "watch");
     watch.until("leads");
     daemon.die(&socket);
     watch.until("No news since ");

@@ -139,6 +139,24 @@ fn the_largest_farm_fits_a_terminal_and_the_worst_comes_first() {
     for worst in ["node30", "not served", "red thing35", "36 more: farmctl cluster status", "all green"] {
         assert!(screen.contains(worst), "no {worst}: {screen}");
     }
+    status.recommendations = vec![v1::Recommendation::default(); 20];
+    assert_eq!(render::screen(&status, false).lines().count(), 24);
+}
+
+#[test]
+fn a_recommendation_is_shown_but_problems_come_first() {
+    let (text, next) = ("everyone can read".into(), "farmctl access close".into());
+    let recommendations = vec![v1::Recommendation { code: "access_open".into(), text, next }];
+    let [green, red] =
+        [green(), red()].map(|s| v1::StatusResponse { recommendations: recommendations.clone(), ..s });
+    let screen = render::screen(&green, false);
+    assert!(screen.contains("GREEN") && screen.ends_with("Next: farmctl access close\n"), "{screen}");
+    let screen = render::screen(&red, false);
+    assert!(screen.contains("everyone can read") && !screen.contains("Next: farmctl access"), "{screen}");
+    assert_eq!(
+        render::status(&green, false),
+        format!("{GREEN}recommended: everyone can read\n  next: farmctl access close\n")
+    );
 }
 
 #[test]
@@ -287,6 +305,9 @@ fn texts_with_next_steps() -> Vec<String> {
         render::explain(&client, service, &explained(false), &Names::default()),
         render::counters(&v1::CountersResponse::default(), &Names::default()),
         render::status(&red(), false),
+        render::users(&v1::UserListResponse::default()),
+        render::tokens(&v1::TokenListResponse::default()),
+        render::setup_link(&v1::SetupCodeResponse::default()),
     ];
     let changes: [fn(&mut v1::NodeStatus); 6] = [
         |n| n.lease_left_ms = 0,

@@ -1,5 +1,6 @@
 //! Runs `farmctl` as an operator would, and parses its output.
 
+use std::io::Write;
 use std::process::Output;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::lab::Lab;
-use crate::names::{FIRST_VIP, Network, Place};
+use crate::names::{FIRST_VIP, Place};
 use crate::node::{WEB_PORT, successful, tail};
 use crate::record::{LAB_DIR, all_labs};
 use crate::shell;
@@ -19,8 +20,6 @@ pub const BUCKETS: u32 = 4096;
 const ELECTORS_MAX: usize = 5;
 /// Module of the lab's web service.
 pub const WEB_MODULE: &str = "web";
-/// Peer port of the daemons.
-const PEER_PORT: u16 = 7601;
 
 /// `farmctl cluster status --json`, as far as the lab looks at it.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -246,6 +245,17 @@ impl Lab {
         self.exec(node, &farmctl.display().to_string(), args)
     }
 
+    /// As [`Lab::farmctl_output`], with a few lines on the standard input.
+    ///
+    /// # Errors
+    /// farmctl cannot be started.
+    pub fn farmctl_input(&self, node: Place, args: &[&str], input: &str) -> Result<Output> {
+        let (reader, mut writer) = std::io::pipe()?;
+        writer.write_all(input.as_bytes())?;
+        drop(writer);
+        Ok(self.command(node, crate::binaries::find("farmctl")?)?.args(args).stdin(reader).output()?)
+    }
+
     /// Runs farmctl against the daemon of `node` and returns what it printed.
     ///
     /// # Errors
@@ -339,16 +349,6 @@ impl Lab {
         let (name, profile) = (self.spec.name.as_str(), self.spec.profile.name());
         self.farmctl(first, &["cluster", "init", "--name", name, "--profile", profile]).map_err(advise)?;
         self.nodes().skip(1).try_for_each(|node| self.join(node, first))
-    }
-
-    /// Makes the daemon of `node` a member of the cluster of `member`.
-    ///
-    /// # Errors
-    /// The cluster refused.
-    pub fn join(&self, node: Place, member: Place) -> Result<()> {
-        let host = member.host().with_context(|| format!("{member} is no node"))?;
-        let peer = format!("{}:{PEER_PORT}", Network::Lan.address(host));
-        self.farmctl(node, &["node", "join", &peer]).map(drop)
     }
 
     /// Adds the service of the web servers: the first virtual IP, TCP port 80, by source port; waits until every

@@ -3,6 +3,7 @@
 //! exits, or by the next lab after a crash.
 #![deny(unsafe_code)]
 
+mod access;
 pub mod app;
 pub mod bench;
 pub mod binaries;
@@ -24,6 +25,7 @@ pub mod status;
 pub mod topology;
 pub mod witness;
 
+pub use access::Invitation;
 pub use farmctl::{BUCKETS, Condition, Life, ModuleStatus, NodeStatus, Share, Status, WEB_MODULE};
 pub use lab::{Lab, Mode, Profile, Spec, down, exists, sweep};
 pub use names::{FIRST_VIP, FIRST_VIP6, Family, LabName, Network, Place};

@@ -108,7 +108,7 @@ impl Lab {
         Ok(path)
     }
 
-    /// The secret that all nodes share; made at the first call.
+    /// The shared secret, for released versions and for joins without an invitation; made at the first call.
     fn secret(&self) -> Result<PathBuf> {
         use std::os::unix::fs::OpenOptionsExt;
         let path = self.directory.path().join("secret");

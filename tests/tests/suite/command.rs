@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::witness::{BootTime, Content, Heading, Side, SynStream, acceptances};
-use farm_lab::{BUCKETS, FIRST_VIP, FIRST_VIP6, Family, Mode, Place, Status, WEB_MODULE};
-use farm_tests::farm::{Event, Farm, LIMIT, Service, json_lines};
+use farm_lab::{BUCKETS, FIRST_VIP, FIRST_VIP6, Family, Mode, Place, Status, WEB_MODULE, binaries, shell};
+use farm_tests::farm::{Event, Farm, LIMIT, Service, farmctl_problem, json_lines};
 use farm_tests::load::Load;
 use farm_tests::talk::{Servers, Talk, Talking};
 
@@ -212,5 +213,43 @@ fn every_answer_is_json(farm: &Farm) -> Result<()> {
         ensure!(!lines.is_empty(), "{command:?} printed nothing");
         ensure!(lines.iter().all(|line| line["schema"] == 1), "{command:?} printed {lines:?}");
     }
+    Ok(())
+}
+
+#[test]
+fn commands_come_from_another_machine_with_a_token() -> Result<()> {
+    let farm = Farm::bare("command-r", 1)?;
+    farm.run_cluster()?;
+    let authority = farm.authority(ONE)?.display().to_string();
+    let token = farm.create_token(ONE, "deploy", "admin")?;
+    let file = farm.directory(ONE)?.join("token").display().to_string();
+    std::fs::write(&file, format!("\u{feff}{token}\r\n"))?;
+    let remote = |environment: &[(&str, &str)], line: &str| -> Result<Output> {
+        let mut farmctl = farm.command(Place::Client, binaries::find("farmctl")?)?;
+        farmctl.args(["--json", "--server", &ONE.address().to_string()]).args(line.split(' '));
+        Ok(farmctl.envs(environment.iter().copied()).output()?)
+    };
+    let refusal =
+        |environment: &[(&str, &str)]| anyhow::Ok(farmctl_problem(&remote(environment, "status")?)?.code);
+    let (trust, bearer) = (("FARM_CA_FILE", &*authority), ("FARM_API_TOKEN", &*token));
+    let has_certificate = || Ok((refusal(&[trust])? == "login_required").then_some(()));
+    shell::await_value("the server has a certificate of the authority", LIMIT, has_certificate)?;
+
+    assert_eq!(refusal(&[])?, "login_required");
+    assert_eq!(refusal(&[trust, ("FARM_TOKEN", &token)])?, "login_required");
+    assert_eq!(refusal(&[bearer])?, "server_untrusted");
+    assert_eq!(refusal(&[bearer, ("FARM_CA_FILE", &file)])?, "unreadable");
+    for (name, environment) in [
+        ("by-variable", [trust, bearer]),
+        ("by-file", [trust, ("FARM_API_TOKEN_FILE", &file)]),
+        ("by-system-roots", [("SSL_CERT_FILE", &authority), bearer]),
+    ] {
+        let output = remote(&environment, &format!("cluster rename {name}"))?;
+        ensure!(output.status.success() && farm.status(ONE)?.name == name, "{name}: {output:?}");
+    }
+    let listed = farm.farmctl(ONE, &["token", "list"])?;
+    ensure!(listed.contains("deploy") && !listed.contains(&token), "{listed}");
+    farm.farmctl(ONE, &["token", "revoke", "deploy"])?;
+    assert_eq!(refusal(&[trust, bearer])?, "api_token_invalid");
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Runs the commands of the documentation in a lab.
 
+use std::cell::Cell;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -8,7 +9,7 @@ use farm_lab::{Mode, Place, binaries, shell};
 use farm_tests::farm::{Farm, LIMIT};
 
 /// What a lab does in another way than a server, by how its command begins.
-const INSTEAD: [(&str, Instead); 17] = [
+const INSTEAD: [(&str, Instead); 18] = [
     // The tests have built it.
     ("make build", Instead::Nothing),
     ("apt install ./farm_", Instead::Nothing),
@@ -27,8 +28,8 @@ const INSTEAD: [(&str, Instead); 17] = [
     ("systemctl daemon-reload", Instead::Nothing),
     ("systemctl enable --now farmd farm-applications", Instead::Start),
     ("systemctl disable --now farmd farm-applications", Instead::Stop),
-    // The nodes of a lab have one file.
-    ("scp /etc/farm/secret ", Instead::Nothing),
+    ("farmctl node invite", Instead::Invite),
+    ("farmctl node join ", Instead::Paste),
     // The edits that the templates ask for.
     (
         "vi pages/module.toml",
@@ -54,6 +55,10 @@ enum Instead {
     Configure,
     /// What it does for a server that needs it, and then its last step.
     SetUp,
+    /// Copies the line that it prints.
+    Invite,
+    /// Pastes that line, which must be the documented one, on a server that is set up.
+    Paste,
     /// As systemd does.
     Start,
     /// As systemd does.
@@ -100,11 +105,16 @@ fn commands(page: &str) -> Vec<Command<'_>> {
 struct Readers {
     farm: Farm,
     scratch: tempfile::TempDir,
+    clipboard: Cell<String>,
 }
 
 impl Readers {
     fn new(prefix: &str) -> Result<Self> {
-        Ok(Self { farm: Farm::unborn(prefix, Mode::Directed)?, scratch: tempfile::tempdir()? })
+        Ok(Self {
+            farm: Farm::unborn(prefix, Mode::Directed)?,
+            scratch: tempfile::tempdir()?,
+            clipboard: Cell::default(),
+        })
     }
 
     /// Types what a page says.
@@ -124,16 +134,20 @@ impl Readers {
         let instead = INSTEAD.iter().find(|(begin, _)| typed.starts_with(begin));
         match instead.map_or(Instead::Typed(""), |(_, instead)| *instead) {
             Instead::Nothing => Ok(()),
-            Instead::Typed("") => self.type_in(place, typed),
-            Instead::Typed(other) => self.type_in(place, other),
+            Instead::Typed("") => self.type_in(place, typed).map(drop),
+            Instead::Typed(other) => self.type_in(place, other).map(drop),
             Instead::Configure => self.farm.configure(place).map(drop),
             Instead::SetUp => {
-                if self.farm.farmd(place)?.is_none() {
-                    self.farm.configure(place)?;
-                    self.farm.start_farmd(place)?;
-                }
-                let last = typed.replace("setup --found", "cluster init --name");
-                self.type_in(place, &last.replace("setup --join", "node join"))
+                self.set_up(place)?;
+                self.type_in(place, &typed.replace("setup --found", "cluster init --name")).map(drop)
+            }
+            Instead::Invite => self.type_in(place, typed).map(|line| self.clipboard.set(line)),
+            Instead::Paste => {
+                let line = self.clipboard.take();
+                let documented = typed.trim_end_matches("TOKEN").replace("192.0.2.", "10.77.0.");
+                ensure!(line.starts_with(&documented), "the invitation is {line:?}");
+                self.set_up(place)?;
+                self.type_in(place, &line).map(drop)
             }
             Instead::Start => self.farm.start_farmd(place).map(drop),
             Instead::Stop => {
@@ -144,8 +158,16 @@ impl Readers {
         }
     }
 
-    /// Addresses and directories are those of the lab.
-    fn type_in(&self, place: Place, typed: &str) -> Result<()> {
+    fn set_up(&self, place: Place) -> Result<()> {
+        if self.farm.farmd(place)?.is_none() {
+            self.farm.configure(place)?;
+            self.farm.start_farmd(place)?;
+        }
+        Ok(())
+    }
+
+    /// Returns what the command has printed. Addresses and directories are those of the lab.
+    fn type_in(&self, place: Place, typed: &str) -> Result<String> {
         let home = self.farm.directory(place)?;
         let own = typed
             .replace("192.0.2.", "10.77.0.")
@@ -158,7 +180,10 @@ impl Readers {
         shell
             .env("SCRATCH", self.scratch.path().join("root"))
             .env("BUILT", built.parent().context("a directory")?);
-        shell::run(&mut shell).map(drop)
+        if ["farmctl user add ", "farmctl user password "].iter().any(|asks| typed.starts_with(asks)) {
+            return shell::feed(&mut shell, "correct horse battery\n");
+        }
+        shell::run(&mut shell)
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
-use farm_lab::{FIRST_VIP, Place, binaries, shell};
+use farm_lab::{FIRST_VIP, Invitation, Place, binaries, shell};
 use farm_tests::farm::{Farm, Told, farmctl_problem};
 use farmctl::args::parse_cure;
 
@@ -279,8 +279,19 @@ fn a_node_that_does_not_fit_is_not_taken_in() -> Result<()> {
         };
         shell::run(farm.command(TWO, program)?.args(args))?;
         farm.start_farmd(TWO)?;
-        farm.farmctl(TWO, &join).map(drop)
+        join_with_pasted_token(&farm)
     })
+}
+
+fn join_with_pasted_token(farm: &Farm) -> Result<()> {
+    let Invitation { command, peer, token } = farm.invite(ONE, false)?;
+    refused(farm, TWO, &["node", "join", &peer, "--token", &token[1..]], "token_mistyped")?;
+    // An empty token must not fall back to the secret file, which this node has.
+    let from_input = ["node", "join", &peer, "--token", "-"];
+    refused(farm, TWO, &from_input, "usage")?;
+    let joined = farm.farmctl_input(TWO, &from_input, &format!("{command}\r\n"))?;
+    ensure!(joined.status.success(), "{joined:?}");
+    Ok(())
 }
 
 /// Runs `test` while the daemon of `node` runs with a configuration in which `from` is `to`.

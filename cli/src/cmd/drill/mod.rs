@@ -3,9 +3,9 @@
 mod report;
 
 use std::fs::File;
-use std::io::Write;
+use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
@@ -93,7 +93,7 @@ pub async fn run(drill: Drill, global: &Global, out: &mut Output<'_>) -> Result<
     }
     // The file is created before the failure, because an error must not appear only afterwards.
     let path = how.report.unwrap_or_else(|| format!("farm-drill-{}.txt", stamp()).into());
-    let mut file = File::create(&path).map_err(|error| Problem::unwritable(&path, &error))?;
+    let mut file = create_report(&path).map_err(|error| Problem::unwritable(&path, &error))?;
     let services = services(&before, &request.module);
     let (here, away): (Vec<SocketAddr>, Vec<SocketAddr>) =
         services.into_iter().partition(|at| probe::is_here(*at));
@@ -221,4 +221,14 @@ async fn incident(about: &str, global: &Global) -> Vec<String> {
 
 fn stamp() -> String {
     humantime::format_rfc3339_seconds(SystemTime::now()).to_string().replace(':', "")
+}
+
+/// Follows no links except those of the system, such as /dev/stdout.
+fn create_report(path: &Path) -> io::Result<File> {
+    let is_stream = ["/dev", "/dev/fd", "/proc/self/fd"].map(Path::new).map(Some).contains(&path.parent());
+    if is_stream {
+        File::options().append(true).open(path)
+    } else {
+        farm_files::open(path, File::options().write(true).truncate(true))
+    }
 }

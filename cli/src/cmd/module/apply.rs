@@ -29,7 +29,7 @@ pub(super) async fn apply(
         None => named_like(at)?,
     };
     let daemon = Daemon::connect(global).await?;
-    let request = v1::ModuleApplyRequest { module: module.clone(), files, dry_run };
+    let request = v1::ModuleApplyRequest { module: module.clone(), files, dry_run, expected_revision: None };
     let answer = daemon.call(ORDINARY, async |mut c| c.module_apply(request).await).await?;
     let note = match &ignored[..] {
         [] => String::new(),

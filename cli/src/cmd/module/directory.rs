@@ -2,9 +2,9 @@
 
 use std::ffi::OsString;
 use std::fs;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Component, Path};
 
 use farm_proto::v1::ModuleFile;
 
@@ -119,7 +119,7 @@ impl Content {
     }
 }
 
-/// Writes `files` into a directory that must not exist.
+/// Writes `files` into a directory that must not exist. Only its owner may enter it, because they may contain passwords.
 ///
 /// # Errors
 /// `exists`, or `unwritable`; files that were already written stay.
@@ -132,13 +132,16 @@ pub(super) fn write(directory: &Path, files: &[ModuleFile]) -> Result<(), Proble
         }
         Problem::new(Exit::Local, "unwritable", format!("cannot write {shown}: {error}"), cure)
     };
-    fs::create_dir(directory).map_err(failed)?;
-    for file in files {
-        let at = directory.join(&file.path);
-        fs::create_dir_all(at.parent().unwrap_or(directory)).map_err(failed)?;
-        fs::write(&at, &file.content).map_err(failed)?;
-        let mode = if file.executable { 0o755 } else { 0o644 };
-        fs::set_permissions(&at, fs::Permissions::from_mode(mode)).map_err(failed)?;
+    farm_files::create_directory(directory, farm_files::PRIVATE_DIRECTORY).map_err(failed)?;
+    files.iter().try_for_each(|file| write_file(directory, file)).map_err(failed)
+}
+
+fn write_file(directory: &Path, file: &ModuleFile) -> io::Result<()> {
+    // With --server, the path comes from another machine.
+    if !Path::new(&file.path).components().all(|part| matches!(part, Component::Normal(_))) {
+        return Err(io::Error::other(format!("{:?} is outside the module", file.path)));
     }
-    Ok(())
+    let at = directory.join(&file.path);
+    farm_files::create_directories(at.parent().unwrap_or(directory), farm_files::PUBLIC_DIRECTORY)?;
+    farm_files::create(&at, if file.executable { 0o755 } else { 0o644 })?.write_all(&file.content)
 }

@@ -1,12 +1,11 @@
-//! Creates the `farmd.toml` of a server from the example.
+//! Creates the configuration of a node from the example.
 
 use std::net::Ipv4Addr;
 
 use toml_edit::{Array, DocumentMut, TomlError, value};
 
 use super::firewall::Ports;
-
-const EXAMPLE: &str = include_str!("../../../../conf/farmd.toml");
+use super::layout::{SERVER, WITNESS};
 
 /// Settings that `farmctl setup` chooses.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -18,15 +17,15 @@ pub(super) struct Settings {
     pub interface: Option<String>,
 }
 
-/// Whether `text` differs from the installed example, so that it contains decisions of an operator.
+/// Whether `text` differs from the installed examples, so that it contains decisions of an operator.
 pub(super) fn is_configured(text: &str) -> bool {
     let lines = |text: &str| text.lines().map(|line| line.trim().to_owned()).collect::<Vec<_>>();
-    !text.trim().is_empty() && lines(text) != lines(EXAMPLE)
+    !text.trim().is_empty() && [SERVER, WITNESS].iter().all(|layout| lines(text) != lines(layout.example))
 }
 
-/// `before`, or the example, with `settings`. Everything else is kept, including comments.
-pub(super) fn configured(before: Option<&str>, settings: &Settings) -> Result<String, TomlError> {
-    let mut file: DocumentMut = before.unwrap_or(EXAMPLE).parse()?;
+/// `before` with `settings`. Everything else is kept, including comments.
+pub(super) fn configured(before: &str, settings: &Settings) -> Result<String, TomlError> {
+    let mut file: DocumentMut = before.parse()?;
     if let Some(name) = &settings.name {
         file["name"] = value(name);
     }
@@ -61,6 +60,8 @@ pub(super) fn ports(text: &str) -> Ports {
 mod tests {
     use super::*;
 
+    const EXAMPLE: &str = SERVER.example;
+
     fn settings() -> Settings {
         let (name, interface) = (Some("web-1".into()), Some("ens3".into()));
         Settings { name, ip: Some([192, 0, 2, 77].into()), interface }
@@ -68,7 +69,7 @@ mod tests {
 
     #[test]
     fn the_example_is_filled_in_and_keeps_its_comments() {
-        let text = configured(None, &settings()).expect("the example is TOML");
+        let text = configured(EXAMPLE, &settings()).expect("the example is TOML");
         let changed: Vec<&str> = text.lines().filter(|line| !EXAMPLE.lines().any(|l| l == *line)).collect();
         assert_eq!(changed, ["name = \"web-1\"", "ip = \"192.0.2.77\"", "service = [\"ens3\"]"]);
         assert_eq!(text.lines().count(), EXAMPLE.lines().count());
@@ -78,9 +79,9 @@ mod tests {
     fn settings_that_were_not_asked_for_are_kept() {
         let own = "# ours\nname = 'a'\ndata_dir = '/srv/farm'\n[[address]]\nnetwork='lan'\nip='192.0.2.1'\n\
                    [[address]]\nnetwork='two'\nip='198.51.100.1'\n[interfaces]\nservice=['eth7']\n";
-        assert_eq!(configured(Some(own), &Settings::default()).expect("TOML"), own);
-        let text = configured(Some(own), &Settings { name: Some("web-1".into()), ..Settings::default() })
-            .expect("TOML");
+        assert_eq!(configured(own, &Settings::default()).expect("TOML"), own);
+        let text =
+            configured(own, &Settings { name: Some("web-1".into()), ..Settings::default() }).expect("TOML");
         assert_eq!(text, own.replace("name = 'a'", "name = \"web-1\""));
         assert_eq!(addresses(own), [[192, 0, 2, 1], [198, 51, 100, 1]].map(Ipv4Addr::from));
         assert!(addresses("name = 'a'").is_empty());
@@ -96,6 +97,6 @@ mod tests {
         assert!(
             !is_configured(EXAMPLE) && !is_configured(&EXAMPLE.replace('\n', "\r\n")) && !is_configured("\n")
         );
-        assert!(is_configured(&configured(None, &settings()).expect("the example is TOML")));
+        assert!(is_configured(&configured(EXAMPLE, &settings()).expect("the example is TOML")));
     }
 }

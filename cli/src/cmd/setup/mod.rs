@@ -5,27 +5,31 @@
 
 mod config;
 mod firewall;
+mod layout;
 mod machine;
+mod ssh;
 mod system;
 
 use std::io::{self, IsTerminal};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use clap::Args;
 use farm_proto::v1;
 use serde::Serialize;
 
-use super::node::resolve;
-use super::status;
+use super::membership::{ask_to_join, resolve};
+use super::{access, status};
 use crate::args::Global;
 use crate::client::{Daemon, LONG};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::input;
 use crate::output::Output;
-use crate::values::{HostPort, name};
+use crate::values::{HostPort, NodeRole, name};
 use config::Settings;
 use firewall::{Manager, Ports};
+use layout::Layout;
 use machine::Place;
 
 /// Timeout for the start of a daemon.
@@ -34,11 +38,17 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `farmctl setup`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Setup {
     /// Join the cluster of this server
     #[arg(long, value_parser = HostPort::peer, value_name = "PEER[:PORT]")]
     join: Option<HostPort>,
+    /// The token of `node invite` on PEER; - reads it from the standard input [default: get one with ssh]
+    #[arg(long, requires = "join", conflicts_with = "found")]
+    token: Option<String>,
+    /// Role of this node [default: as configured, or server]
+    #[arg(long, requires = "join", conflicts_with = "found", ignore_case = true)]
+    role: Option<NodeRole>,
     /// Create a cluster with this name [default: farm]
     #[arg(long, value_parser = name, value_name = "CLUSTER", conflicts_with = "join", num_args = 0..=1, default_missing_value = "farm")]
     found: Option<String>,
@@ -61,6 +71,8 @@ struct Done {
     node: String,
     address: String,
     cluster: String,
+    /// The page that creates the first user.
+    setup_link: Option<String>,
 }
 
 /// Reports each step when it is done, or all of them in the JSON at the end.
@@ -85,16 +97,72 @@ pub(super) async fn run(setup: Setup, global: &Global, out: &mut Output<'_>) -> 
         return Err(Problem::new(Exit::Usage, "usage", fact, "farmctl setup --help").into());
     }
     let mut steps = Steps { out, done: Vec::new() };
+    let state = make_member(setup, global, &mut steps).await?;
+    end(&state, global, steps).await
+}
+
+/// Carries out `node join --token` on a machine where no daemon runs.
+pub(super) async fn run_for_join(
+    peer: HostPort,
+    token: &str,
+    role: Option<NodeRole>,
+    global: &Global,
+    out: &mut Output<'_>,
+) -> Result<Exit, Error> {
+    let sudo = "sudo farmctl node join PEER --token TOKEN";
+    system::needs_root().map_err(|problem| Problem { cure: sudo.into(), ..problem })?;
+    let witness = if role == Some(NodeRole::Witness) { " --role witness" } else { "" };
+    let options = format!(" --join {peer}{witness} --token TOKEN");
+    let setup = Setup { join: Some(peer), token: Some(token.into()), role, ..Setup::default() };
+    let mut steps = Steps { out, done: Vec::new() };
+    let state = match make_member(setup, global, &mut steps).await {
+        // Only setup has options such as --address, and it needs the invitation too.
+        Err(Error::Problem(problem)) if problem.cure.starts_with("farmctl setup --") => {
+            return Err(Problem { cure: problem.cure + &options, ..problem }.into());
+        }
+        state => state?,
+    };
+    if !steps.out.json {
+        return end(&state, global, steps).await;
+    }
+    // Scripts get the same fields as from a running daemon.
+    out.json(&v1::JoinClusterResponse { node: state.answered_by, cluster: state.cluster, name: state.name })?;
+    Ok(Exit::Done)
+}
+
+async fn make_member(
+    setup: Setup,
+    global: &Global,
+    steps: &mut Steps<'_, '_>,
+) -> Result<v1::StatusResponse, Error> {
     if let Some(state) = member(global).await.filter(|state| own_node(state).is_some()) {
         refuse_own_cluster(&setup, &state, global).await?;
-        return end(&state, steps);
+        return Ok(state);
     }
     system::needs_root()?;
-    let before = system::configuration()?;
-    let setup = ask_missing(setup, before.is_some(), &mut steps)?;
-    prepare(&setup, before.as_deref(), &mut steps)?;
-    let state = init_or_join(&setup, global, &mut steps).await?;
-    end(&state, steps)
+    let layout = choose_layout(setup.role)?;
+    let before = system::configuration(layout)?;
+    let mut setup = ask_missing(setup, before.is_some(), steps)?;
+    setup.token = setup.token.as_deref().map(input::join_token).transpose()?;
+    prepare(&setup, layout, before.as_deref(), steps)?;
+    init_or_join(&setup, layout, global, steps).await
+}
+
+/// Keeps the role that the machine is configured for, because the daemons of both roles use the same data directory.
+fn choose_layout(role: Option<NodeRole>) -> Result<&'static Layout, Problem> {
+    let wanted = Layout::of(role.unwrap_or(NodeRole::Server));
+    let other = if wanted.serves { &layout::WITNESS } else { &layout::SERVER };
+    if system::configuration(wanted)?.is_some() || system::configuration(other)?.is_none() {
+        return Ok(wanted);
+    }
+    if role.is_none() {
+        return Ok(other);
+    }
+    let Layout { role, config, units, .. } = other;
+    let fact = format!(
+        "this machine is configured as a {role}; to change that, run systemctl disable --now {units}, and set {config} aside"
+    );
+    Err(Problem::new(Exit::Local, "cannot_work", fact, format!("mv {config} {config}.old")))
 }
 
 /// Refuses `--join` on a server that has created its own cluster, because "already a member" would hide that mistake.
@@ -106,7 +174,7 @@ async fn refuse_own_cluster(setup: &Setup, state: &v1::StatusResponse, global: &
         return Ok(());
     }
     // farmd refuses, and explains how to give up the cluster.
-    join(peer, &Daemon::connect(global).await?).await.map(drop)
+    ask_to_join(&Daemon::connect(global).await?, peer, None).await.map(drop)
 }
 
 /// The state of the cluster, if this server is a member of one.
@@ -130,6 +198,9 @@ fn ask_missing(mut setup: Setup, configured: bool, steps: &mut Steps<'_, '_>) ->
             peer => {
                 let wrong = |fact| Problem::new(Exit::Usage, "usage", fact, "farmctl setup --join PEER");
                 setup.join = Some(HostPort::peer(peer).map_err(wrong)?);
+                let token =
+                    ask("Token of farmctl node invite on that server (empty: get one with ssh): ", steps)?;
+                setup.token = Some(token).filter(|token| !token.is_empty());
             }
         }
     }
@@ -163,7 +234,12 @@ fn ask(question: &str, steps: &mut Steps<'_, '_>) -> Result<String, Error> {
 }
 
 /// Configures and starts farmd, and opens the firewall.
-fn prepare(setup: &Setup, before: Option<&str>, steps: &mut Steps<'_, '_>) -> Result<(), Error> {
+fn prepare(
+    setup: &Setup,
+    layout: &Layout,
+    before: Option<&str>,
+    steps: &mut Steps<'_, '_>,
+) -> Result<(), Error> {
     let places = system::places()?;
     let addresses = config::addresses(before.unwrap_or_default());
     let decided = setup.address.or_else(|| addresses.first().copied());
@@ -173,21 +249,23 @@ fn prepare(setup: &Setup, before: Option<&str>, steps: &mut Steps<'_, '_>) -> Re
     let settings = Settings {
         name: setup.name.as_deref().map(str::to_ascii_lowercase),
         ip: (is_new || setup.address.is_some()).then_some(place.ip),
-        interface: setup.interface.clone().or_else(|| is_new.then(|| place.interface.clone())),
+        interface: setup
+            .interface
+            .clone()
+            .or_else(|| is_new.then(|| place.interface.clone()))
+            .filter(|_| layout.serves),
     };
     let manager = system::manager();
     let ports = config::ports(before.unwrap_or_default());
     let others = places.iter().filter(|other| addresses.iter().skip(1).any(|&ip| ip == other.ip));
     let used: Vec<&Place> = [&place].into_iter().chain(others).collect();
     let rules = used.iter().map(|place| firewall::by_hand(place, ports)).collect::<Vec<_>>().join("; ");
-    let written = system::configure(before, &settings, manager.is_none().then_some(&rules))?;
+    let written = system::configure(layout, before, &settings, manager.is_none().then_some(&rules))?;
     if written {
         let name = settings.name.as_deref().unwrap_or("this server");
         steps.say(format!(
             "wrote {}: {name} has the address {} on {}",
-            system::CONFIG,
-            place.ip,
-            place.interface
+            layout.config, place.ip, place.interface
         ))?;
     }
     warn(&place, steps)?;
@@ -198,8 +276,8 @@ fn prepare(setup: &Setup, before: Option<&str>, steps: &mut Steps<'_, '_>) -> Re
             "this server has its own firewall rules; add these, if they are missing: {rules}"
         ))?;
     }
-    system::start(written)?;
-    steps.say("started farmd, and enabled it at boot".into())
+    system::start(layout, written)?;
+    steps.say(format!("started {}, and enabled it at boot", layout.unit))
 }
 
 fn warn(place: &Place, steps: &mut Steps<'_, '_>) -> Result<(), Error> {
@@ -224,22 +302,16 @@ fn open(manager: Manager, place: &Place, ports: Ports, steps: &mut Steps<'_, '_>
 /// Creates a cluster or joins one.
 async fn init_or_join(
     setup: &Setup,
+    layout: &Layout,
     global: &Global,
     steps: &mut Steps<'_, '_>,
 ) -> Result<v1::StatusResponse, Error> {
-    let daemon = wait_for_daemon(global).await?;
+    let daemon = wait_for_daemon(layout, global).await?;
     if let Some(state) = member(global).await {
         // Its daemon was only stopped.
         refuse_own_cluster(setup, &state, global).await?;
     } else if let Some(peer) = &setup.join {
-        let answer = match join(peer, &daemon).await {
-            Err(Error::Problem(problem)) if problem.code == "secret_missing" && !system::has_secret() => {
-                steps.say(format!("copying the secret of the cluster from {}", peer.host))?;
-                system::fetch_secret(&peer.host)?;
-                join(peer, &daemon).await?
-            }
-            answer => answer?,
-        };
+        let answer = join(peer, setup.token.as_deref(), layout, global, steps).await?;
         steps.say(format!("joined the cluster {}", answer.name))?;
     } else {
         let name = setup.found.clone().unwrap_or_else(|| "farm".into());
@@ -247,7 +319,8 @@ async fn init_or_join(
         daemon.call(LONG, async |mut c| c.init(request).await).await?;
         steps.say(format!("created the cluster {name}"))?;
     }
-    wait_for_state(&daemon).await
+    // The join may have restarted the daemon.
+    wait_for_state(&Daemon::connect(global).await?).await
 }
 
 /// The status, as soon as it has this server. A new member receives the log only after it has joined.
@@ -271,13 +344,32 @@ fn own_node(state: &v1::StatusResponse) -> Option<&v1::Node> {
     state.nodes.iter().filter_map(|n| n.node.as_ref()).find(|node| node.id == state.answered_by)
 }
 
-async fn join(peer: &HostPort, daemon: &Daemon) -> Result<v1::JoinClusterResponse, Error> {
-    let peer = resolve(peer).await?.to_string();
-    daemon.call(LONG, async |mut c| c.join(v1::JoinClusterRequest { peer, token: String::new() }).await).await
+/// Joins with the token. Without one, it tries what this machine has, and then asks the peer with ssh.
+async fn join(
+    peer: &HostPort,
+    token: Option<&str>,
+    layout: &Layout,
+    global: &Global,
+    steps: &mut Steps<'_, '_>,
+) -> Result<v1::JoinClusterResponse, Error> {
+    const UNINVITED: [&str; 3] = ["secret_missing", "not_invited", "wrong_peer"];
+    match ask_to_join(&Daemon::connect(global).await?, peer, token).await {
+        Err(Error::Problem(problem)) if token.is_none() && UNINVITED.contains(&&*problem.code) => {}
+        answer => return answer,
+    }
+    steps.say(format!("asking {} for an invitation with ssh", peer.host))?;
+    let token = ssh::invite(&peer.host, layout)?;
+    if token.is_none() {
+        steps.say(format!("copying the secret of the cluster from {}", peer.host))?;
+        ssh::fetch_secret(&peer.host)?;
+        // systemd gives a witness its copy when the unit starts.
+        system::start(layout, !layout.serves)?;
+    }
+    ask_to_join(&wait_for_daemon(layout, global).await?, peer, token.as_deref()).await
 }
 
 /// Connects to the daemon as soon as it responds.
-async fn wait_for_daemon(global: &Global) -> Result<Daemon, Error> {
+async fn wait_for_daemon(layout: &Layout, global: &Global) -> Result<Daemon, Error> {
     let begun = std::time::Instant::now();
     loop {
         match Daemon::connect(global).await {
@@ -286,31 +378,36 @@ async fn wait_for_daemon(global: &Global) -> Result<Daemon, Error> {
             Err(_) => {
                 let fact =
                     format!("farmd was started, but has not responded for {} s", START_TIMEOUT.as_secs());
-                return Err(
-                    Problem::new(Exit::Unreachable, "unreachable", fact, "journalctl -u farmd").into()
-                );
+                return Err(Problem::new(Exit::Unreachable, "unreachable", fact, layout.journal()).into());
             }
         }
     }
 }
 
 /// Reports the result and the next steps.
-fn end(state: &v1::StatusResponse, steps: Steps<'_, '_>) -> Result<Exit, Error> {
+async fn end(state: &v1::StatusResponse, global: &Global, steps: Steps<'_, '_>) -> Result<Exit, Error> {
     let me = own_node(state);
     let node = me.map(|node| node.name.clone()).unwrap_or_default();
     let address = me.and_then(|node| node.addresses.first()).map(|a| a.ip.clone()).unwrap_or_default();
     let Steps { out, done } = steps;
     let is_new = !done.is_empty();
-    let done = Done { steps: done, node, address, cluster: state.name.clone() };
+    // There is no link once the farm has an administrator, and none on a witness.
+    let code = access::setup_code(&Daemon::connect(global).await?).await.ok();
+    let setup_link = code.map(|code| code.link).filter(|link| !link.is_empty());
+    let done = Done { steps: done, node, address, cluster: state.name.clone(), setup_link };
     out.show(&done, || {
-        let Done { node, address, cluster, .. } = &done;
         let already = if is_new { "" } else { " already" };
-        let peer = address.parse::<IpAddr>().map_or_else(|_| "PEER".into(), |ip| ip.to_string());
-        format!(
-            "{node} is{already} a member of the cluster {cluster}\n  \
-             another server:  farmctl setup --join {peer}\n  \
-             an application:  farmctl module new pages --template nginx\n"
-        )
+        let is_witness = me.is_some_and(|node| node.role() == v1::NodeRole::Witness);
+        let next = if is_witness { "  next: farmctl cluster check\n".into() } else { next_steps(&done) };
+        format!("{} is{already} a member of the cluster {}\n{next}", done.node, done.cluster)
     })?;
     Ok(Exit::Done)
+}
+
+fn next_steps(done: &Done) -> String {
+    let first_user = done.setup_link.as_ref().map(|link| format!("  the first user:  {link}\n"));
+    format!(
+        "  another server:  farmctl node invite\n  an application:  farmctl module new pages --template nginx\n{}",
+        first_user.unwrap_or_default()
+    )
 }

@@ -1,7 +1,7 @@
 //! Reads and changes the configuration of this machine.
 
 use std::fs;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -10,15 +10,11 @@ use serde::Deserialize;
 
 use super::config::{self, Settings};
 use super::firewall::Manager;
+use super::layout::Layout;
 use super::machine::{self, Place};
 use crate::cmd::recover::FARMD;
 use crate::error::Problem;
 use crate::exit::Exit;
-use crate::fresh::Fresh;
-
-/// The file that the systemd unit of farmd uses.
-pub(super) const CONFIG: &str = "/etc/farm/farmd.toml";
-const SECRET: &str = "/etc/farm/secret";
 
 /// # Errors
 /// `not_root`.
@@ -38,13 +34,13 @@ pub(super) fn host_name() -> Option<String> {
     fs::read_to_string("/proc/sys/kernel/hostname").ok()
 }
 
-/// `farmd.toml`, if it was edited.
-pub(super) fn configuration() -> Result<Option<String>, Problem> {
-    match fs::read_to_string(CONFIG) {
+/// The configuration, if it was edited.
+pub(super) fn configuration(layout: &Layout) -> Result<Option<String>, Problem> {
+    match fs::read_to_string(layout.config) {
         Ok(text) => Ok(Some(text).filter(|text| config::is_configured(text))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => {
-            let fact = format!("cannot read {CONFIG}: {error}");
+            let fact = format!("cannot read {}: {error}", layout.config);
             Err(Problem::new(Exit::Local, "unreadable", fact, "farmd --check"))
         }
     }
@@ -117,21 +113,27 @@ pub(super) fn has_rules() -> bool {
     })
 }
 
-/// Writes `farmd.toml` if it is new or changed, and returns whether it was. farmd must accept it first.
+/// Writes the configuration if it is new or changed, and returns whether it was. farmd must accept it first.
 pub(super) fn configure(
+    layout: &Layout,
     before: Option<&str>,
     settings: &Settings,
     manual_rules: Option<&str>,
 ) -> Result<bool, Problem> {
-    let text = config::configured(before, settings).map_err(|error| {
-        let fact = format!("{CONFIG} is not valid TOML: {}", error.message());
+    let text = config::configured(before.unwrap_or(layout.example), settings).map_err(|error| {
+        let fact = format!("{} is not valid TOML: {}", layout.config, error.message());
         Problem::new(Exit::Local, "unreadable", fact, "farmd --check")
     })?;
-    let target = Path::new(CONFIG);
+    let target = Path::new(layout.config);
     let unwritable = |error: io::Error| Problem::unwritable(target, &error);
-    fs::create_dir_all(target.parent().unwrap_or(target)).map_err(unwritable)?;
+    // A witness does not run as root, and must read the file.
+    farm_files::create_directories(target.parent().unwrap_or(target), farm_files::PUBLIC_DIRECTORY)
+        .map_err(unwritable)?;
+    let mode = target.metadata().map_or(farm_files::PUBLIC, |old| old.mode() & 0o777);
     let candidate = target.with_extension("toml.new");
-    fs::write(&candidate, &text).map_err(unwritable)?;
+    farm_files::recreate(&candidate, mode)
+        .and_then(|mut file| file.write_all(text.as_bytes()))
+        .map_err(unwritable)?;
     let accepted = check(&candidate, manual_rules);
     if accepted.is_ok() && before != Some(text.as_str()) {
         fs::rename(&candidate, target).map_err(unwritable)?;
@@ -173,7 +175,7 @@ fn check(config: &Path, manual_rules: Option<&str>) -> Result<(), Problem> {
     fault.map_or(Ok(()), |Finding { check, fact, remedy, .. }| {
         let remedy = match manual_rules {
             Some(rules) if check == "firewall" => {
-                format!("add these rules, then run farmctl setup again: {rules}")
+                format!("add these rules, then run this command again: {rules}")
             }
             _ if remedy.is_empty() => "farmd doctor".into(),
             _ => remedy,
@@ -191,44 +193,13 @@ fn refused(told: &str) -> Problem {
 }
 
 /// Starts farmd now and at boot. A running one is restarted if its configuration has `changed`.
-pub(super) fn start(changed: bool) -> Result<(), Problem> {
-    let cure = "journalctl -u farmd";
-    run(&words("systemctl enable --quiet farmd farm-applications"), "systemctl status farmd")?;
+pub(super) fn start(layout: &Layout, changed: bool) -> Result<(), Problem> {
+    let (Layout { unit, units, .. }, cure) = (layout, layout.journal());
+    run(&words(&format!("systemctl enable --quiet {units}")), &format!("systemctl status {unit}"))?;
     if changed {
-        run(&words("systemctl restart farmd"), cure)?;
+        run(&words(&format!("systemctl restart {unit}")), &cure)?;
     }
-    run(&words("systemctl start farmd farm-applications"), cure).map(drop)
-}
-
-pub(super) fn has_secret() -> bool {
-    Path::new(SECRET).exists()
-}
-
-/// Copies the secret of the cluster from `host` with ssh, which may ask for a password.
-pub(super) fn fetch_secret(host: &str) -> Result<(), Problem> {
-    let from = if host.contains(':') { format!("[{host}]:{SECRET}") } else { format!("{host}:{SECRET}") };
-    let cure = format!("scp {from} {SECRET}");
-    let failed = |why: String| {
-        let fact = format!(
-            "cannot copy the secret of the cluster from {host}: {why}. Copy the file {SECRET} to this server, then run farmctl setup again"
-        );
-        Problem::new(Exit::Local, "secret_missing", fact, cure.clone())
-    };
-    let mode = if io::stdin().is_terminal() { "no" } else { "yes" };
-    let batch = format!("-oBatchMode={mode}");
-    // Through a pipe, so that other users cannot read the file before its mode is set.
-    let copied = Command::new("ssh")
-        .args(["-oConnectTimeout=10", &batch, host, "cat", SECRET])
-        .stderr(Stdio::inherit())
-        .output();
-    let copied = copied.map_err(|error| failed(error.to_string()))?;
-    if !copied.status.success() || copied.stdout.is_empty() {
-        return Err(failed("ssh did not return the file".into()));
-    }
-    let path = Path::new(SECRET);
-    let mut secret = Fresh::create(path, "farmctl setup")?;
-    let written = secret.write_all(&copied.stdout).and_then(|()| secret.finish());
-    written.map_err(|error| Problem::unwritable(path, &error))
+    run(&words(&format!("systemctl start {units}")), &cure).map(drop)
 }
 
 #[cfg(test)]

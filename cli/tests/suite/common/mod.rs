@@ -71,6 +71,7 @@ pub fn green() -> v1::StatusResponse {
         tie_break: None,
         contest: "together".into(),
         colour: v1::Colour::Green.into(),
+        recommendations: Vec::new(),
     }
 }
 

@@ -1,0 +1,63 @@
+//! `farmctl token …`
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use farm_proto::v1;
+
+use super::done;
+use crate::args::Global;
+use crate::client::{Daemon, ORDINARY};
+use crate::error::Error;
+use crate::exit::Exit;
+use crate::output::Output;
+use crate::render;
+use crate::values::{UserRole, validity};
+
+/// Manage the tokens of scripts and other programs.
+#[derive(Debug, Subcommand)]
+pub enum Token {
+    /// Create a token and print it. The farm keeps only its hash, so it cannot be shown again
+    ///
+    /// Example: (umask 077; farmctl token create prometheus --role monitor > prometheus.token)
+    Create {
+        /// A name for the list of tokens and for audit events
+        name: String,
+        /// What the token allows
+        #[arg(long, ignore_case = true)]
+        role: UserRole,
+        /// When it expires: 12h, 90d, 1y, or a date in UTC, 2030-01-31
+        #[arg(long, default_value = "90d", value_parser = validity, value_name = "TIME")]
+        expires: Duration,
+    },
+    /// List the tokens with their roles and expiry dates
+    List,
+    /// Revoke a token
+    Revoke {
+        /// The name of the token
+        name: String,
+    },
+}
+
+pub(super) async fn run(command: Token, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+    let daemon = Daemon::connect(global).await?;
+    match command {
+        Token::Create { name, role, expires } => {
+            let valid_ms = u64::try_from(expires.as_millis()).unwrap_or(u64::MAX);
+            let request = v1::TokenCreateRequest { name, role: v1::UserRole::from(role).into(), valid_ms };
+            let answer = daemon.call(ORDINARY, async |mut c| c.token_create(request).await).await?;
+            out.hint(&render::token_created(&answer))?;
+            out.show(&answer, || format!("{}\n", answer.token)).map(|()| Exit::Done)
+        }
+        Token::List => {
+            let answer =
+                daemon.call(ORDINARY, async |mut c| c.token_list(v1::TokenListRequest {}).await).await?;
+            out.show(&answer, || render::tokens(&answer)).map(|()| Exit::Done)
+        }
+        Token::Revoke { name } => {
+            let request = v1::TokenRevokeRequest { name: name.clone() };
+            let answer = daemon.call(ORDINARY, async |mut c| c.token_revoke(request).await).await?;
+            done(out, &answer, &format!("the token {name} was revoked"))
+        }
+    }
+}

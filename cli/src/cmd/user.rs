@@ -1,0 +1,103 @@
+//! `farmctl user …`
+
+use clap::Subcommand;
+use farm_proto::v1;
+
+use super::done;
+use crate::args::Global;
+use crate::client::{Daemon, ORDINARY};
+use crate::error::Error;
+use crate::exit::Exit;
+use crate::input::new_password;
+use crate::output::Output;
+use crate::render;
+use crate::values::UserRole;
+
+/// Manage the users who can log in.
+#[derive(Debug, Subcommand)]
+pub enum User {
+    /// Add a user. Asks for a password of at least 10 characters, or reads it from the standard input
+    Add {
+        /// The name for the login
+        name: String,
+        /// What the user may do
+        #[arg(long, ignore_case = true)]
+        role: UserRole,
+    },
+    /// List the users with their roles
+    List,
+    /// Set the password of a user, and end the user's logins. Asks for it, or reads it from the standard input
+    Password {
+        /// The user
+        name: String,
+    },
+    /// Set the role of a user
+    Role {
+        /// The user
+        name: String,
+        /// What the user may do
+        #[arg(ignore_case = true)]
+        role: UserRole,
+    },
+    /// Remove a user. Tokens stay valid, because they belong to no user
+    Remove {
+        /// The user
+        name: String,
+    },
+}
+
+pub(super) async fn run(command: User, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+    match command {
+        User::Add { name, role } => add(&name, role.into(), global, out).await,
+        User::List => {
+            let users = list(&Daemon::connect(global).await?).await?;
+            out.show(&users, || render::users(&users)).map(|()| Exit::Done)
+        }
+        User::Password { name } => set_password(&name, global, out).await,
+        User::Role { name, role } => set_role(&name, role.into(), global, out).await,
+        User::Remove { name } => remove(&name, global, out).await,
+    }
+}
+
+async fn list(daemon: &Daemon) -> Result<v1::UserListResponse, Error> {
+    daemon.call(ORDINARY, async |mut c| c.user_list(v1::UserListRequest {}).await).await
+}
+
+/// Asks only if the caller may manage users. Connects again afterwards, because a daemon closes idle connections.
+async fn ask_password(name: &str, global: &Global) -> Result<(String, Daemon), Error> {
+    list(&Daemon::connect_privately(global).await?).await?;
+    Ok((new_password(name)?, Daemon::connect_privately(global).await?))
+}
+
+async fn add(name: &str, role: v1::UserRole, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+    let (password, daemon) = ask_password(name, global).await?;
+    let request = v1::UserAddRequest { name: name.into(), role: role.into(), password };
+    let answer = daemon.call(ORDINARY, async |mut c| c.user_add(request).await).await?;
+    done(out, &answer, &format!("{name} can log in with the role {}", render::user_role(role.into())))
+}
+
+async fn set_password(name: &str, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+    let (password, daemon) = ask_password(name, global).await?;
+    let request = v1::UserSetRequest { name: name.into(), password: Some(password), ..Default::default() };
+    let answer = daemon.call(ORDINARY, async |mut c| c.user_set(request).await).await?;
+    done(out, &answer, &format!("{name} has a new password, and must log in again"))
+}
+
+async fn set_role(
+    name: &str,
+    role: v1::UserRole,
+    global: &Global,
+    out: &mut Output<'_>,
+) -> Result<Exit, Error> {
+    let daemon = Daemon::connect(global).await?;
+    let request = v1::UserSetRequest { name: name.into(), role: role.into(), password: None };
+    let answer = daemon.call(ORDINARY, async |mut c| c.user_set(request).await).await?;
+    done(out, &answer, &format!("{name} now has the role {}", render::user_role(role.into())))
+}
+
+async fn remove(name: &str, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+    let daemon = Daemon::connect(global).await?;
+    let request = v1::UserRemoveRequest { name: name.into() };
+    let answer = daemon.call(ORDINARY, async |mut c| c.user_remove(request).await).await?;
+    done(out, &answer, &format!("the user {name} was removed"))
+}
