@@ -66,6 +66,11 @@ impl Client {
         rpc!(self, access_show, v1::AccessShowRequest {}).map(drop)
     }
 
+    /// `UserList` is the cheapest call for administrators.
+    pub(crate) async fn ensure_admin(&self) -> Result<()> {
+        rpc!(self, user_list, v1::UserListRequest {}).map(drop)
+    }
+
     pub(crate) async fn identity(&self) -> Result<v1::Identity> {
         rpc!(self, who_am_i, v1::WhoAmIRequest {})
     }

@@ -80,6 +80,16 @@ pub(super) async fn counters(
         .with_status(StatusCode::CONFLICT))
 }
 
+pub(super) async fn drill(call: Call, request: v1::DrillRequest) -> Result<Json<v1::DrillResponse>> {
+    let is_named = !request.node.is_empty() || !request.module.is_empty();
+    if is_named == request.leader {
+        return Err(Problem::bad_request(
+            "a drill needs one target: node, leader, or module with an optional node",
+        ));
+    }
+    rpc!(call.client, drill, request).map(Json::new)
+}
+
 async fn find_node(client: &Client, name: &str) -> Result<v1::NodeStatus> {
     let mut nodes = member_status(client).await?.nodes.into_iter();
     nodes.find(|status| status.node.as_ref().is_some_and(|node| node.name == name)).ok_or_else(|| {

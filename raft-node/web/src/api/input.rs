@@ -4,14 +4,14 @@
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::StatusCode;
-use axum::http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use axum::http::request::Parts;
 use farm_proto::schema::{Field, Shape};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde_json::{Map, Value};
 
 use super::output::JSON;
-use super::route::{Call, DRY_RUN, Location, Route};
+use super::route::{BODY_BYTES, Call, DRY_RUN, Location, Route};
 use crate::client::Client;
 use crate::guard::header_text;
 use crate::problem::{Problem, Result};
@@ -45,7 +45,7 @@ pub(super) async fn read(
         }
         client.dry_run = route.input.fields.iter().all(|field| field.name != DRY_RUN);
     }
-    let body = parse(&read_body(body, route.body_bytes).await?)?;
+    let body = parse(&read_body(body, body_limit(route, &client, &head).await?).await?)?;
     values.extend(object(&route.fields(Location::Body), body, "body")?);
     values.extend(route.fixed.map(|(field, value)| (field.to_owned(), value.into())));
     check_complete(route, &values)?;
@@ -81,6 +81,15 @@ fn check_complete(route: &Route, values: &Values) -> Result<()> {
     }
 }
 
+/// Parsed JSON takes many times its size, so the sender of a large body is checked before it is read.
+async fn body_limit(route: &Route, client: &Client, head: &Parts) -> Result<usize> {
+    let length = header_text(&head.headers, CONTENT_LENGTH).and_then(|length| length.parse::<usize>().ok());
+    if route.body_bytes == BODY_BYTES || length.is_some_and(|length| length <= BODY_BYTES) {
+        return Ok(BODY_BYTES);
+    }
+    client.ensure_admin().await.map(|()| route.body_bytes)
+}
+
 /// Reads at most `limit` bytes.
 pub(crate) async fn read_body(body: Body, limit: usize) -> Result<Bytes> {
     let too_large = || {
@@ -91,9 +100,6 @@ pub(crate) async fn read_body(body: Body, limit: usize) -> Result<Bytes> {
         )
         .with_status(StatusCode::PAYLOAD_TOO_LARGE)
     };
-    if body.size_hint().lower() > limit as u64 {
-        return Err(too_large());
-    }
     match Limited::new(body, limit).collect().await {
         Ok(body) => Ok(body.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => Err(too_large()),

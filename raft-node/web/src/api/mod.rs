@@ -51,9 +51,8 @@ async fn answer(route: Arc<Route>, client: Client, request: Request) -> Result<R
     let (head, body) = request.into_parts();
     guard::ensure_own_site(&client, &head).await?;
     let (call, input) = input::read(&route, client.clone(), head, body).await?;
-    // A task of its own, so that a change is completed and audited even if the client disconnects.
-    let handled = tokio::time::timeout(ANSWER_WITHIN, tokio::spawn((route.handler)(call, input))).await;
-    let mut response = handled.ok().and_then(|joined| joined.ok()).ok_or_else(no_answer)??;
+    let handled = tokio::time::timeout(ANSWER_WITHIN, (route.handler)(call, input)).await;
+    let mut response = handled.map_err(|_| no_answer())??;
     *response.status_mut() = route.status;
     if !route.method.is_safe() && !response.headers().contains_key(SET_COOKIE) {
         let renewed = cookie::renew(&client).await;
@@ -63,7 +62,7 @@ async fn answer(route: Arc<Route>, client: Client, request: Request) -> Result<R
 }
 
 fn no_answer() -> Problem {
-    let fact = "the daemon did not complete the call; a change may still take effect";
+    let fact = "the daemon did not complete the call in time; a change may still take effect";
     Problem::new("outcome_unknown", fact, "farmctl cluster status").with_status(StatusCode::GATEWAY_TIMEOUT)
 }
 

@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::problem::{Problem, Result};
 
 /// Limit on an ordinary body. The largest one has two passwords of 1024 characters.
-const BODY_BYTES: usize = 16 << 10;
+pub(super) const BODY_BYTES: usize = 16 << 10;
 /// The query parameter, and the field of the messages that have their own dry run.
 pub(super) const DRY_RUN: &str = "dry_run";
 
@@ -141,6 +141,7 @@ impl Route {
         Self { is_conditional: true, ..self }
     }
 
+    /// Accepts a larger body from administrators.
     pub(super) fn body_limit(self, body_bytes: usize) -> Self {
         Self { body_bytes, ..self }
     }

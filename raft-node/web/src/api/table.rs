@@ -167,7 +167,7 @@ routes! {
     /// Runs the checks of `farmctl doctor`. Takes a few seconds.
     POST "/examinations" examine: doctor;
     /// Causes a failure on purpose, if the farm would survive it now.
-    POST "/drills" start_drill: drill, dry_run(), accepted();
+    POST "/drills" start_drill: drill => farm::drill, dry_run(), accepted();
     /// Sends a test notification through every channel of the answering node.
     POST "/notifications/test" test_notifications: notify_test;
 

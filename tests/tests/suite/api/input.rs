@@ -5,7 +5,7 @@ use farm_tests::farm::Farm;
 use farm_tests::web::Caller;
 use serde_json::{Value, json};
 
-use super::with_role;
+use super::{ONE, with_role};
 
 const WEIGHTS: &str = "PUT /modules/web/weights";
 
@@ -36,6 +36,7 @@ const MISTAKES: &[(&str, &str, u16, &str)] = &[
     ("GET /modules/%22%0D%0AX:%20%00/output", "", 404, "no module"),
     ("GET /modules/%FF", "", 400, "UTF-8"),
     ("GET /modules/web/versions/latest", "", 400, "whole number"),
+    ("POST /drills", r#"{"node":"node1","leader":true}"#, 400, "one target"),
     ("GET /nothing", "", 404, "no path"),
     ("PUT /farm", "", 405, "does not support PUT"),
 ];
@@ -59,6 +60,9 @@ fn mistakes_and_dry_runs_change_nothing() -> Result<()> {
         caller.send("PATCH", "/api/v1/farm", &[b' '; 17 << 10])?.problem(413, "too_large")?;
         caller.send("PUT", "/api/v1/modules/big", &vec![b' '; 3 << 20])?.problem(413, "too_large")?;
     }
+    Caller::new(&farm, ONE)?
+        .send("PUT", "/api/v1/modules/big", &[b'['; 17 << 10])?
+        .problem(401, "login_required")?;
     dry_runs(&admin)?;
     ensure!(admin.get("/farm")?["commit_index"] == before, "the log has grown");
     Ok(())
