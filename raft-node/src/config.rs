@@ -1,9 +1,11 @@
 //! The local configuration: what the daemon needs before it can contact other nodes. Everything else is replicated and changed
 //! with `farmctl`.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod http;
+
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use farm_core::id::NodeId;
@@ -13,6 +15,8 @@ use farm_dataplane::attach;
 use farm_traffic::LinkConfig;
 use serde::Deserialize;
 
+use self::http::HttpSection;
+pub use self::http::Https;
 use crate::channels::{self, NotifyConfig};
 
 /// Port of the peer API, unless `farmd.toml` or `node join` names another one.
@@ -41,7 +45,7 @@ struct File {
     #[serde(default)]
     ports: Ports,
     #[serde(default)]
-    http: Http,
+    http: HttpSection,
     #[serde(default)]
     notify: channels::NotifySection,
     #[serde(default)]
@@ -110,12 +114,6 @@ impl Default for Ports {
     }
 }
 
-#[derive(Deserialize, Debug, Default)]
-#[serde(deny_unknown_fields, default)]
-struct Http {
-    listen: Option<Vec<IpAddr>>,
-}
-
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields, default)]
 struct BackupSection {
@@ -174,6 +172,8 @@ pub struct Config {
     pub notify: NotifyConfig,
     /// Where health, metrics and the page are served; nowhere if empty.
     pub http: Vec<SocketAddr>,
+    /// Names, certificate and access of the ports for clients.
+    pub https: Https,
     /// The directory of the daily backups.
     pub backups: PathBuf,
     /// How many of them are kept; 0: none is made.
@@ -313,14 +313,7 @@ impl Config {
         check_name(&file.name).map_err(&edit)?;
         let addresses = check_addresses(&file.address).map_err(&edit)?;
         check_ports(file.ports).map_err(&edit)?;
-        let local_addresses = || {
-            // Remove duplicates: two networks may share an address, and a test setup may use 127.0.0.1.
-            let local_addresses: BTreeSet<IpAddr> =
-                addresses.values().copied().chain([Ipv4Addr::LOCALHOST.into()]).collect();
-            local_addresses.into_iter().collect()
-        };
-        let http =
-            check_http(file.http.listen.unwrap_or_else(local_addresses), file.ports.http).map_err(&edit)?;
+        let (http, https) = file.http.check(&file.name, &addresses, file.ports.http).map_err(&edit)?;
         let notify = NotifyConfig::check(file.notify).map_err(&edit)?;
         let links = check_links(&file.interfaces.service, file.link).map_err(&edit)?;
         let role = check_role(role.unwrap_or(file.role), &links).map_err(&edit)?;
@@ -337,6 +330,7 @@ impl Config {
             addresses,
             ports: file.ports,
             http,
+            https,
             notify,
             links,
             xdp_mode: file.interfaces.xdp_mode,
@@ -455,18 +449,6 @@ fn check_ports(ports: Ports) -> Result<(), String> {
         }
     }
     Ok(())
-}
-
-fn check_http(listen: Vec<IpAddr>, port: u16) -> Result<Vec<SocketAddr>, String> {
-    for (at, ip) in listen.iter().enumerate() {
-        if ip.is_multicast() {
-            return Err(format!("[http] listen: {ip} is not an address of one node"));
-        }
-        if listen[..at].contains(ip) {
-            return Err(format!("[http] listen: {ip} is given twice"));
-        }
-    }
-    Ok(listen.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 }
 
 #[cfg(test)]

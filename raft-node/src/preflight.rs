@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::time::SystemTime;
 
 use farm_core::Problem;
 use farm_host::Netlink;
@@ -12,10 +13,14 @@ use tokio::net::TcpListener;
 use crate::config::Config;
 
 /// Refuses links that differ from their configuration, and addresses and interfaces that this machine does not have.
+/// Also refuses a certificate that cannot be used.
 ///
 /// # Errors
 /// The first mismatch, with the command to run next.
 pub async fn check_machine(config: &Config) -> Result<(), Problem> {
+    if let Some(files) = &config.https.files {
+        files.ensure_current(&files.load()?, SystemTime::now())?;
+    }
     farm_traffic::check_links(&config.links).await?;
     let unknown = |e: farm_host::Error| Problem::new("unknown_interface", e.to_string(), "ip -brief link");
     let netlink = Netlink::open().map_err(unknown)?;

@@ -1,37 +1,45 @@
-//! Wires the shells to the core; the one place that starts runtimes.
+//! Starts the daemon: its main runtime, its signals and the listeners for clients.
 //!
-//! Three worlds share the process and wait for each other as little as can be: the lease thread (real time),
-//! Raft (its own runtime, inside [`farm_consensus`]) and everything else (this runtime).
+//! The two ports for clients have a thread of their own, `farm-network`. A flood on them can therefore use only one processor,
+//! and neither health checks nor the Unix socket queue behind it.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use axum::extract::Request;
+use axum::middleware::map_request;
+use axum::{Extension, Router};
+use farm_auth::access::{Channel, Level, Origin};
 use farm_core::Problem;
 use farm_core::model::Role;
 use farm_dataplane::realtime;
 use farm_lease::socket::refused;
 use farm_proto::MESSAGE_MAX;
 use farm_proto::v1::farm_server::FarmServer;
+use farm_web::{Connection, Protocol, Server};
 use futures::Stream;
 use tokio::net::{TcpListener, UnixStream};
-use tokio::runtime::Runtime;
+use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::TcpListenerStream;
+use tokio::task::JoinHandle;
 use tonic::service::RoutesBuilder;
-use tonic::transport::Server;
 
 use crate::api::standard::Standard;
-use crate::api::{Access, Api, socket};
+use crate::api::{Api, LEVELS, socket};
 use crate::config::{Config, RoleName};
 use crate::daemon::Daemon;
+use crate::handles::Lifecycle;
 use crate::membership::program::Program;
 use crate::membership::restart::Replace;
+use crate::operations::certificates::{Certificates, usable_authority};
 
 /// What is logged unless `FARM_LOG` says otherwise; openraft tells every timer at `info`.
 const DEFAULT_LOG: &str = "info,openraft=error";
+/// Limit on a gRPC request from the network: four times the largest module.
+const NETWORK_MESSAGE_MAX: usize = 4 << 20;
 
 /// Runs the daemon until it is told to stop.
 ///
@@ -51,14 +59,19 @@ pub fn run(config: &Path, role: Option<RoleName>) -> Result<(), Problem> {
         let fact = format!("cannot find the program file of farmd: {e}");
         Problem::new("no_program", fact, "mount -t proc proc /proc")
     })?;
-    runtime()?.block_on(serve(config, program))
+    let network = start_threads("farm-network", 1)?;
+    runtime()?.block_on(serve(config, program, network.handle()))
 }
 
-/// For everything that is neither the lease thread nor Raft.
+/// For everything that has no threads of its own.
 pub(crate) fn runtime() -> Result<Runtime, Problem> {
+    start_threads("farm-api", 2)
+}
+
+fn start_threads(name: &str, count: usize) -> Result<Runtime, Problem> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .thread_name("farm-api")
+        .worker_threads(count)
+        .thread_name(name)
         .enable_all()
         .build();
     runtime.map_err(|e| {
@@ -72,23 +85,23 @@ fn init_logs() {
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(false).init();
 }
 
-async fn serve(config: Config, program: Program) -> Result<(), Problem> {
+async fn serve(config: Config, program: Program, network: &Handle) -> Result<(), Problem> {
     let mut stop = signals()?;
     // A program that waits for the socket takes it for a daemon that runs.
     farm_traffic::check_links(&config.links).await?;
     let unix = socket::bind(&config.socket).await?;
     let unix = socket::incoming(unix, config.socket.clone());
-    let tcp = bind_tcp(&config).await?;
+    let tcp = bind_grpc(&config, network)?;
     crate::preflight::check_ports(&config).await?;
-    let http = config.http.clone();
     let (replace, mut replaced) = mpsc::channel(1);
-    let daemon = Arc::new(Daemon::new(config, program.clone(), replace)?);
+    let daemon = Arc::new(Daemon::new(config.clone(), program.clone(), replace)?);
     daemon.resume().await?;
     let standard = Standard::new().await;
-    let mut apis = serve_apis(&daemon, &standard, unix, tcp)?;
-    let api = Api::new(daemon.clone(), Access::ReadOnly);
-    let router = farm_web::router(api, daemon.journal(), crate::metrics::routes(daemon.clone()));
-    apis.0.extend(farm_web::serve(router, &http, &daemon.http()));
+    let api = Api::new(daemon.clone());
+    let [grpc, http] = network_servers(&config, &daemon, &api, &standard)?;
+    let mut apis = Servers(vec![serve_socket(api, unix)]);
+    apis.0.extend(tcp.into_iter().map(|listener| network.spawn(grpc.clone().run(listener))));
+    apis.0.extend(config.http.iter().map(|at| network.spawn(http.clone().listen(*at, daemon.http()))));
     tracing::info!("ready");
     let signal = loop {
         tokio::select! {
@@ -129,48 +142,78 @@ fn signals() -> Result<tokio::sync::mpsc::Receiver<&'static str>, Problem> {
     Ok(told)
 }
 
-async fn bind_tcp(config: &Config) -> Result<Vec<TcpListener>, Problem> {
-    let mut listeners = Vec::new();
-    for ip in config.addresses.values() {
-        let bound = TcpListener::bind(SocketAddr::new(*ip, config.ports.api)).await;
-        listeners.push(bound.map_err(|e| refused(*ip, config.ports.api, "tcp", &e))?);
-    }
-    Ok(listeners)
+fn bind_grpc(config: &Config, network: &Handle) -> Result<Vec<TcpListener>, Problem> {
+    // A socket is polled by the runtime that has created it.
+    let _entered = network.enter();
+    let port = config.ports.api;
+    let bind = |ip: &IpAddr| farm_web::bind((*ip, port).into()).map_err(|e| refused(*ip, port, "tcp", &e));
+    config.addresses.values().map(bind).collect()
 }
 
 /// Ends the servers when dropped.
-struct Servers(Vec<tokio::task::JoinHandle<()>>);
+struct Servers(Vec<JoinHandle<()>>);
 
 impl Drop for Servers {
     fn drop(&mut self) {
-        self.0.iter().for_each(tokio::task::JoinHandle::abort);
+        self.0.iter().for_each(JoinHandle::abort);
     }
 }
 
-fn serve_apis(
-    daemon: &Arc<Daemon>,
-    standard: &Standard,
-    unix: impl Stream<Item = io::Result<UnixStream>> + Send + 'static,
-    tcp: Vec<TcpListener>,
-) -> Result<Servers, Problem> {
-    let full = FarmServer::new(Api::new(daemon.clone(), Access::Full));
+fn serve_socket(
+    api: Api,
+    incoming: impl Stream<Item = io::Result<UnixStream>> + Send + 'static,
+) -> JoinHandle<()> {
     // What is too large for a module is told by file.
-    let full = Server::builder().add_service(full.max_decoding_message_size(MESSAGE_MAX));
-    let mut tasks = vec![tokio::spawn(async move {
-        if let Err(error) = full.serve_with_incoming(unix).await {
+    let service = FarmServer::new(api).max_decoding_message_size(MESSAGE_MAX);
+    let server = tonic::transport::Server::builder().layer(Extension(Origin::Socket)).add_service(service);
+    tokio::spawn(async move {
+        if let Err(error) = server.serve_with_incoming(incoming).await {
             tracing::error!(%error, "the API on the Unix socket ended");
         }
-    })];
-    for listener in tcp {
-        let mut routes = RoutesBuilder::default();
-        routes.add_service(FarmServer::new(Api::new(daemon.clone(), Access::ReadOnly)));
-        standard.add_to(&mut routes)?;
-        let show = Server::builder().add_routes(routes.routes());
-        tasks.push(tokio::spawn(async move {
-            if let Err(error) = show.serve_with_incoming(TcpListenerStream::new(listener)).await {
-                tracing::error!(%error, "the API on TCP ended");
-            }
-        }));
-    }
-    Ok(Servers(tasks))
+    })
+}
+
+/// The servers of the gRPC port and of the HTTP port.
+fn network_servers(
+    config: &Config,
+    daemon: &Arc<Daemon>,
+    api: &Api,
+    standard: &Standard,
+) -> Result<[Arc<Server>; 2], Problem> {
+    let member = daemon.clone();
+    let authority = move || usable_authority(&member.handles()?.cluster);
+    let certificates =
+        Arc::new(Certificates::new(config.https.clone(), &config.data_dir, daemon.journal(), authority));
+    let settings =
+        farm_web::Settings { names: config.https.names.dns.iter().cloned().collect(), levels: LEVELS };
+    let web = farm_web::router(
+        Arc::new(api.clone()),
+        daemon.journal(),
+        settings,
+        crate::metrics::routes(daemon.clone()),
+    );
+    let grpc = grpc_router(api.clone(), standard)?;
+    Ok([
+        Server::new(Protocol::Grpc, grpc, certificates.clone()),
+        Server::new(Protocol::Http, web, certificates),
+    ])
+}
+
+fn grpc_router(api: Api, standard: &Standard) -> Result<Router, Problem> {
+    let mut routes = RoutesBuilder::default();
+    routes.add_service(FarmServer::new(api.clone()).max_decoding_message_size(NETWORK_MESSAGE_MAX));
+    standard.add_to(&mut routes, move |request| api.authorize(&request, Level::Read).map(|_| request))?;
+    Ok(routes.routes().into_axum_router().layer(map_request(state_origin)))
+}
+
+/// The API finds the token of a gRPC call in its metadata.
+async fn state_origin(Extension(connection): Extension<Connection>, mut request: Request) -> Request {
+    let (address, encrypted) = (connection.peer.ip(), connection.encrypted);
+    request.extensions_mut().insert(Origin::Network {
+        address,
+        channel: Channel::Grpc,
+        encrypted,
+        credential: None,
+    });
+    request
 }

@@ -1,7 +1,8 @@
 //! The standard gRPC health and reflection services on the API's TCP port, for load balancers and generic tools.
 
 use farm_core::Problem;
-use tonic::service::RoutesBuilder;
+use tonic::service::interceptor::InterceptedService;
+use tonic::service::{Interceptor, RoutesBuilder};
 use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
@@ -25,11 +26,15 @@ impl Standard {
         Self { health }
     }
 
-    /// Adds both services to `routes`.
+    /// Adds both services to `routes`. Health is public, and `may_read` decides about reflection.
     ///
     /// # Errors
     /// `no_reflection` if the built-in descriptor set cannot be decoded.
-    pub fn add_to(&self, routes: &mut RoutesBuilder) -> Result<(), Problem> {
+    pub fn add_to(
+        &self,
+        routes: &mut RoutesBuilder,
+        may_read: impl Interceptor + Clone + Send + Sync + 'static,
+    ) -> Result<(), Problem> {
         let unreadable = |e: &dyn std::fmt::Display| {
             let fact = format!("the API cannot describe itself: {e}");
             Problem::new("no_reflection", fact, "farmd --version")
@@ -42,11 +47,13 @@ impl Standard {
                 .with_service_name(FARM)
                 .with_service_name("grpc.health.v1.Health")
         };
+        let v1 = described().build_v1().map_err(|e| unreadable(&e))?;
+        let v1alpha = described().build_v1alpha().map_err(|e| unreadable(&e))?;
         routes
             .add_service(HealthServer::new(HealthService::from_health_reporter(self.health.clone())))
-            .add_service(described().build_v1().map_err(|e| unreadable(&e))?)
+            .add_service(InterceptedService::new(v1, may_read.clone()))
             // Most tools still ask for this one first.
-            .add_service(described().build_v1alpha().map_err(|e| unreadable(&e))?);
+            .add_service(InterceptedService::new(v1alpha, may_read));
         Ok(())
     }
 
@@ -76,7 +83,7 @@ mod tests {
 
     async fn served(standard: &Standard) -> Channel {
         let mut routes = RoutesBuilder::default();
-        standard.add_to(&mut routes).expect("the description is sound");
+        standard.add_to(&mut routes, Ok).expect("the description is sound");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let at = format!("http://{}", listener.local_addr().expect("its address"));
         let server = Server::builder().add_routes(routes.routes());

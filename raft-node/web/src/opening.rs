@@ -2,6 +2,7 @@
 
 use std::io;
 
+use farm_auth::tls;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Start of a PROXY protocol header, version 2: 12 bytes, then version, family, and the length of the rest.
@@ -12,6 +13,7 @@ const PROXY_V2_FIXED: usize = 16;
 const PROXY_V1: &[u8] = b"PROXY ";
 
 /// Reads until the first line of the request is complete, at most `limit` bytes. Returns the bytes as HTTP/1.x.
+/// The start of a TLS handshake is returned as it is.
 pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin), limit: usize) -> io::Result<Vec<u8>> {
     let mut received = Vec::new();
     loop {
@@ -31,6 +33,9 @@ pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin), limit: usize) ->
 /// look for it.
 fn request(received: &[u8]) -> Option<Vec<u8>> {
     let received = skip_proxy_header(received)?;
+    if received.starts_with(&[tls::FIRST_BYTE]) {
+        return Some(received.to_vec());
+    }
     let end = received.iter().position(|byte| *byte == b'\n')?;
     let line = received[..end].trim_ascii_end();
     let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
