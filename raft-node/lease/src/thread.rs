@@ -456,6 +456,7 @@ impl LeaseThread {
             }
         });
         self.sockets = sockets;
+        self.sockets.resist_flood(readings.refused.load(Ordering::Relaxed), &self.routes, now());
         for grant in arrived {
             self.granted(&grant);
         }
@@ -465,9 +466,8 @@ impl LeaseThread {
     /// thread.
     fn grant(&mut self, renewal: &Renewal, aside: RenewalExtras) -> Option<Grant> {
         let machines = self.machines.as_mut()?;
-        if let Some(watch) = self.watch.as_mut().filter(|watch| watch.peer() == renewal.node)
-            && machines.generation == renewal.generation
-        {
+        machines.elector.check_run(renewal, aside.mark.map_or(0, |mark| mark.run.number)).ok()?;
+        if let Some(watch) = self.watch.as_mut().filter(|watch| watch.peer() == renewal.node) {
             // A renewal that arrives late over a slower network is no new sign of life.
             if machines.elector.is_news(renewal) {
                 watch.heard(now());

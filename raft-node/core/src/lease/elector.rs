@@ -9,7 +9,8 @@ use crate::id::{EntryId, Epoch, Generation, Incarnation, Leadership, NodeId, Seq
 use crate::restart::{self, Inherited, Restart, Restarts};
 use crate::time::{BootTime, Span};
 
-/// Runs of one daemon that are remembered as superseded. Datagrams live for milliseconds, restarts take longer.
+/// Runs of one daemon that are remembered as superseded. [`Elector::check_run`] refuses all earlier runs of a store; this
+/// list is for copies of a store, whose runs have the same number.
 const SUPERSEDED: usize = 4;
 
 /// Grants leases and reports their expiry (docs/protocol.md, L1, L2, L4). One thread owns it, so no report can come
@@ -22,6 +23,8 @@ pub struct Elector {
     /// The planned restarts in the applied state, which allow longer leases than the profile.
     restarts: Restarts,
     nodes: BTreeMap<NodeId, Known>,
+    /// The highest run number that was heard of each node's store.
+    runs: BTreeMap<NodeId, u64>,
     /// Until this time any node, known or not, may hold a lease that this elector granted before it restarted.
     inherited: BootTime,
     /// The same for longer ones, per planned restart that may have allowed them.
@@ -147,6 +150,7 @@ impl Elector {
             timing,
             restarts: Restarts::new(),
             nodes: BTreeMap::new(),
+            runs: BTreeMap::new(),
             inherited,
             inherited_longer,
             settled: longer.settled,
@@ -204,6 +208,25 @@ impl Elector {
 
     fn is_settled(&self) -> bool {
         self.applied.index >= self.settled || planted!(LongerBeforeSettled)
+    }
+
+    /// Refuses a renewal if a later run of its sender has been heard. `run` is the [`crate::run::Run::number`] that came with
+    /// it. Call this before anything else uses the datagram: incarnations are random, so [`Elector::renewal`] takes any
+    /// unknown one for the newest, and a replayed one would supersede the present run.
+    ///
+    /// # Errors
+    /// [`Refused`]: treat the datagram as lost.
+    pub fn check_run(&mut self, renewal: &Renewal, run: u64) -> Result<(), Refused> {
+        // A recovery may continue from an older copy of a store, so numbers of another generation do not count.
+        if renewal.generation != self.generation {
+            return Err(Refused::Generation);
+        }
+        let newest = self.runs.entry(renewal.node).or_default();
+        if run < *newest {
+            return Err(Refused::Superseded);
+        }
+        *newest = run;
+        Ok(())
     }
 
     /// Checks, stamps and answers a renewal in one step.

@@ -2,10 +2,11 @@
 
 use farm_core::command::{Body, Command};
 use farm_core::id::{EntryId, Epoch, Generation, Incarnation, Leadership, NodeId, Seq};
-use farm_core::lease::{AppliedFences, Ask, Elector, Expiry, Renewal, Timing};
+use farm_core::lease::{AppliedFences, Ask, Elector, Expiry, Refused, Renewal, Timing};
 use farm_core::model::Profile;
 use farm_core::restart::{Inherited, Restart, Restarts};
 use farm_core::time::{BootTime, Span};
+use proptest::prelude::*;
 
 use crate::transcript::{number, play};
 
@@ -121,6 +122,39 @@ fn elector_transcript() {
             .map_or("never".into(), |h| format!("at {} with epoch {}", h.at.0 / 1_000_000, h.applied)),
         other => panic!("unknown command {other}"),
     });
+}
+
+/// Passes a renewal to the elector as the lease thread does. Incarnations are not in the order of their runs.
+fn deliver(elector: &mut Elector, run: u8, seq: u64) -> Result<(), Refused> {
+    let renewal =
+        renewal(&["renewal", "n2", &format!("s{seq}"), "e4", &format!("run={}", run.reverse_bits())]);
+    elector.check_run(&renewal, run.into())?;
+    elector.renewal(&renewal, BootTime(0)).map(drop)
+}
+
+proptest! {
+    #[test]
+    fn replayed_renewals_never_lock_out_the_present_run(
+        bursts in prop::collection::vec(prop::collection::vec((1..20u8, 1..1000u64), 0..12), 2..6),
+    ) {
+        let mut elector = start(&["t0"]);
+        for (present, burst) in (1..).zip(bursts) {
+            for (run, seq) in burst {
+                let answer = deliver(&mut elector, run, seq);
+                prop_assert!(present == 1 || answer == Err(Refused::Superseded));
+            }
+            prop_assert_eq!(deliver(&mut elector, 20, present), Ok(()));
+        }
+    }
+}
+
+#[test]
+fn run_numbers_of_another_generation_or_node_do_not_count() {
+    let mut elector = start(&["t0"]);
+    let before_recovery = renewal(&["renewal", "n2", "s1", "e4", "generation=0"]);
+    assert_eq!(elector.check_run(&before_recovery, 9), Err(Refused::Generation));
+    assert_eq!(elector.check_run(&renewal(&["renewal", "n3", "s1", "e4"]), 9), Ok(()));
+    assert_eq!(deliver(&mut elector, 1, 1), Ok(()));
 }
 
 fn begin(lease: u64, everybody: bool) -> Command {
