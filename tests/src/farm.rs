@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::path::Path;
-use std::process::Output;
+use std::process::{Command, Output};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -160,6 +160,28 @@ impl Farm {
     pub fn await_applied(&self) -> Result<Status> {
         let applied = |s: &Status| s.nodes.iter().all(|n| n.applied >= s.epoch);
         self.await_status(Place::Node(1), "every filter has the newest epoch", LIMIT, applied)
+    }
+
+    /// Waits until `node` sees `count` members, which all grant leases and have the newest epoch.
+    ///
+    /// # Errors
+    /// It does not.
+    pub fn await_members(&self, node: Place, count: usize) -> Result<Status> {
+        self.await_status(node, &format!("{count} members"), LIMIT, |s| {
+            let current = s.nodes.iter().all(|n| n.applied >= s.epoch);
+            current && s.nodes.len() == count && s.electors.len() == count
+        })
+    }
+
+    /// Checks that `farmctl` with `args` fails on `node` with `code`.
+    ///
+    /// # Errors
+    /// It succeeds, or fails with another code.
+    pub fn refuses(&self, node: Place, args: &[&str], code: &str) -> Result<()> {
+        let output = self.farmctl_output(node, &[args, &["--json"]].concat())?;
+        let problem = farmctl_problem(&output).with_context(|| format!("{args:?} on {node}"))?;
+        ensure!(problem.code == code, "{node} refuses {args:?} with {problem:?}, not {code}");
+        Ok(())
     }
 
     /// The leader.
@@ -419,6 +441,14 @@ impl Farm {
         let args: Vec<&str> = ["service", verb].iter().chain(&which).chain(more).copied().collect();
         self.farmctl(node, &args)
     }
+}
+
+/// Copies a directory with its owners and modes.
+///
+/// # Errors
+/// `cp` failed.
+pub fn copy(from: &Path, to: &Path) -> Result<()> {
+    shell::run(Command::new("cp").args(["--archive", "--no-target-directory"]).arg(from).arg(to)).map(drop)
 }
 
 fn parse_mac(text: &str) -> Result<Mac> {

@@ -195,7 +195,10 @@ fn constant_time_eq(a: &[u8; MAC_LEN], b: &[u8; MAC_LEN]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use farm_auth::{Credentials, PrivateKey, Secret};
     use farm_core::id::{Epoch, Generation, Incarnation, NodeId, Seq};
+    use farm_core::keyring::{Roster, SecretUse};
+    use farm_core::model::Role;
     use farm_core::run::{Extent, Run};
 
     use super::*;
@@ -221,45 +224,122 @@ mod tests {
         )
     }
 
+    const TO_ONE: KeyOf = KeyOf::Pair(NodeId(1));
+
+    fn sealer_in(members: &[u8], me: u8, secret: SecretUse) -> Sealer {
+        let key = |node: u8| PrivateKey::from_seed(&[node; 32]);
+        let members =
+            members.iter().map(|n| (NodeId((*n).into()), (key(*n).public(), Role::Server))).collect();
+        let roster = Roster { secret, members, ..Roster::default() };
+        let credentials = Credentials::new(key(me), Some(Secret::from(&b"shared"[..])), roster);
+        Sealer::new(ClusterId([1; 16]), NodeId(me.into()), credentials.lease_keys())
+    }
+
+    fn sealer(me: u8) -> Sealer {
+        sealer_in(&[1, 2, 3], me, SecretUse::Ended)
+    }
+
+    fn relabelled(bytes: &[u8], from: u64) -> Vec<u8> {
+        v1::Sealed { from, ..v1::Sealed::decode(bytes).unwrap() }.encode_to_vec()
+    }
+
     #[test]
     fn what_was_sealed_is_opened() {
-        let sealer = Sealer::new(ClusterId([1; 16]), [2; 32]);
-        let bytes = sealer.seal(&renewal());
-        assert!(bytes.len() <= DATAGRAM_MAX);
-        assert_eq!(sealer.open(&bytes), Ok(renewal()));
-        for message in [LeaseMessage::Call([7; 16]), LeaseMessage::Echo([8; 16])] {
-            assert_eq!(sealer.open(&sealer.seal(&message)), Ok(message));
+        for message in [renewal(), LeaseMessage::Call([7; 16]), LeaseMessage::Echo([8; 16])] {
+            let bytes = sealer(3).seal(&message, TO_ONE).unwrap();
+            assert!(relabelled(&bytes, u64::MAX).len() <= DATAGRAM_MAX);
+            assert_eq!(sealer(1).open(&bytes), Ok((message, KeyOf::Pair(NodeId(3)))));
         }
     }
 
     #[test]
     fn a_flipped_bit_anywhere_is_noticed() {
-        let sealer = Sealer::new(ClusterId([1; 16]), [2; 32]);
-        let bytes = sealer.seal(&renewal());
-        for at in 0..bytes.len() * 8 {
-            let mut forged = bytes.clone();
-            forged[at / 8] ^= 1 << (at % 8);
-            assert!(sealer.open(&forged).is_err(), "bit {at}");
+        let [sender, receiver] = [3, 1].map(|me| sealer_in(&[1, 2, 3], me, SecretUse::Accepted));
+        for key in [KeyOf::Cluster, TO_ONE] {
+            let bytes = sender.seal(&renewal(), key).unwrap();
+            for at in 0..bytes.len() * 8 {
+                let mut forged = bytes.clone();
+                forged[at / 8] ^= 1 << (at % 8);
+                assert!(receiver.open(&forged).is_err(), "bit {at}");
+            }
+        }
+    }
+
+    #[test]
+    fn no_member_speaks_for_another() {
+        let LeaseMessage::Renewal(Renewal { generation, incarnation, seq, lease, .. }, _) = renewal() else {
+            unreachable!("it is a renewal")
+        };
+        let grant = Grant {
+            generation,
+            elector: NodeId(3),
+            node: NodeId(1),
+            incarnation,
+            seq,
+            lease,
+            epoch: Epoch(5),
+        };
+        for of_three in [renewal(), LeaseMessage::Grant(grant)] {
+            assert!(sealer(1).open(&sealer(3).seal(&of_three, TO_ONE).unwrap()).is_ok());
+            let bytes = sealer(2).seal(&of_three, TO_ONE).unwrap();
+            for from in 0..=3 {
+                assert_eq!(sealer(1).open(&relabelled(&bytes, from)), Err(DatagramError::NotAuthentic));
+            }
+        }
+    }
+
+    #[test]
+    fn a_datagram_cannot_be_reflected_or_redirected() {
+        // A probe names no sender, so only the key protects it.
+        let bytes = sealer(3).seal(&LeaseMessage::Call([7; 16]), TO_ONE).unwrap();
+        for (receiver, from) in [(3, 1), (3, 3), (2, 3), (2, 1)] {
+            assert_eq!(sealer(receiver).open(&relabelled(&bytes, from)), Err(DatagramError::NotAuthentic));
+        }
+    }
+
+    #[test]
+    fn a_removal_ends_only_the_keys_of_that_node() {
+        let (after, call) = (sealer_in(&[1, 2], 1, SecretUse::Ended), LeaseMessage::Call([7; 16]));
+        assert!(after.open(&sealer(2).seal(&call, TO_ONE).unwrap()).is_ok());
+        assert_eq!(after.open(&sealer(3).seal(&call, TO_ONE).unwrap()), Err(DatagramError::NotAuthentic));
+        assert_eq!(after.seal(&call, KeyOf::Pair(NodeId(3))), None);
+    }
+
+    #[test]
+    fn nodes_hear_each_other_at_every_step_from_the_secret_to_keys() {
+        use SecretUse::{Accepted, Ended, JoinOnly, Required};
+        let answers = |asking, asked| {
+            let (asking, asked) = (sealer_in(&[1, 3], 3, asking), sealer_in(&[1, 3], 1, asked));
+            let (_, key) = asked.open(&asking.seal(&renewal(), asking.key_for(NodeId(1))).unwrap())?;
+            asking.open(&asked.seal(&LeaseMessage::Echo([7; 16]), key).unwrap()).map(drop)
+        };
+        for (behind, ahead) in [(Required, Required), (Required, Accepted), (Accepted, Ended)] {
+            assert_eq!((answers(behind, ahead), answers(ahead, behind)), (Ok(()), Ok(())));
+        }
+        for secured in [JoinOnly, Ended] {
+            assert_eq!(answers(Required, secured), Err(DatagramError::NotAuthentic));
         }
     }
 
     #[test]
     fn leases_of_a_newer_kind_are_not_guessed_at() {
-        let sealer = Sealer::new(ClusterId([1; 16]), [2; 32]);
         let LeaseMessage::Renewal(known, extras) = renewal() else { unreachable!("it is a renewal") };
         let kind = v1::lease_body::Kind::Renewal(known.to_wire());
-        let body = sealer.encode_body(Some(kind), &extras, FeatureLevel(LEASE_LEVEL.0 + 1));
-        let mac = sealer.mac(&body).to_vec();
-        let bytes = v1::Sealed { body: body.into(), mac: mac.into() }.encode_to_vec();
-        assert_eq!(sealer.open(&bytes), Err(DatagramError::Newer));
+        let body = sealer(3).encode_body(Some(kind), &extras, FeatureLevel(LEASE_LEVEL.0 + 1));
+        assert_eq!(sealer(1).decode_body(&body), Err(DatagramError::Newer));
     }
 
     #[test]
     fn another_secret_and_another_cluster_are_refused() {
-        let bytes = Sealer::new(ClusterId([1; 16]), [2; 32]).seal(&renewal());
-        let other_secret = Sealer::new(ClusterId([1; 16]), [3; 32]);
-        assert_eq!(other_secret.open(&bytes), Err(DatagramError::NotAuthentic));
-        let other_cluster = Sealer::new(ClusterId([4; 16]), [2; 32]);
-        assert_eq!(other_cluster.open(&bytes), Err(DatagramError::ForeignCluster));
+        let sealer = |cluster, key| {
+            Sealer::new(
+                ClusterId([cluster; 16]),
+                NodeId(3),
+                LeaseKeys { shared: Some([key; 32]), ..LeaseKeys::default() },
+            )
+        };
+        let bytes = sealer(1, 2).seal(&renewal(), KeyOf::Cluster).unwrap();
+        assert_eq!(sealer(1, 3).open(&bytes), Err(DatagramError::NotAuthentic));
+        assert_eq!(sealer(4, 2).open(&bytes), Err(DatagramError::ForeignCluster));
     }
 }

@@ -6,12 +6,14 @@ use anyhow::{Context, Result, ensure};
 use farm_lab::{Mode, Place, Status, WEB_MODULE, shell};
 use farm_tests::farm::{Farm, LIMIT, Service, farmctl_problem};
 use farm_tests::load::Load;
+use farm_tests::planted;
 use tempfile::TempDir;
 
 const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
 const THREE: Place = Place::Node(3);
 const ALL: [Place; 3] = [ONE, TWO, THREE];
+const PASSWORD: &str = "planted-before-the-backup";
 /// Last bytes of the addresses of new machines.
 const MOVED: [u8; 3] = [31, 32, 33];
 
@@ -47,6 +49,7 @@ fn fresh_machines_with_other_addresses_serve_what_the_old_ones_served() -> Resul
     farm.farmctl(ONE, &["node", "set", "node3", "--room", "cellar"])?;
     let second = Service::tcp(farm_lab::FIRST_VIP, 8080);
     farm.add_service(second, "source-port")?;
+    planted::apply(&farm, ONE, PASSWORD)?;
     farm.await_applied()?;
     for node in ALL {
         shell::await_value("a copy of its own", LIMIT, || {
@@ -64,6 +67,7 @@ fn fresh_machines_with_other_addresses_serve_what_the_old_ones_served() -> Resul
     ensure!(!member.status.success(), "it serves: {member:?}");
 
     ALL.into_iter().zip(MOVED).try_for_each(|(node, host)| replace(&farm, node, host))?;
+    std::fs::remove_file(farm.directory(ONE)?.with_file_name("secret"))?;
     refused(&farm, &directory, &file)?;
     let asked = farm.restore(ONE, &file, &[])?;
     let told = String::from_utf8_lossy(&asked.stdout).into_owned();
@@ -78,7 +82,8 @@ fn fresh_machines_with_other_addresses_serve_what_the_old_ones_served() -> Resul
     }
     farm.await_owned_by(&[ONE])?;
     for node in [TWO, THREE] {
-        farm.farmctl(node, &["node", "join", &format!("10.77.0.{}:7601", MOVED[0])])?;
+        farm.join_with(node, &farm.invite(ONE, false)?)?;
+        planted::await_readable(&farm, node, PASSWORD)?;
     }
     let status = farm.await_status(ONE, "all vote and serve again", LIMIT, |status: &Status| {
         let all = status.nodes.len() == 3 && status.electors.len() == 3;

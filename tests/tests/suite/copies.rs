@@ -1,17 +1,10 @@
 //! A data directory that is older than what its node has agreed to since: a restored backup, a reverted machine.
 
-use std::path::Path;
-
 use anyhow::{Result, ensure};
 use farm_lab::witness::BootTime;
-use farm_lab::{FIRST_VIP, Mode, Place, shell};
-use farm_tests::farm::{Farm, LIMIT, Service};
+use farm_lab::{FIRST_VIP, Mode, Place};
+use farm_tests::farm::{Farm, LIMIT, Service, copy};
 use farm_tests::load::Load;
-
-fn copy(from: &Path, to: &Path) -> Result<()> {
-    let mut cp = std::process::Command::new("cp");
-    shell::run(cp.args(["--archive", "--no-target-directory"]).arg(from).arg(to)).map(drop)
-}
 
 /// When its data directory was copied.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use farm_consensus::{Denied, Link};
+use farm_consensus::{Denied, Link, Runs};
 use farm_core::id::NodeId;
+use farm_core::run::{Extent, Mark, Run};
 use farm_proto::v1;
 use farm_store::LogStore;
 use prost::Message;
@@ -103,4 +104,25 @@ async fn a_reverted_log_is_rejected_without_crashing_the_leader() {
     let decided = group.do_at(leader, weight(9)).await;
     assert_eq!(weight_in(&*group.at(leader).applied(decided.entry).await), 9);
     group.at_mut(node).stop().await;
+}
+
+#[test]
+fn replayed_marks_of_earlier_runs_do_not_make_the_present_run_a_copy() {
+    let (me, node) = (Some(NodeId(1)), NodeId(2));
+    let extent = |run: u64| Extent { term: run, index: run * 10 };
+    let mark = |number| Mark {
+        run: Run { number, nonce: !number },
+        began: extent(number),
+        holds: extent(number + 1),
+    };
+    let present = mark(3);
+    // Every sequence of five marks from four runs.
+    for sequence in 0..4u64.pow(5) {
+        let runs = Runs::default();
+        for position in 0..5 {
+            runs.hear(me, node, &mark(sequence / 4u64.pow(position) % 4));
+        }
+        assert!(runs.hear(me, node, &present), "sequence {sequence}");
+        assert_eq!((runs.newest(node), runs.lacking(node)), (Some(present.run), None));
+    }
 }

@@ -9,7 +9,9 @@ use farm_core::id::{ClusterId, Generation, Leadership, NodeId};
 use farm_proto::v1;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use raft_support::{CLUSTER, Group, LEVEL, Notes, Notification, PATIENCE, PROOF, weight, weight_in};
+use raft_support::{
+    CLUSTER, Group, LEVEL, Notes, Notification, PATIENCE, SECRET, weight, weight_in, with_secret,
+};
 
 use crate::raft_support;
 
@@ -273,43 +275,43 @@ async fn call(gate: Gate, endpoint: Endpoint) -> Result<v1::JoinResponse, CallEr
         .await
 }
 
-fn gate(cluster: ClusterId, proof: &str, generation: Generation) -> Gate {
-    Gate::new(NodeId(9), cluster, LEVEL, proof.into(), generation, Runs::default())
+fn gate(cluster: ClusterId, secret: &str, generation: Generation) -> Gate {
+    Gate::new(NodeId(9), cluster, LEVEL, with_secret(secret), generation, Runs::default())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn strangers_are_refused_with_a_reason() {
-    let group = Group::found().await;
+    let group = Group::found_without_keys().await;
     let founder = group.at(NodeId(1));
     let ours = founder.handle().gate().generation();
     let refused = async |gate: Gate| match call(gate, founder.endpoint()).await {
         Err(CallError::Refused { code, .. }) => code,
         other => panic!("not refused: {other:?}"),
     };
-    assert_eq!(refused(gate(CLUSTER, "another proof", ours)).await, "wrong_proof");
-    assert_eq!(refused(gate(ClusterId([1; 16]), PROOF, ours)).await, "wrong_cluster");
+    assert_eq!(refused(gate(CLUSTER, "another secret", ours)).await, "wrong_proof");
+    assert_eq!(refused(gate(ClusterId([1; 16]), SECRET, ours)).await, "wrong_cluster");
     let lower = Generation { number: ours.number - 1, ..ours };
-    let behind = gate(CLUSTER, PROOF, lower);
+    let behind = gate(CLUSTER, SECRET, lower);
     assert_eq!(refused(behind.clone()).await, "generation_lower");
     assert_eq!(behind.trouble().borrow().as_ref().map(Denied::code), Some("generation_higher"));
     assert!(founder.handle().gate().trouble().borrow().is_none());
     let other = Generation { survivor: NodeId(0), ..ours };
-    assert_eq!(refused(gate(CLUSTER, PROOF, other)).await, "generation_lower", "of two survivors one holds");
+    assert_eq!(refused(gate(CLUSTER, SECRET, other)).await, "generation_lower", "of two survivors one holds");
     let higher = Generation { number: ours.number + 1, ..ours };
-    assert_eq!(refused(gate(CLUSTER, PROOF, higher)).await, "generation_higher");
+    assert_eq!(refused(gate(CLUSTER, SECRET, higher)).await, "generation_higher");
     let trouble = founder.handle().gate().trouble().borrow().clone();
     assert_eq!(trouble.expect("it now knows").code(), "generation_higher");
 
-    call(gate(CLUSTER, PROOF, ours), founder.endpoint()).await.expect("a member is let in");
+    call(gate(CLUSTER, SECRET, ours), founder.endpoint()).await.expect("a member is let in");
 }
 
 /// A node that rejoins has a new id at the same address. If it answered for its old id, the leader would conclude that
 /// its log was reverted.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_meant_for_another_node_is_refused() {
-    let group = Group::found().await;
+    let group = Group::found_without_keys().await;
     let founder = group.at(NodeId(1));
-    let gate = || gate(CLUSTER, PROOF, founder.handle().gate().generation());
+    let gate = || gate(CLUSTER, SECRET, founder.handle().gate().generation());
     let ask = async |to| {
         let mut link = Link::new(gate(), Some(to), founder.endpoint());
         link.call(PATIENCE, |mut c| async move { c.join(v1::JoinRequest::default()).await }).await
@@ -323,9 +325,9 @@ async fn what_is_meant_for_another_node_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outsider_may_join_and_nothing_else() {
-    let group = Group::found().await;
+    let group = Group::found_without_keys().await;
     let endpoint = group.at(NodeId(1)).endpoint();
-    let outsider = Gate::outsider(LEVEL, PROOF.into());
+    let outsider = Gate::outsider(LEVEL, with_secret(SECRET));
     let welcome = call(outsider.clone(), endpoint.clone()).await.expect("it may ask");
     assert_eq!(welcome.cluster_name, "welcome");
     let vote = v1::VoteRequest::default();
@@ -340,7 +342,7 @@ async fn an_outsider_may_join_and_nothing_else() {
 /// The second address is used when nothing listens on the first.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_address_is_passed_over() {
-    let group = Group::found().await;
+    let group = Group::found_without_keys().await;
     let founder = group.at(NodeId(1));
     let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound");
     let endpoint: Endpoint = [free, founder.address].into_iter().collect();

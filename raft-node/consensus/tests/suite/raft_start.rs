@@ -5,7 +5,7 @@ use std::sync::Arc;
 use farm_consensus::{Handle, Options, StartError, owner};
 use farm_core::id::{ClusterId, Generation, NodeId};
 use farm_store::LogStore;
-use raft_support::{CLUSTER, Group, LEVEL, Notes, PROOF};
+use raft_support::{CLUSTER, Group, LEVEL, Notes};
 
 use crate::raft_support;
 
@@ -21,7 +21,7 @@ async fn a_store_cannot_start_under_another_identity() {
             me,
             cluster,
             level: LEVEL,
-            proof: PROOF.into(),
+            credentials: group.at(NodeId(1)).credentials.clone(),
             generation: Generation::default(),
             timing: None,
             yields: false,

@@ -1,4 +1,4 @@
-//! Members of a group in one process: real stores, real connections over loopback.
+//! Members of a group in one process: real stores, real TLS connections over loopback.
 #![allow(dead_code, reason = "each test file uses a part")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,11 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use farm_auth::tls::Session;
+use farm_auth::{Credentials, PrivateKey, Secret, Vault};
 use farm_consensus::{
     Applied, Caller, Endpoint, Handle, LogWatch, Options, PeerHandler, ProposeError, Role, Timing,
 };
+pub use farm_core::apply::LEVEL;
 use farm_core::command::{Body, Command};
-use farm_core::id::{ClusterId, EntryId, FeatureLevel, Generation, NodeId};
+use farm_core::id::{ClusterId, EntryId, Generation, NodeId};
+use farm_core::keyring::{Keyring, Newcomer, Roster, SecretUse, Ticket};
 use farm_core::model::{
     HashKey, Membership, ModuleKind, ModuleName, Node, Profile, Role as NodeRole, Weight,
 };
@@ -26,8 +30,7 @@ use tokio::sync::watch;
 use tonic::Status;
 
 pub const CLUSTER: ClusterId = ClusterId([0xfa; 16]);
-pub const PROOF: &str = "the proof of this test";
-pub const LEVEL: FeatureLevel = FeatureLevel(1);
+pub const SECRET: &str = "the secret of this test";
 /// Only a hanging test reaches this timeout. It allows for twenty failovers on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -83,13 +86,17 @@ impl LogWatch for Notes {
     }
 }
 
-/// Answers `Join`, so that a test can check which callers pass the gate.
+/// Answers `Join` and `Admit`, so that a test can check which callers pass the gate.
 struct JoinHandler;
 
 #[tonic::async_trait]
 impl PeerHandler for JoinHandler {
     async fn propose(&self, _: Caller, _: v1::ProposeRequest) -> Result<v1::ProposeResponse, Status> {
         Err(Status::unimplemented("propose"))
+    }
+
+    async fn admit(&self, from: Session, _: v1::AdmitRequest) -> Result<v1::AdmitResponse, Status> {
+        Ok(v1::AdmitResponse { proof: from.peer.to_vec().into(), ..Default::default() })
     }
 
     async fn join(&self, _: Caller, _: v1::JoinRequest) -> Result<v1::JoinResponse, Status> {
@@ -146,6 +153,8 @@ pub struct Member {
     pub id: NodeId,
     pub address: SocketAddr,
     pub notes: Arc<Notes>,
+    /// They outlast a restart, as the files of a daemon do.
+    pub credentials: Credentials,
     dir: PathBuf,
     generation: Generation,
     handle: Option<Handle>,
@@ -180,7 +189,7 @@ impl Member {
             me: self.id,
             cluster: CLUSTER,
             level: LEVEL,
-            proof: PROOF.into(),
+            credentials: self.credentials.clone(),
             generation: self.generation,
             timing: Some(Timing::of(Profile::Standard)),
             yields: false,
@@ -233,12 +242,22 @@ pub struct Group {
 impl Group {
     /// One member that has founded the cluster.
     pub async fn found() -> Self {
+        let keyring = Vault::default().first_keyring(NodeId(1), key(0).public(), SecretUse::JoinOnly);
+        Self::found_with(keyring.expect("randomness")).await
+    }
+
+    /// The founder of a cluster that only has its shared secret.
+    pub async fn found_without_keys() -> Self {
+        Self::found_with(Keyring::default()).await
+    }
+
+    async fn found_with(keyring: Keyring) -> Self {
         // In memory: a disk that is busy for longer than a leader's lease would have it refuse commands.
         let dir = tempfile::tempdir_in("/dev/shm").expect("a scratch directory");
         let mut group = Self { members: BTreeMap::new(), dir };
         let me = NodeId(1);
         let address = free_address();
-        group.begin(me, Generation::default(), address).await;
+        group.begin(me, Roster::default(), address).await;
         let founder = group.at(me);
         founder.handle().initialize(founder.endpoint()).await.expect("initialized");
         founder.sees("itself leading", |r| r.leader == Some(me)).await;
@@ -249,7 +268,7 @@ impl Group {
             profile: Profile::Fast,
             node: node(me.0, "first", address),
             nonce: 42,
-            keyring: Box::default(),
+            keyring: Box::new(keyring),
         };
         group.do_at(me, body).await;
         group.do_at(me, Body::ModulePut { name: web(), kind: ModuleKind::Farm }).await;
@@ -273,22 +292,32 @@ impl Group {
 
     /// Admits one more as a learner, under the id that the log gives it, and waits until it has caught up.
     pub async fn join(&mut self) -> NodeId {
+        self.join_as(NodeRole::Server).await
+    }
+
+    pub async fn join_as(&mut self, role: NodeRole) -> NodeId {
         let leader = self.leader().await;
         let name = format!("node{}", self.members.len());
         let address = free_address();
-        let applied = self.do_at(leader, Body::NodeJoin(node(0, &name, address))).await;
+        let (node, key) = (Node { role, ..node(0, &name, address) }, key(self.members.len()).public());
+        let data = self.at(leader).credentials.vault().wrap_for([key]);
+        let newcomer = Newcomer { node, key, ticket: Ticket::Invitation, data };
+        let applied = self.do_at(leader, Body::NodeAdmit(Box::new(newcomer))).await;
+        self.agree(applied.entry).await;
         let id = applied.outcome.result.expect("it may join").node.expect("it has an id");
-        let generation = self.at(leader).handle().gate().generation();
-        self.begin(id, generation, address).await;
+        self.begin(id, self.at(leader).credentials.roster(), address).await;
         let endpoint = self.at(id).endpoint();
         self.at(leader).handle().add_learner(id, endpoint).await.expect("a learner");
         self.at(leader).sees("the newcomer caught up", |r| r.caught_up.contains(&id)).await;
         id
     }
 
-    async fn begin(&mut self, id: NodeId, generation: Generation, address: SocketAddr) {
+    async fn begin(&mut self, id: NodeId, roster: Roster, address: SocketAddr) {
         let dir = self.dir.path().join(id.to_string());
-        let mut member = Member { id, address, notes: Arc::default(), dir, generation, handle: None };
+        let generation = roster.generation;
+        let credentials = Credentials::new(key(self.members.len()), Some(SECRET.as_bytes().into()), roster);
+        let mut member =
+            Member { id, address, notes: Arc::default(), credentials, dir, generation, handle: None };
         member.start().await;
         self.members.insert(id, member);
     }
@@ -345,6 +374,16 @@ impl Group {
         assert!(said.iter().all(|s| s.state == said[0].state), "members disagree after {entry:?}");
         said.swap_remove(0)
     }
+}
+
+/// The key of the member that joins after `earlier` others.
+pub fn key(earlier: usize) -> PrivateKey {
+    PrivateKey::from_seed(&[earlier as u8; 32])
+}
+
+/// The credentials of a node that calls with `secret`.
+pub fn with_secret(secret: &str) -> Credentials {
+    Credentials::new(key(99), Some(Secret::from(secret.as_bytes())), Roster::default())
 }
 
 fn changed(proposed: Result<Applied, ProposeError>) -> Applied {
