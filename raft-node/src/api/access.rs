@@ -8,9 +8,11 @@ use farm_core::time::UnixTime;
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_wire::Wire;
-use futures::TryStreamExt;
 use futures::stream::try_unfold;
+use futures::{StreamExt, TryStreamExt};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
 use super::actions::Action;
@@ -61,7 +63,7 @@ impl Api {
     /// Ends `stream` with an error when the caller may no longer open it, or loses the role that decided its content.
     pub(super) fn while_allowed<T: Send + 'static>(&self, call: &Call, stream: Streamed<T>) -> Streamed<T> {
         let level = call.caller.role().map_or(call.level, Level::from);
-        let state = (self.clone(), call.origin.clone(), stream);
+        let state = (self.clone(), call.origin.clone(), detached(stream));
         Box::pin(try_unfold(state, move |(api, origin, mut stream)| async move {
             loop {
                 let next = timeout(RECHECK_INTERVAL, stream.try_next()).await;
@@ -126,6 +128,22 @@ impl Api {
     }
 }
 
+/// Produces the items in a task. A client that stops reading could otherwise suspend `stream` while it holds a shared lock.
+fn detached<T: Send + 'static>(mut stream: Streamed<T>) -> Streamed<T> {
+    let (items, received) = mpsc::channel(1);
+    tokio::spawn(async move {
+        while let Ok(room) = items.reserve().await {
+            let next = tokio::select! {
+                next = stream.next() => next,
+                () = items.closed() => None,
+            };
+            let Some(item) = next else { return };
+            room.send(item);
+        }
+    });
+    Box::pin(ReceiverStream::new(received))
+}
+
 fn origin_of<T>(request: &Request<T>) -> Option<Origin> {
     let mut origin = request.extensions().get::<Origin>()?.clone();
     if let Origin::Network { channel: Channel::Grpc, credential, .. } = &mut origin {
@@ -153,4 +171,38 @@ pub(super) fn support_file_for(
         }
         part
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures::{FutureExt, stream};
+    use tokio::sync::Mutex;
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(10);
+
+    #[tokio::test]
+    async fn a_client_that_stops_reading_or_disconnects_holds_no_lock() {
+        let lock = Arc::new(Mutex::new(()));
+        let held = lock.lock().await;
+        let mut unread = detached(stream::once(lock.clone().lock_owned()).map(|_| Ok(())).boxed());
+        assert!(unread.next().now_or_never().is_none());
+        tokio::task::yield_now().await;
+        drop(held);
+        let held = timeout(LIMIT, lock.clone().lock_owned()).await.unwrap();
+
+        let idle = detached::<()>(
+            stream::once(async move {
+                let _held = held;
+                std::future::pending().await
+            })
+            .boxed(),
+        );
+        tokio::task::yield_now().await;
+        drop(idle);
+        drop(timeout(LIMIT, lock.lock()).await.unwrap());
+    }
 }
