@@ -1,14 +1,14 @@
 //! The shared secret file, and the keys derived from it. [`farm_core::keyring::SecretUse`] says what it is still good for.
 
 use std::fmt;
-use std::fs::{OpenOptions, Permissions};
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use farm_core::Problem;
 use farm_core::id::NodeId;
 use farm_core::keyring::NodeKey;
+use farm_host::file;
 
 use crate::invitation::JoinKey;
 
@@ -113,10 +113,9 @@ impl Secret {
 
 fn create(path: &Path) -> std::io::Result<()> {
     if let Some(parent) = path.parent() {
-        std::fs::create_dir_all(parent)?;
+        file::create_directories(parent, file::PUBLIC_DIRECTORY)?;
     }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    file.set_permissions(Permissions::from_mode(0o600))?;
+    let mut file = file::create(path, file::PRIVATE)?;
     let random: [u8; 32] = farm_host::random()?;
     writeln!(file, "{}", blake3::Hash::from(random).to_hex())?;
     file.sync_all()
@@ -139,7 +138,7 @@ mod tests {
             std::fs::write(&path, saved).expect("written");
             assert_eq!(Secret::load(&path).expect("the same").peer_proof(), first);
         }
-        std::fs::set_permissions(&path, Permissions::from_mode(0o644)).expect("chmod");
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).expect("chmod");
         assert_eq!(Secret::load(&path).expect_err("open to others").code, "secret_open");
     }
 }

@@ -155,7 +155,8 @@ impl Gate {
 
     /// Takes the roster of another member. If its generation is higher, this node must rejoin, unless it was removed.
     pub(crate) fn adopt(&self, roster: Roster) {
-        self.credentials().adopt(roster);
+        let own = self.credentials();
+        own.adopt(own.roster().reconciled(roster, &own.key().public().tls));
         let (theirs, ours) = (self.inner.rosters.borrow().generation, self.generation());
         if theirs > ours && !self.credentials().is_shut_out() {
             self.inner.trouble.send_replace(Some(Denied::HigherGeneration { theirs, ours }));

@@ -356,21 +356,19 @@ impl Handle {
         self.inner.raft.trigger().snapshot().await.map_err(|e| ProposeError::Stopped(e.to_string()))
     }
 
-    /// Replaces the log up to `index`, which must be applied, by a snapshot. No node is sent those entries afterwards.
-    ///
-    /// # Errors
-    /// [`ProposeError::Stopped`].
-    pub async fn compact(&self, index: u64) -> Result<(), ProposeError> {
-        let metrics = self.raft().metrics();
-        while metrics.borrow_watched().purged.is_none_or(|purged| purged.index < index) {
-            // Raft ignores these requests while it builds or sends a snapshot.
-            if metrics.borrow_watched().snapshot.is_none_or(|last| last.index < index) {
-                self.trigger_snapshot().await?;
+    /// Replaces the entries with unencrypted module files by a snapshot, so that a new witness is not sent them.
+    pub async fn drop_clear_entries(&self) {
+        let index = self.state().borrow().state.keyring.clear_until;
+        let (metrics, trigger) = (self.raft().metrics(), self.raft().trigger());
+        // Raft ignores these requests while it builds or sends a snapshot. They fail only when it has ended.
+        while metrics.borrow_watched().purged.map_or(0, |purged| purged.index) < index {
+            let covered = metrics.borrow_watched().snapshot.is_some_and(|last| last.index >= index);
+            let asked = if covered { trigger.purge_log(index).await } else { trigger.snapshot().await };
+            if asked.is_err() {
+                return;
             }
-            self.raft().trigger().purge_log(index).await.map_err(|e| ProposeError::Stopped(e.to_string()))?;
             tokio::time::sleep(self.timing().heartbeat).await;
         }
-        Ok(())
     }
 
     /// Stops Raft, the servers of [`Handle::serve`] and the runtime. Pending commands fail. On return, the store and

@@ -10,25 +10,29 @@ use std::time::Duration;
 use farm_auth::Credentials;
 use farm_auth::tls::{self, Alpn, Session};
 use farm_core::keyring::Roster;
+use farm_core::limits;
 use farm_core::state::Snapshot;
-use farm_host::quota::{Quota, Slot};
+use farm_host::quota::{Pace, Quota, Slot};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Fuse, FusedFuture};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tonic::transport::server::Connected;
 use tonic::{Request, Status};
 
 use crate::dial::{HANDSHAKE_TIMEOUT, Io};
 
-/// Connections of members, in total and from one address. A member has about ten, and more while dead ones time out.
-const MEMBERS_MAX: (usize, usize) = (512, 128);
-/// Connections from other addresses, in total and from one address: a node that joins, or one that has moved.
-const STRANGERS_MAX: (usize, usize) = (64, 16);
-/// Time between two handshakes with other addresses. It keeps a flood to a few per cent of one of Raft's threads.
-const STRANGER_PACE: Duration = Duration::from_millis(20);
+/// Connections of members, in total and from one address. A member has up to ten, and more while dead ones time out.
+const MEMBERS_MAX: (usize, usize) = (10 * limits::NODES, 128);
+/// Connections that have not shown a member's key, in total and from one address.
+const UNPROVEN_MAX: (usize, usize) = (64, 32);
+/// Handshakes per second with the addresses of members, and with others: a node that joins, or one that has moved. One takes
+/// about a millisecond of Raft's threads.
+const HANDSHAKES: (u32, u32) = (200, 50);
+/// Handshakes that do not wait after a quiet time, as in an election.
+const HANDSHAKE_BURST: u32 = 64;
 /// Lifetime of a connection that has not shown a member's key or address. It exceeds the timeout of a join.
 const STRANGER_LIFETIME: Duration = Duration::from_secs(20);
 /// Bytes that are read from a connection to `Admission`. The record of a node has less than 2 KiB.
@@ -50,13 +54,29 @@ impl Origin {
     }
 }
 
+/// The limits for connections before they are authenticated. The addresses of members have their own, so that a flood from
+/// elsewhere delays no election.
+struct Lane {
+    quota: Quota,
+    pace: Pace,
+}
+
+impl Lane {
+    fn new(per_second: u32) -> Self {
+        Self {
+            quota: Quota::new(UNPROVEN_MAX.0, UNPROVEN_MAX.1),
+            pace: Pace::new(per_second, HANDSHAKE_BURST),
+        }
+    }
+}
+
 /// Passes accepted connections to the two gRPC servers.
 pub(crate) struct Listener {
     credentials: Credentials,
     state: watch::Receiver<Arc<Snapshot>>,
     members: Quota,
-    strangers: Quota,
-    pace: Mutex<()>,
+    known: Lane,
+    strangers: Lane,
     peer: mpsc::Sender<io::Result<Connection>>,
     admission: mpsc::Sender<io::Result<Connection>>,
 }
@@ -68,8 +88,9 @@ impl Listener {
         peer: mpsc::Sender<io::Result<Connection>>,
         admission: mpsc::Sender<io::Result<Connection>>,
     ) -> Arc<Self> {
-        let [members, strangers] = [MEMBERS_MAX, STRANGERS_MAX].map(|(total, each)| Quota::new(total, each));
-        Arc::new(Self { credentials, state, members, strangers, pace: Mutex::default(), peer, admission })
+        let members = Quota::new(MEMBERS_MAX.0, MEMBERS_MAX.1);
+        let (known, strangers) = (Lane::new(HANDSHAKES.0), Lane::new(HANDSHAKES.1));
+        Arc::new(Self { credentials, state, members, known, strangers, peer, admission })
     }
 
     /// Accepts connections until Raft's runtime ends.
@@ -79,11 +100,16 @@ impl Listener {
                 sleep(AFTER_ERROR).await;
                 continue;
             };
-            let quota = if self.is_member(address.ip()) { &self.members } else { &self.strangers };
-            if let Some(slot) = quota.take(address.ip()) {
-                tokio::spawn(timeout(HANDSHAKE_TIMEOUT, self.clone().admit(stream, address, slot)));
-            }
+            let slot = self.lane(address.ip()).quota.take_or_evict(address.ip());
+            let ends = timeout(HANDSHAKE_TIMEOUT, slot.evicted());
+            tokio::spawn(first_of(ends, self.clone().admit(stream, address, slot)));
+            // Lets an evicted connection close before the next one is accepted.
+            tokio::task::yield_now().await;
         }
+    }
+
+    fn lane(&self, ip: IpAddr) -> &Lane {
+        if self.is_member(ip) { &self.known } else { &self.strangers }
     }
 
     fn is_member(&self, ip: IpAddr) -> bool {
@@ -103,12 +129,17 @@ impl Listener {
             }
             None => {
                 let ends = self.as_long_as(|roster| roster.secret.authenticates())?;
-                let ends = futures::future::select(ends, self.clone().expire_stranger(address.ip()).boxed());
-                (&self.peer, ends.map(drop).boxed(), slot, usize::MAX)
+                let slot = if self.is_member(address.ip()) { self.members.take(address.ip())? } else { slot };
+                (
+                    &self.peer,
+                    first_of(ends, self.clone().expire_stranger(address.ip())).boxed(),
+                    slot,
+                    usize::MAX,
+                )
             }
         };
-        let connection =
-            Connection { io, origin: Origin { address, session }, ends: ends.fuse(), readable, _slot: slot };
+        let ends = first_of(ends, slot.evicted()).boxed().fuse();
+        let connection = Connection { io, origin: Origin { address, session }, ends, readable };
         to.send(Ok(connection)).await.ok()
     }
 
@@ -116,12 +147,9 @@ impl Listener {
         let mut first = [0];
         stream.set_nodelay(true).ok()?;
         stream.peek(&mut first).await.ok().filter(|read| *read > 0)?;
+        self.lane(from).pace.turn(from).await;
         if first != [tls::FIRST_BYTE] {
             return Some((Box::new(stream), None));
-        }
-        if !self.is_member(from) {
-            let _turn = self.pace.lock().await;
-            sleep(STRANGER_PACE).await;
         }
         let (stream, session) = tls::accept(self.credentials.key(), stream).await.ok()?;
         Some((Box::new(stream), Some(session)))
@@ -145,6 +173,13 @@ impl Listener {
     }
 }
 
+async fn first_of(a: impl Future, b: impl Future) {
+    tokio::select! {
+        _ = a => {}
+        _ = b => {}
+    }
+}
+
 /// An accepted connection. It fails in both directions once `ends` is ready, which also ends its open streams.
 pub(crate) struct Connection {
     io: Box<dyn Io>,
@@ -152,7 +187,6 @@ pub(crate) struct Connection {
     ends: Fuse<BoxFuture<'static, ()>>,
     /// Bytes that may still be read.
     readable: usize,
-    _slot: Slot,
 }
 
 impl Connection {

@@ -78,6 +78,7 @@ impl Handle {
     /// # Errors
     /// [`MembersError`]; `IdTaken` if the id has another endpoint.
     pub async fn add_learner(&self, node: NodeId, endpoint: Endpoint) -> Result<(), MembersError> {
+        self.drop_clear_entries().await;
         let change = self.begin_change().await?;
         match change.members.get_node(&node.0) {
             Some(known) if *known == endpoint => Ok(()),

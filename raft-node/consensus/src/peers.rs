@@ -1,6 +1,8 @@
 //! Calls to nodes, other than those of Raft itself.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
@@ -14,7 +16,9 @@ use farm_core::lease::{Ask, Expiry};
 use farm_core::model::ModuleName;
 use farm_core::time::{BootTime, Span};
 use farm_proto::v1;
+use farm_telemetry::redact::Redact;
 use farm_wire::{Wire, problem_from_wire, problem_to_wire};
+use tokio::runtime;
 use tonic::{Code, Response, Status};
 
 use crate::{
@@ -117,6 +121,8 @@ pub struct Peers {
     gate: Gate,
     cluster: Cluster,
     links: Arc<Mutex<Links>>,
+    /// Runs the connections. The runtime of the caller may be the one that a flood of clients keeps busy.
+    runtime: runtime::Handle,
     /// Weak, because the handler itself holds a `Peers`.
     own: Arc<OnceLock<Weak<dyn PeerHandler>>>,
 }
@@ -139,7 +145,13 @@ impl Peers {
     /// Finds the addresses of the nodes in `cluster`.
     #[must_use]
     pub fn new(gate: Gate, cluster: Cluster) -> Self {
-        Self { gate, cluster, links: Arc::default(), own: Arc::default() }
+        Self {
+            gate,
+            cluster,
+            links: Arc::default(),
+            runtime: runtime::Handle::current(),
+            own: Arc::default(),
+        }
     }
 
     /// Sets the handler that answers for this node. Only the first call has an effect.
@@ -163,7 +175,14 @@ impl Peers {
         let mut link = link.lock().await;
         let now = self.cluster.snapshot().state.nodes.get(&to.0).map(Endpoint::of);
         link.redirect(&now.unwrap_or_default());
-        link.call(wait, call).await
+        // A failover waits for expiry reports, so they stay on its urgent runtime.
+        let runtime = (to.1 != Purpose::Expiry).then_some(&self.runtime);
+        let mut answer = pin!(link.call(wait, call));
+        poll_fn(|context| {
+            let _entered = runtime.map(runtime::Handle::enter);
+            answer.as_mut().poll(context)
+        })
+        .await
     }
 
     fn link(&self, to: (NodeId, Purpose)) -> Arc<tokio::sync::Mutex<Link>> {
@@ -226,7 +245,8 @@ impl Peers {
             return own.look(from).await.ok();
         }
         let call = |mut client: Client| async move { client.look(v1::LookRequest {}).await };
-        self.call((node, Purpose::Look), STATUS_TIMEOUT, call).await.ok()
+        // A node of an earlier version does not redact its reports.
+        self.call((node, Purpose::Look), STATUS_TIMEOUT, call).await.ok().map(Redact::redacted)
     }
 
     /// Starts or stops `node`'s part of a module.
@@ -271,7 +291,7 @@ impl Peers {
     pub async fn tail(&self, node: NodeId, last: u64) -> Result<Vec<v1::Event>, Problem> {
         let request = v1::TailRequest { last };
         let answer = ask!(self, node, tail(request), Purpose::Modules, CALL_TIMEOUT);
-        answer.map(|tail| tail.events)
+        answer.map(|tail| tail.events.redacted())
     }
 
     /// Runs the doctor's checks on `node`.

@@ -20,6 +20,8 @@ use crate::server::{PeerHandler, PeerService};
 
 /// A peer that vanished is noticed after this much silence, and its connection freed.
 const KEEPALIVE: Duration = Duration::from_secs(5);
+/// Connections that may wait to be accepted. If a burst fills the queue, the connection of a member times out.
+const BACKLOG: i32 = 1024;
 /// Open calls on one connection. A node makes one at a time; the others are calls that it has cancelled.
 const STREAMS_MAX: u32 = 32;
 
@@ -47,6 +49,7 @@ impl Handle {
             spawn_server(Routes::new(admission)),
         );
         for socket in sockets {
+            socket2::SockRef::from(&socket).listen(BACKLOG)?;
             socket.set_nonblocking(true)?;
             tokio::spawn(listener.clone().run(tokio::net::TcpListener::from_std(socket)?));
         }

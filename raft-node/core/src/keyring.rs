@@ -33,7 +33,7 @@ pub enum SecretUse {
     Required,
     /// Nodes call with their keys, and still accept the secret from a node that lags.
     Accepted,
-    /// It replaces an invitation, for scripts that copy it to new nodes. It is never sent.
+    /// It replaces an invitation, for scripts that copy it to new nodes.
     JoinOnly,
     /// Nothing.
     Ended,
@@ -156,6 +156,21 @@ impl Roster {
         let later =
             self.cluster == known.cluster && (self.generation, self.index) > (known.generation, known.index);
         !self.members.is_empty() && (later || known.members.is_empty())
+    }
+
+    /// What the owner of `key`, who has this roster, must adopt when a member answers with `theirs`. That is `theirs`, unless
+    /// both have continued alone and an operator has removed this node there. The removal then wins against a higher generation,
+    /// because the other side refuses this node and would never yield.
+    #[must_use]
+    pub fn reconciled(mut self, theirs: Self, key: &TlsKey) -> Self {
+        let (ours, other) = (self.generation, theirs.generation);
+        let both_alone = self.cluster == theirs.cluster && other < ours && other.number == ours.number;
+        let removed = theirs.secret == SecretUse::Ended && other.lonely == 0 && theirs.owner(key).is_none();
+        if !(both_alone && removed && self.owner(key).is_some_and(|(id, _)| id == ours.survivor)) {
+            return theirs;
+        }
+        self.members.remove(&ours.survivor);
+        Self { index: u64::MAX, ..self }
     }
 
     /// Whether both differ at most in their index.

@@ -39,7 +39,8 @@ pub(super) fn invite(handles: &Handles, request: &v1::InviteRequest) -> Result<v
     let token = handles.admission.invite(role).map_err(|p| refused(&p))?.to_string();
     let peer =
         if address.port() == DEFAULT_PEER_PORT { address.ip().to_string() } else { address.to_string() };
-    let command = format!("farmctl node join {peer} --token {token}");
+    let flag = if role == Role::Witness { " --role witness" } else { "" };
+    let command = format!("farmctl node join {peer}{flag} --token {token}");
     Ok(v1::InviteResponse { command, peer, token, valid_ms: VALID_FOR.as_millis() })
 }
 
@@ -103,11 +104,13 @@ pub(super) async fn secure(handles: &Handles) -> Result<v1::Done, Status> {
         let data = vault.wrap_for(handles.cluster.snapshot().state.server_keys());
         change(handles, KeyChange::Use(data)).await?;
     }
-    if secret().authenticates() {
-        await_all_saved(handles).await?;
-        seal_revisions(handles).await?;
+    if !secret().authenticates() {
+        return change(handles, KeyChange::EndSecret).await;
     }
-    change(handles, KeyChange::EndSecret).await
+    await_all_saved(handles).await?;
+    seal_revisions(handles).await?;
+    let done = change(handles, KeyChange::EndSecret).await?;
+    await_all_saved(handles).await.map(|()| done)
 }
 
 fn check_ready(handles: &Handles) -> Result<(), Problem> {

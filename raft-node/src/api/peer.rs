@@ -93,8 +93,9 @@ impl PeerHandler for PeerApi {
         Ok(v1::ExpiryResponse { result: Some(result) })
     }
 
-    async fn drain(&self, _: Caller, report: v1::DrainReport) -> Result<v1::DrainAck, Status> {
+    async fn drain(&self, from: Caller, report: v1::DrainReport) -> Result<v1::DrainAck, Status> {
         let at = farm_lease::now();
+        let node = from.node.unwrap_or(NodeId(report.node));
         for module in report.modules {
             let state = DrainState {
                 epoch: Epoch(report.epoch),
@@ -104,8 +105,7 @@ impl PeerHandler for PeerApi {
                 sockets: module.sockets,
                 at,
             };
-            let feedback =
-                Feedback::Drain { node: NodeId(report.node), module: ModuleName(module.module), state };
+            let feedback = Feedback::Drain { node, module: ModuleName(module.module), state };
             // If the queue is full, the next report replaces this one.
             let _ = self.driver.try_send(feedback);
         }

@@ -63,9 +63,7 @@ impl Join<'_> {
                 // The operator may be moving this node to another cluster.
                 let is_stranger = |p: &Problem| ["wrong_peer", "not_invited"].contains(&&*p.code);
                 match self.with_own_key(&roster).await {
-                    Err(problem) if is_stranger(&problem) && self.secret_file.exists() => {
-                        self.with_secret().await
-                    }
+                    Err(problem) if is_stranger(&problem) && self.has_secret() => self.with_secret().await,
                     done => done,
                 }
             }
@@ -158,8 +156,13 @@ impl Join<'_> {
         self.files.use_next_key().map(|()| joined)
     }
 
+    /// systemd gives a witness a blank file if there is none.
+    fn has_secret(&self) -> bool {
+        self.secret_file.exists() && !std::fs::read(self.secret_file).is_ok_and(|b| b.trim_ascii().is_empty())
+    }
+
     fn load_secret(&self) -> Result<Secret, Problem> {
-        if !self.secret_file.exists() {
+        if !self.has_secret() {
             let fact = format!(
                 "this node has neither a token nor the shared secret {}: create an invitation on {}",
                 self.secret_file.display(),

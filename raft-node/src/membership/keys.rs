@@ -40,7 +40,12 @@ pub fn load(config: &Config, store: &Store, cluster: ClusterId, me: NodeId) -> R
         );
         return Err(Problem::new("key_lost", fact, set_aside(&config.store_dir())));
     }
-    let secret = roster.secret.authenticates().then(|| Secret::load(&config.secret_file)).transpose()?;
+    let secret = match roster.secret {
+        SecretUse::Required => Some(Secret::load(&config.secret_file)?),
+        // The others may have ended the secret while this node was off, and the operator may have deleted it.
+        SecretUse::Accepted => Secret::load(&config.secret_file).ok(),
+        SecretUse::JoinOnly | SecretUse::Ended => None,
+    };
     Ok(Credentials::new(key, secret, roster))
 }
 
@@ -120,12 +125,9 @@ pub async fn rotate_data_key(cluster: Cluster, proposer: Proposer) {
     }
 }
 
-/// Drops the log entries with unencrypted module files, so that a new witness is not sent them.
+/// Drops the log entries with unencrypted module files, once the cluster has been secured.
 pub async fn drop_clear_entries(raft: Handle) {
-    let until =
-        raft.state().wait_for(|s| s.state.keyring.clear_until > 0).await.map(|s| s.state.keyring.clear_until);
-    if let Ok(index) = until {
-        // It fails only when Raft has ended.
-        let _ = raft.compact(index).await;
+    if raft.state().wait_for(|s| s.state.keyring.clear_until > 0).await.is_ok() {
+        raft.drop_clear_entries().await;
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use farm_core::lease::Timing;
 use farm_core::model::Profile;
 use farm_doctor::measure::{durable_writes, longest_stall};
+use farm_host::file;
 
 /// How long stalls are measured.
 const STALL_WATCH: Duration = Duration::from_secs(2);
@@ -34,7 +35,7 @@ pub struct Measured {
 /// When `dir` cannot be written.
 pub fn measure(dir: &Path) -> std::io::Result<Measured> {
     let stall = std::thread::spawn(|| longest_stall(STALL_WATCH));
-    std::fs::create_dir_all(dir)?;
+    file::create_directories(dir, file::TRAVERSABLE_DIRECTORY)?;
     let sync = durable_writes(dir, WRITES)?.slowest;
     let clock = std::fs::read_to_string("/sys/devices/system/clocksource/clocksource0/current_clocksource");
     Ok(Measured {

@@ -191,7 +191,7 @@ impl DailyBackups {
 
     /// Writes a backup atomically, and removes the oldest ones beyond `keep`.
     fn write(&self, backup: &Backup) -> io::Result<PathBuf> {
-        fs::create_dir_all(&self.directory)?;
+        file::create_directories(&self.directory, file::PRIVATE_DIRECTORY)?;
         let path = self.directory.join(backup.file_name());
         // The temporary name is fixed, so a partial file left by a power failure is overwritten.
         file::replace_by(&self.directory.join("partial"), &path, &backup.to_bytes())?;

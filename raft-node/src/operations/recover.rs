@@ -119,6 +119,7 @@ fn summary(config: &Config, stored: &StoredState, decision: &TakeOver) -> String
     ));
     lines.push("    otherwise both halves of the cluster answer the same clients (split brain).".into());
     lines.push("  * When they start again, they set their logs aside and rejoin automatically.".into());
+    lines.push("  * If one of these members was removed in the meantime, remove it again afterwards.".into());
     lines.join("\n")
 }
 

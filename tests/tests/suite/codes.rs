@@ -18,7 +18,7 @@ const CHOICES: [&str; 5] = [
     "raft-node/core/src/apply/changes.rs",
     "raft-node/core/src/condition.rs",
     "raft-node/core/src/outage.rs",
-    "raft-node/consensus/src/gate.rs",
+    "raft-node/consensus/src/denied.rs",
     "raft-node/store/src/error.rs",
 ];
 
@@ -88,6 +88,8 @@ fn in_sources() -> Result<BTreeMap<String, String>> {
     for directory in [
         "cli/src",
         "raft-node/src",
+        "raft-node/auth/src",
+        "raft-node/web/src",
         "raft-node/consensus/src",
         "raft-node/core/src",
         "raft-node/lease/src",

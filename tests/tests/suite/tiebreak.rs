@@ -4,7 +4,7 @@ use std::fs::{read_to_string, write};
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::witness::BootTime;
-use farm_lab::{BUCKETS, FIRST_VIP, Mode, Network, Place, Status, WEB_MODULE, shell};
+use farm_lab::{BUCKETS, FIRST_VIP, Mode, Network, Place, Status, WEB_MODULE};
 use farm_tests::farm::{Event, Farm, LIMIT, Service};
 use farm_tests::fault::{CUT, FROZEN, KILLED, STOPPED, survive};
 use farm_tests::load::Load;
@@ -199,12 +199,7 @@ fn who_was_let_go_while_it_was_away_stays_out_until_somebody_lets_it_in() -> Res
     farm.farmctl(ONE, &["node", "leave", "node2"])?;
     farm.await_status(ONE, "node2 is no member", LIMIT, |status| status.nodes.len() == 1)?;
     farm.start_farmd(TWO)?;
-    shell::await_value("node2 says why it stays out", LIMIT, || {
-        let told = farm.farmctl_output(TWO, &["status"])?;
-        Ok(String::from_utf8_lossy(&told.stdout)
-            .contains("was removed from the cluster while it was away")
-            .then_some(()))
-    })?;
+    farm.await_alone(TWO)?;
     ensure!(farm.status(ONE)?.nodes.len() == 1, "nobody has let it in");
     farm.join(TWO, ONE)?;
     await_pair(&farm)?;
