@@ -10,10 +10,15 @@ pub(crate) const NAME: &str = "farm_login";
 
 /// The value that the browser sent.
 pub(crate) fn read(headers: &HeaderMap) -> Option<String> {
+    named(headers, NAME)
+}
+
+/// The value of any cookie.
+pub(crate) fn named(headers: &HeaderMap, name: &str) -> Option<String> {
     // Applications on other ports of the host add their cookies, which need not be ASCII.
     let mut pairs =
         headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    let value = pairs.find_map(|pair| pair.trim_ascii().strip_prefix(NAME.as_bytes())?.strip_prefix(b"="))?;
+    let value = pairs.find_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))?;
     Some(String::from_utf8_lossy(value).into_owned())
 }
 

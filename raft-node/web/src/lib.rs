@@ -2,7 +2,7 @@
 //! who is calling, and the daemon decides what is allowed.
 //!
 //! A request passes `server` (TLS and limits) and `guard` (credentials and the rules for browsers). Then `api`, `pages` or
-//! `live` answers it through a `client`.
+//! `live` answers it through a `client`. Pages are served by `console`, and built from `ui`, `facts` and `language`.
 //!
 //! The server runs on the ordinary runtime, with a lower priority than everything that serves clients. The daemon works without it.
 #![forbid(unsafe_code)]
@@ -10,13 +10,17 @@
 mod api;
 mod cached;
 mod client;
+mod console;
 mod cookie;
+mod facts;
 mod guard;
+mod language;
 mod live;
 mod opening;
 mod pages;
 mod problem;
 mod server;
+mod ui;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,15 +60,17 @@ struct Site {
     daemon: Arc<Daemon>,
     settings: Settings,
     streams: Arc<Semaphore>,
+    updates: console::Updates,
 }
 
 /// All routes, with those of `more`, which are public unless they use [`readers_only`].
 pub fn router(daemon: Arc<Daemon>, journal: Journal, settings: Settings, more: Router) -> Router {
-    let site = Arc::new(Site { daemon, settings, streams: Arc::new(Semaphore::new(STREAMS_MAX)) });
-    pages::routes()
-        .merge(live::routes(journal))
+    let streams = Arc::new(Semaphore::new(STREAMS_MAX));
+    let site = Arc::new(Site { daemon, settings, streams, updates: console::Updates::new() });
+    live::routes(journal)
         .merge(more)
         .layer(from_fn(with_timeout))
+        .merge(pages::routes())
         .merge(api::routes())
         .layer(from_fn_with_state(site, guard::identify))
         .layer(from_fn(guard::security_headers))

@@ -1,0 +1,7 @@
+//! Drills.
+
+use axum::Router;
+
+pub(super) fn routes() -> Router {
+    Router::new()
+}

@@ -1,0 +1,7 @@
+//! The overview.
+
+use axum::Router;
+
+pub(super) fn routes() -> Router {
+    Router::new()
+}

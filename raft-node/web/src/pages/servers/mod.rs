@@ -1,0 +1,7 @@
+//! The servers.
+
+use axum::Router;
+
+pub(super) fn routes() -> Router {
+    Router::new()
+}
