@@ -1,133 +1,334 @@
-//! A headless browser on a lab machine, driven by W3C WebDriver (<https://www.w3.org/TR/webdriver2/>).
+//! A headless Chromium on the client machine of a lab. It uses pages as a person does: it finds controls by their names, and
+//! waits for them to appear.
+//!
+//! Every method fails if the browser does not answer, or if what it waits for does not happen within [`LIMIT`].
 
-use std::process::{Child, Command, Stdio};
+mod driver;
 
-use anyhow::{Context, Result, bail};
-use farm_lab::{Lab, Place, shell};
+use std::cell::Cell;
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use driver::Driver;
+use farm_lab::{Lab, shell};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use crate::farm::LIMIT;
 
-/// The port of the driver; each machine of a lab has its own.
-const DRIVER: &str = "http://127.0.0.1:9515";
-/// Seconds within which the driver answers a command; a browser that starts takes a few.
-const PATIENCE: &str = "60";
+const FUNCTIONS: &str = include_str!("browser/page.js");
+const SCREENSHOTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/console");
+/// Width and height in CSS pixels. WCAG 2.2 (1.4.10) requires pages to fit this width.
+const PHONE: (u64, u64) = (320, 640);
+const DESKTOP: (u64, u64) = (1200, 800);
+/// Presses of Tab within which every control must be reached.
+const TABS_MAX: usize = 150;
+/// WebDriver's codes for keys.
+const TAB: &str = "\u{e004}";
+const ENTER: &str = "\u{e007}";
+const ARROW_DOWN: &str = "\u{e015}";
+const SELECT_ALL_AND_DELETE: &str = "\u{e009}a\u{e000}\u{e003}";
 
-/// A window of it. It ends with the value.
+/// How a browser differs from an English one on a desktop.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// It prefers French.
+    pub french: bool,
+    /// It is 320 pixels wide.
+    pub phone: bool,
+    /// It prefers the dark theme.
+    pub dark: bool,
+    /// Pages may not run scripts.
+    pub no_script: bool,
+    /// Controls are reached with Tab, and used with Enter or Space.
+    pub keyboard: bool,
+}
+
+/// The most that a flow may take.
+#[derive(Clone, Copy, Debug)]
+pub struct Goal {
+    /// Clicks on links, buttons and boxes.
+    pub clicks: u32,
+    /// Values that are typed or chosen.
+    pub fields: u32,
+    /// Its time, without that of audits and screenshots.
+    pub seconds: u64,
+}
+
+/// A browser. It ends with the value.
 pub struct Browser<'a> {
-    lab: &'a Lab,
-    place: Place,
-    driver: Child,
-    session: String,
+    driver: Driver<'a>,
+    home: TempDir,
+    options: Options,
+    clicks: Cell<u32>,
+    fields: Cell<u32>,
+    untimed: Cell<Duration>,
 }
 
 impl<'a> Browser<'a> {
-    /// Starts one at `place`, as large as a phone.
-    ///
-    /// # Errors
-    /// Chromium is not installed, or does not start.
-    pub fn start(lab: &'a Lab, place: Place) -> Result<Self> {
-        let mut driver = lab.command(place, "chromedriver")?;
-        driver.args(["--port=9515", "--log-level=SEVERE"]).stdout(Stdio::null()).stderr(Stdio::null());
-        let driver = driver.spawn().context("chromedriver: scripts/setup.sh brings it")?;
-        let mut browser = Self { lab, place, driver, session: String::new() };
-        shell::await_value("the browser's driver answers", LIMIT, || {
-            Ok(browser.ask("GET", "/status", &Value::Null).ok())
-        })?;
-        // Its own sandbox wants a user that is not root; what it opens here is the lab's alone.
-        let options =
-            json!({ "args": ["--headless", "--no-sandbox", "--disable-gpu", "--window-size=390,844"] });
-        // Chromium does not know the authority of the lab's farm. The tests with curl verify the certificates.
-        let capabilities = json!({ "goog:chromeOptions": options, "acceptInsecureCerts": true });
-        let wanted = json!({ "capabilities": { "alwaysMatch": capabilities } });
-        let made = browser.ask("POST", "/session", &wanted)?;
-        browser.session = format!("/session/{}", made["sessionId"].as_str().context("a session")?);
-        Ok(browser)
+    /// Starts one with an empty profile.
+    pub fn start(lab: &'a Lab, options: Options) -> Result<Self> {
+        let home = tempfile::tempdir()?;
+        let language = format!("--accept-lang={}", if options.french { "fr-FR,fr" } else { "en-US,en" });
+        let capabilities = json!({
+            // Chromium does not know the authority of the lab's farm. The tests with curl verify the certificates.
+            "acceptInsecureCerts": true,
+            "goog:loggingPrefs": { "browser": "SEVERE" },
+            "goog:chromeOptions": {
+                // The sandbox does not work for root. The browser can reach only the lab, which has no name server.
+                "args": [
+                    "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars", language,
+                    "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 10.*",
+                ],
+                "prefs": {
+                    "credentials_enable_service": false,
+                    "profile.managed_default_content_settings.javascript": if options.no_script { 2 } else { 1 },
+                },
+            },
+        });
+        let driver = Driver::start(lab, home.path(), &capabilities)?;
+        let browser =
+            Self { driver, home, options, clicks: 0.into(), fields: 0.into(), untimed: Cell::default() };
+        browser.set_up_tab().map(|()| browser)
     }
 
     /// Goes to a page.
-    ///
-    /// # Errors
-    /// The server does not answer.
     pub fn open(&self, url: &str) -> Result<()> {
-        self.ask("POST", &format!("{}/url", self.session), &json!({ "url": url })).map(drop)
+        self.driver.post("/url", json!({ "url": url })).map(drop)
     }
 
-    /// What this script returns, in the page.
-    ///
-    /// # Errors
-    /// It throws.
-    pub fn run(&self, script: &str) -> Result<Value> {
-        let body = json!({ "script": script, "args": [] });
-        self.ask("POST", &format!("{}/execute/sync", self.session), &body)
+    /// Loads the page again.
+    pub fn reload(&self) -> Result<()> {
+        self.driver.post("/refresh", json!({})).map(drop)
+    }
+
+    /// Continues in the other one of two tabs.
+    pub fn switch_to_new_tab(&self) -> Result<()> {
+        let current = self.driver.get("/window")?;
+        let handle = self.await_some("another tab opens", || {
+            let handles: Vec<Value> = serde_json::from_value(self.driver.get("/window/handles")?)?;
+            Ok(handles.into_iter().rfind(|handle| *handle != current))
+        })?;
+        self.driver.post("/window", json!({ "handle": handle }))?;
+        self.set_up_tab()
+    }
+
+    /// Uses the first link, button or box with this name.
+    pub fn click(&self, name: &str) -> Result<()> {
+        self.find("CLICKABLE", name)?;
+        self.audit()?;
+        let control = self.find("CLICKABLE", name)?;
+        self.clicks.update(|clicks| clicks + 1);
+        if !self.options.keyboard {
+            return self
+                .driver
+                .element(&control, "click", json!({}))
+                .with_context(|| format!("a click on {name:?}"));
+        }
+        self.tab_to(&control).with_context(|| name.to_owned())?;
+        self.press(if self.call("arguments[0].matches('input')", &[control])? == true { " " } else { ENTER })
+    }
+
+    /// Replaces the text of the field with this label.
+    pub fn fill(&self, label: &str, text: &str) -> Result<()> {
+        self.type_more(label, &format!("{SELECT_ALL_AND_DELETE}{text}"))
+    }
+
+    /// Types into the field with this label: at its cursor if it has the focus, otherwise at its end.
+    pub fn type_more(&self, label: &str, text: &str) -> Result<()> {
+        self.driver.element(&self.enter_field(label)?, "value", json!({ "text": text }))
+    }
+
+    /// Chooses an option of the list with this label.
+    pub fn choose(&self, label: &str, option: &str) -> Result<()> {
+        let found = self.call("pick(...arguments)", &[self.enter_field(label)?, option.into()])?;
+        ensure!(found == true, "{label:?} has no option {option:?}");
+        Ok(())
+    }
+
+    /// The value of the field with this label.
+    pub fn value(&self, label: &str) -> Result<String> {
+        Ok(serde_json::from_value(self.call("arguments[0].value", &[self.find("FIELDS", label)?])?)?)
+    }
+
+    /// Whether the page offers a control with this name.
+    pub fn has_control(&self, name: &str) -> Result<bool> {
+        self.await_true("the page is loaded", "isSettled()")?;
+        Ok(!self.call("find(`${FIELDS}, ${CLICKABLE}`, arguments[0])", &[name.into()])?.is_null())
+    }
+
+    /// Clicks on a control, and returns the file that the browser then saves.
+    pub fn download(&self, name: &str) -> Result<Vec<u8>> {
+        let directory = tempfile::tempdir_in(&self.home)?;
+        self.driver.devtools(
+            "Browser.setDownloadBehavior",
+            json!({ "behavior": "allow", "downloadPath": directory.path() }),
+        )?;
+        self.click(name)?;
+        self.await_some("the download is complete", || {
+            let names =
+                fs::read_dir(&directory)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+            let complete = names.filter(|name| !name.starts_with('.') && !name.ends_with(".crdownload"));
+            Ok(complete
+                .filter_map(|name| fs::read(directory.path().join(name)).ok())
+                .find(|content| !content.is_empty()))
+        })
+    }
+
+    /// The visible text, with single ordinary spaces between words.
+    pub fn text(&self) -> Result<String> {
+        Ok(serde_json::from_value(self.call("tidy(document.body?.innerText)", &[])?)?)
+    }
+
+    /// Waits until the page shows this text.
+    pub fn await_text(&self, text: &str) -> Result<()> {
+        self.await_true(
+            &format!("the page shows {text:?}"),
+            &format!("isSettled() && shows({})", json!(text)),
+        )
+    }
+
+    /// Waits until the page does not show this text.
+    pub fn await_no_text(&self, text: &str) -> Result<()> {
+        self.await_true(&format!("{text:?} disappears"), &format!("isSettled() && !shows({})", json!(text)))
     }
 
     /// Waits until this expression is true in the page.
-    ///
-    /// # Errors
-    /// It stays false; then the text of the page is told.
     pub fn await_true(&self, what: &str, expression: &str) -> Result<()> {
-        let holds = || Ok((self.run(&format!("return !!({expression})"))? == json!(true)).then_some(()));
-        shell::await_value(what, LIMIT, holds).with_context(|| self.text().unwrap_or_default())
+        self.await_some(what, || Ok((self.call(&format!("!!({expression})"), &[])? == true).then_some(())))
     }
 
-    /// Types into the field with this label.
-    ///
-    /// # Errors
-    /// There is no such field.
-    pub fn fill(&self, label: &str, text: &str) -> Result<()> {
-        let field = self.find(&format!("//label[text()='{label}']/input"))?;
-        self.ask("POST", &format!("{field}/value"), &json!({ "text": text })).map(drop)
+    /// Runs a script in the page, and returns its result.
+    pub fn run(&self, script: &str) -> Result<Value> {
+        self.driver.post("/execute/sync", json!({ "script": script, "args": [] }))
     }
 
-    /// Clicks the first button or link with this text.
-    ///
-    /// # Errors
-    /// There is none.
-    pub fn click(&self, text: &str) -> Result<()> {
-        let control = self.find(&format!("(//button|//a)[.='{text}']"))?;
-        self.ask("POST", &format!("{control}/click"), &json!({})).map(drop)
+    /// Runs the steps of a flow, prints what they took, and keeps a screenshot of the end. Fails if they miss the goal.
+    pub fn flow<T>(&self, name: &str, goal: Goal, steps: impl FnOnce() -> Result<T>) -> Result<T> {
+        let (began, clicks, fields, untimed) =
+            (Instant::now(), self.clicks.get(), self.fields.get(), self.untimed.get());
+        let result = steps().with_context(|| format!("in the flow {name:?}"));
+        let time = began.elapsed() - (self.untimed.get() - untimed);
+        let (clicks, fields) = (self.clicks.get() - clicks, self.fields.get() - fields);
+        let audited = self.screenshot(name);
+        let (value, report) = (result?, format!("flow {name}: {clicks} clicks, {fields} fields, {time:.1?}"));
+        println!("{report}");
+        ensure!(
+            clicks <= goal.clicks && fields <= goal.fields && time <= Duration::from_secs(goal.seconds),
+            "{report}; {goal:?}"
+        );
+        audited.map(|()| value)
     }
 
-    /// The driver's path for an element.
-    fn find(&self, xpath: &str) -> Result<String> {
-        let elements = format!("{}/element", self.session);
-        let found = self.ask("POST", &elements, &json!({ "using": "xpath", "value": xpath }))?;
-        let id = found.as_object().and_then(|reference| reference.values().next()?.as_str());
-        Ok(format!("{elements}/{}", id.context("the id of an element")?))
+    /// Saves the whole page as `target/console/NAME.png`, and audits it.
+    pub fn screenshot(&self, name: &str) -> Result<()> {
+        let height = self.call("document.documentElement.scrollHeight", &[])?.as_u64().context("a height")?;
+        let image =
+            self.with_size((self.size().0, height.min(4 * DESKTOP.1)), || self.driver.get("/screenshot"))?;
+        let encoded = self.home.path().join("screenshot");
+        fs::write(&encoded, image.as_str().context("an image")?)?;
+        fs::create_dir_all(SCREENSHOTS)?;
+        let file = File::create(Path::new(SCREENSHOTS).join(name.replace([' ', '/'], "-") + ".png"))?;
+        ensure!(Command::new("base64").arg("--decode").arg(encoded).stdout(file).status()?.success());
+        self.audit()
     }
 
-    /// All that a person reads.
-    ///
-    /// # Errors
-    /// The browser is gone.
-    pub fn text(&self) -> Result<String> {
-        Ok(self.run("return document.body.innerText")?.as_str().unwrap_or_default().to_owned())
+    /// Fails on a CSP violation or a script error since the last audit, a request to another host, a control without a
+    /// name, and horizontal scrolling on a phone.
+    pub fn audit(&self) -> Result<()> {
+        let (faults, log) = self.with_size(PHONE, || {
+            Ok((self.call("faults()", &[])?, self.driver.post("/se/log", json!({ "type": "browser" }))?))
+        })?;
+        // Refused forms and dead servers are logged as network errors.
+        let errors = log.as_array().into_iter().flatten().filter(|entry| {
+            entry["source"] != "network"
+                || entry["message"]
+                    .as_str()
+                    .is_some_and(|text| text.contains("/assets/") && text.contains("404"))
+        });
+        let all: Vec<_> =
+            errors.map(|entry| &entry["message"]).chain(faults.as_array().into_iter().flatten()).collect();
+        ensure!(all.is_empty(), "{}: {all:#?}", self.driver.get("/url")?);
+        Ok(())
     }
 
-    fn ask(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
-        let mut curl: Command = self.lab.command(self.place, "curl")?;
-        curl.args(["-s", "-S", "-m", PATIENCE, "-X", method]);
-        if !body.is_null() {
-            curl.args(["-H", "Content-Type: application/json", "-d", &body.to_string()]);
+    fn set_up_tab(&self) -> Result<()> {
+        let scheme = json!({ "name": "prefers-color-scheme", "value": if self.options.dark { "dark" } else { "light" } });
+        self.driver.devtools("Emulation.setEmulatedMedia", json!({ "features": [scheme] }))?;
+        self.driver
+            .devtools("Emulation.setTouchEmulationEnabled", json!({ "enabled": self.options.phone }))?;
+        self.resize(self.size())
+    }
+
+    fn size(&self) -> (u64, u64) {
+        if self.options.phone { PHONE } else { DESKTOP }
+    }
+
+    fn resize(&self, (width, height): (u64, u64)) -> Result<()> {
+        let metrics = json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
+        self.driver.devtools("Emulation.setDeviceMetricsOverride", metrics)
+    }
+
+    /// Inspects the page at another size. A user does not do that, so the time does not count for a flow.
+    fn with_size<T>(&self, size: (u64, u64), inspect: impl FnOnce() -> Result<T>) -> Result<T> {
+        let began = Instant::now();
+        self.resize(size)?;
+        let result = inspect();
+        self.resize(self.size())?;
+        self.untimed.update(|time| time + began.elapsed());
+        result
+    }
+
+    /// Evaluates an expression that may use [`FUNCTIONS`].
+    fn call(&self, expression: &str, arguments: &[Value]) -> Result<Value> {
+        self.driver.post(
+            "/execute/sync",
+            json!({ "script": format!("{FUNCTIONS} return {expression}"), "args": arguments }),
+        )
+    }
+
+    /// A probe fails while the browser changes pages, so an error counts only if it is the last result.
+    fn await_some<T>(&self, what: &str, probe: impl Fn() -> Result<Option<T>>) -> Result<T> {
+        let found = shell::await_value(what, LIMIT, || Ok(probe().ok().flatten()));
+        found.with_context(|| {
+            format!("the page shows {:?}; errors: {:?}", self.text(), [probe().err(), self.audit().err()])
+        })
+    }
+
+    fn find(&self, selector: &str, name: &str) -> Result<Value> {
+        self.await_some(&format!("the page offers {name:?}"), || {
+            Ok(Some(self.call(&format!("find({selector}, arguments[0])"), &[name.into()])?)
+                .filter(Value::is_object))
+        })
+    }
+
+    fn enter_field(&self, label: &str) -> Result<Value> {
+        let field = self.find("FIELDS", label)?;
+        self.fields.update(|fields| fields + 1);
+        if self.options.keyboard {
+            self.tab_to(&field).with_context(|| label.to_owned())?;
         }
-        let said = shell::run(curl.arg(format!("{DRIVER}{path}")))?;
-        let mut answer: Value = serde_json::from_str(&said).with_context(|| said.clone())?;
-        match answer["value"].take() {
-            Value::Object(value) if value.contains_key("error") => bail!("{path}: {value:?}"),
-            value => Ok(value),
-        }
+        Ok(field)
     }
-}
 
-impl Drop for Browser<'_> {
-    fn drop(&mut self) {
-        if !self.session.is_empty() {
-            // The window goes with its session; where it is gone already there is nothing to end.
-            let _ = self.ask("DELETE", &self.session, &Value::Null);
+    fn tab_to(&self, control: &Value) -> Result<()> {
+        for _ in 0..TABS_MAX {
+            match self.call("wayTo(arguments[0])", std::slice::from_ref(control))?.as_str() {
+                Some("there") => return Ok(()),
+                Some("arrow") => self.press(ARROW_DOWN)?,
+                _ => self.press(TAB)?,
+            }
         }
-        // The same.
-        let _ = self.driver.kill();
-        let _ = self.driver.wait();
+        bail!("the keyboard does not reach the control")
+    }
+
+    fn press(&self, key: &str) -> Result<()> {
+        let actions = ["keyDown", "keyUp"].map(|kind| json!({ "type": kind, "value": key }));
+        self.driver
+            .post("/actions", json!({ "actions": [{ "type": "key", "id": "keyboard", "actions": actions }] }))
+            .map(drop)
     }
 }

@@ -12,7 +12,6 @@ const valuesOf = (form) => new URLSearchParams(new FormData(form));
 // Counts inputs and submissions, because an answer to an earlier state of a form must not overwrite a later one.
 let version = 0;
 let typing = null;
-let sending = false;
 
 // Returns { next } for a redirection, { page, ok } for HTML, { login } if a login is needed, and {} without an answer.
 async function post(url, body) {
@@ -54,15 +53,15 @@ async function submit(form, button) {
   byId("unanswered").hidden = Boolean(next || page || login);
   if (login) askForLogin();
   else if (!next && !page) byId("unanswered").focus();
-  else if (form.closest("#login")) finishLogin(page);
+  else if (form.closest("#login")) finishLogin(page, values.get("name"));
   else if (next) leave(form, next);
   else showAnswer(form, page, ok, sent === version);
 }
 
-function finishLogin(refusal) {
+function finishLogin(refusal, name) {
   if (refusal) return byId("login-problem").replaceChildren(refusal.querySelector(".problem"));
   byId("login")?.close();
-  if (document.body.dataset.user) connect();
+  if (document.body.dataset.user === name.trim().toLowerCase()) connect();
   else location.reload();
 }
 
@@ -85,6 +84,7 @@ function showAnswer(form, page, ok, overwrite) {
 }
 
 export function startForms() {
+  addEventListener("pagehide", () => delete document.body.dataset.leaving);
   document.addEventListener("input", ({ target: { form } }) => {
     version++;
     if (!form?.dataset.check) return;
@@ -95,11 +95,9 @@ export function startForms() {
     const { target: form, submitter } = event;
     if (event.defaultPrevented || !form.matches("[method=post]") || submitter?.matches("[data-download]")) return;
     event.preventDefault();
-    if (sending) return;
+    if (document.body.matches("[data-sending], [data-leaving]")) return;
     clearTimeout(typing);
-    sending = document.body.toggleAttribute("data-sending", true);
-    await submit(form, submitter).finally(() => {
-      sending = document.body.toggleAttribute("data-sending", false);
-    });
+    document.body.dataset.sending = "";
+    await submit(form, submitter).finally(() => delete document.body.dataset.sending);
   });
 }

@@ -64,8 +64,10 @@ export function askForLogin() {
 // The origins of another server's console. The first one is most likely on the network that this browser uses.
 export function originsOf(link) {
   const hosts = link.dataset.addresses.split(" ").map((ip) => (ip.includes(":") ? `[${ip}]` : ip));
-  const common = (host) => [...host, null].findIndex((letter, index) => letter !== location.hostname[index]);
-  return hosts.sort((a, b) => common(b) - common(a)).map((hostname) => Object.assign(new URL(location), { hostname }).origin);
+  const urls = hosts.map((hostname) => Object.assign(new URL(location), { hostname }));
+  if (link.dataset.console) urls.unshift(new URL(link.dataset.console));
+  const common = (url) => [...url.hostname, null].findIndex((letter, index) => letter !== location.hostname[index]);
+  return urls.sort((a, b) => common(b) - common(a)).map((url) => url.origin);
 }
 
 function linkOtherServers() {

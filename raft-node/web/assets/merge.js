@@ -52,6 +52,7 @@ function mergeNode(old, fresh, overwrite) {
   mergeAttributes(old, fresh);
   mergeChildren(old, fresh, overwrite);
   if (!isField || old.type === "password") return;
+  edited.delete(old);
   if (old.value !== value) old.value = value;
   if (old.checked !== checked) old.checked = checked;
 }

@@ -25,6 +25,7 @@ pub(crate) struct Problem {
 /// What only some problems have.
 #[derive(Debug, Default)]
 pub(crate) struct Details {
+    pub(crate) coded_fact: Option<v1::Fact>,
     pub(crate) findings: Vec<v1::Finding>,
     pub(crate) nodes: Vec<v1::ModuleControlled>,
     pub(crate) headers: HeaderMap,
@@ -51,6 +52,7 @@ impl Problem {
             "status": self.status.as_u16(),
             "code": self.code,
             "fact": self.fact,
+            "coded_fact": self.details.coded_fact,
             "remedy": self.remedy,
             "findings": self.details.findings,
             "nodes": self.details.nodes,
@@ -67,6 +69,11 @@ impl Described for Problem {
             Field::new("status", Shape::Unsigned(599), "The HTTP status."),
             Field::new("code", Shape::Text, "A stable code. `farmctl help CODE` explains it."),
             Field::new("fact", Shape::Text, "What was observed."),
+            Field::new(
+                "coded_fact",
+                Shape::Nullable(&Shape::Object(v1::Fact::OBJECT)),
+                "The same as a code with values.",
+            ),
             Field::new("remedy", Shape::Text, "The command or the change that fixes it."),
             Field::new(
                 "findings",
@@ -87,6 +94,7 @@ impl From<tonic::Status> for Problem {
         let metadata = |key: &str| refusal.metadata().get(key).and_then(|value| value.to_str().ok());
         let code = metadata("farm-code").unwrap_or("refused");
         let mut problem = Problem::new(code, refusal.message(), metadata("farm-cure").unwrap_or_default());
+        problem.details.coded_fact = v1::Fact::of_status(&refusal);
         if let Some(seconds) = metadata("retry-after").and_then(|seconds| seconds.parse().ok()) {
             problem.details.headers.insert(RETRY_AFTER, seconds);
         }

@@ -227,7 +227,7 @@ fn an_open_page_is_told_that_a_node_died_and_why() -> Result<()> {
     farm.open_access()?;
     let page = ask(&farm, Place::Client, ONE.address().into(), "/")?;
     ensure!(
-        page.code == 200 && page.kind.starts_with("text/html") && page.body.contains("overview.js"),
+        page.code == 200 && page.kind.starts_with("text/html") && page.body.contains("console.js"),
         "{page:?}"
     );
     let mut live = Caller::new(&farm, ONE)?.plain().follow("/api/live")?;

@@ -121,9 +121,11 @@ pub(super) fn notices(visit: &Visit, problem: Option<&Problem>) -> Markup {
     html! {
         div #notices data-live {
             div #elsewhere .buttons {
-                @for (node, _) in visit.servers().filter(|(node, _)| node.id != me) {
+                @for (node, status) in visit.servers().filter(|(node, _)| node.id != me) {
                     @let addresses: Vec<&str> = node.addresses.iter().map(|address| address.ip.as_str()).collect();
-                    a.button data-addresses=(addresses.join(" ")) { (t.continue_on(&node.name)) }
+                    a.button data-console=(status.console) data-addresses=(addresses.join(" ")) hidden[status.console.is_empty()] {
+                        (t.continue_on(&node.name))
+                    }
                 }
             }
             @if voters > 0 && 2 * answering <= voters { (ui::notice(Tone::Failed, t.no_quorum(answering, voters))) }
@@ -166,11 +168,4 @@ pub(super) fn login_again(visit: &Visit, problem: &Problem) -> Page {
     };
     Page::new(Section::Entrance, t.login_ended(), ui::dialog(t.login_ended(), form))
         .with_problem(Some(problem))
-}
-
-/// A problem that has no form to appear in.
-pub(super) fn failure(visit: &Visit, problem: &Problem) -> Page {
-    let t = Texts(visit.language);
-    let content = html! { div #failure { (ui::problem(visit.language, Some(problem))) } p { a href="/" { (t.back()) } } };
-    Page::new(Section::Entrance, t.failed(), ui::dialog(t.failed(), content)).with_problem(Some(problem))
 }

@@ -21,14 +21,14 @@ use axum::routing::{MethodFilter, MethodRouter, get, on};
 pub(crate) use form::{Form, url};
 use futures::future::BoxFuture;
 pub(crate) use layout::login_fields;
-use maud::Markup;
+use maud::{Markup, html};
 pub(crate) use request::choose_language;
 pub(crate) use updates::Updates;
 pub(crate) use visit::Visit;
 
-use crate::CHECK;
 use crate::client::Client;
 use crate::problem::{Problem, Result};
+use crate::{CHECK, ui};
 
 /// An error is shown on a page of its own, or leads to the login.
 pub(crate) type Answer = Result<Reply>;
@@ -72,10 +72,21 @@ impl Page {
         }
     }
 
+    /// An error that has no form to appear in. With JavaScript, it appears above the page that sent the request.
+    pub(crate) fn failure(visit: &Visit, error: &Markup) -> Self {
+        let t = texts::Texts(visit.language);
+        let content = html! { div #failure { (error) } p { a href="/" { (t.back()) } } };
+        Self::new(Section::Entrance, t.failed(), ui::dialog(t.failed(), content))
+    }
+
     /// Loads one more script or style sheet, by its name in `assets/`.
     pub(crate) fn with_asset(mut self, name: &'static str) -> Self {
         self.assets.push(name);
         self
+    }
+
+    pub(crate) fn with_status(self, status: StatusCode) -> Self {
+        Self { status, ..self }
     }
 
     /// Takes the HTTP status from the problem that the content shows.
@@ -122,6 +133,7 @@ enum Kind {
     Public,
     Static,
     Live,
+    LivePerAddress,
 }
 
 #[derive(Clone)]
@@ -138,6 +150,11 @@ pub(crate) fn show(handler: impl Handler) -> MethodRouter {
 /// Like [`show`]. While the page is open, it is rendered again, and its `data-live` elements are updated.
 pub(crate) fn live(handler: impl Handler) -> MethodRouter {
     route(CHECK, Kind::Live, Arc::new(handler))
+}
+
+/// Like [`live`], for a page that depends on the address of the viewer.
+pub(crate) fn live_per_address(handler: impl Handler) -> MethodRouter {
+    route(MethodFilter::GET, Kind::LivePerAddress, Arc::new(handler))
 }
 
 /// POST, for callers who are logged in.

@@ -13,14 +13,13 @@ use farm_auth::access::{Credential, Origin};
 use farm_proto::v1;
 
 use super::layout::{self, LOGIN_PREFIX};
-use super::{Answer, Form, Kind, Reply, Route, Visit, redirect, updates, url};
+use super::{Answer, Form, Kind, Page, Reply, Route, Visit, redirect, updates, url};
 use crate::api::input::read_body;
-use crate::api::output::EVENT_STREAM;
 use crate::client::{Client, rpc};
 use crate::guard::{self, header_text};
 use crate::language::Language;
 use crate::problem::{Problem, Result};
-use crate::{ANSWER_WITHIN, cookie};
+use crate::{ANSWER_WITHIN, cookie, ui};
 
 const LANGUAGE_COOKIE: &str = "farm_language";
 /// `assets/forms.js` sends this header. It follows redirections itself, and has its own login form.
@@ -35,7 +34,9 @@ const CHANGE_WITHIN: Duration = Duration::from_secs(120);
 pub(super) async fn serve(route: Route, mut client: Client, request: Request) -> Response {
     let (mut head, body) = request.into_parts();
     let mut visit = describe(&client, &mut head).await;
-    if route.kind != Kind::Public && header_text(&head.headers, ACCEPT) == Some(EVENT_STREAM) {
+    visit.address =
+        (route.kind == Kind::LivePerAddress || !head.method.is_safe()).then(|| client.origin.address());
+    if route.kind != Kind::Public && header_text(&head.headers, ACCEPT) == Some("text/event-stream") {
         return updates::stream(route, client, visit).await;
     }
     let limit = if head.method.is_safe() { ANSWER_WITHIN } else { CHANGE_WITHIN };
@@ -131,7 +132,9 @@ fn refuse(route: &Route, visit: &Visit, head: &Parts, problem: Problem) -> Reply
         StatusCode::UNAUTHORIZED | StatusCode::TOO_MANY_REQUESTS if needs_login => {
             layout::login_again(visit, &problem).into()
         }
-        _ => layout::failure(visit, &problem).into(),
+        _ => Page::failure(visit, &ui::problem(visit.language, Some(&problem)))
+            .with_problem(Some(&problem))
+            .into(),
     }
 }
 

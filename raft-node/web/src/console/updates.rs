@@ -6,16 +6,18 @@
 //! | `alive` | every second: `user` if the viewer is logged in, otherwise `guest` |
 //! | `refused` | `login` or `busy`; the stream ends |
 
+use std::any::Any;
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::future::ready;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use farm_proto::v1;
-use futures::{Stream, StreamExt, stream};
+use futures::{FutureExt, Stream, StreamExt, stream};
 use maud::{Markup, html};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -33,9 +35,29 @@ const RENDER_PAUSE: Duration = Duration::from_millis(500);
 const STATUS_AGE: Duration = Duration::from_millis(450);
 /// Interval of `alive`, and of the check that the viewer still has the role.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum age of [`Recent`] data.
+const RECENT_AGE: Duration = Duration::from_secs(2);
 
-/// Viewers with the same URL, language and role see the same page.
-type Audience = (String, Language, v1::UserRole);
+/// Data of a live page that is too expensive to fetch for each rendering. It expires early if the agreed state changes.
+#[derive(Clone)]
+pub(crate) struct Recent(Arc<Cached<dyn Any + Send + Sync>>);
+
+impl Default for Recent {
+    fn default() -> Self {
+        Self(Arc::new(Cached::new(RECENT_AGE)))
+    }
+}
+
+impl Recent {
+    /// A page may call this in one place only.
+    pub(crate) async fn get<T: Any + Send + Sync>(&self, fetch: impl Future<Output = T>) -> Arc<T> {
+        let data = self.0.get(fetch.map(|data| Arc::new(data) as _)).await;
+        data.downcast().expect("a page has one type of recent data")
+    }
+}
+
+/// Viewers with the same URL, language and role see the same page, unless it depends on their address.
+type Audience = (String, Language, v1::UserRole, Option<IpAddr>);
 
 /// The open pages of this node.
 pub(crate) struct Updates {
@@ -56,7 +78,7 @@ impl Updates {
     }
 
     fn feed(&self, route: Route, client: &Client, mut visit: Visit) -> Arc<Feed> {
-        let audience = (visit.here().to_owned(), visit.language, visit.identity.role());
+        let audience = (visit.here().to_owned(), visit.language, visit.identity.role(), visit.address);
         // Every change of the map is atomic, so a panic cannot leave it inconsistent.
         let mut feeds = self.feeds.lock().unwrap_or_else(PoisonError::into_inner);
         feeds.retain(|_, feed| feed.strong_count() > 0);
@@ -74,7 +96,7 @@ impl Updates {
 }
 
 async fn publish(feed: Weak<Feed>, route: Route, mut visit: Visit) {
-    // The first viewer has just received the page. The shared status may be older than that until the pause is over.
+    // The first viewer has just received the page.
     sleep(RENDER_PAUSE).await;
     while let Some(feed) = feed.upgrade() {
         let client = feed.viewer.borrow().clone();
@@ -95,8 +117,12 @@ async fn publish(feed: Weak<Feed>, route: Route, mut visit: Visit) {
 }
 
 async fn render(route: &Route, client: &Client, visit: &mut Visit) -> Result<Markup> {
+    let index = visit.status.commit_index;
     visit.status = client.site.updates.status.try_get(async { client.status().await.map(Arc::new) }).await?;
-    if route.kind != Kind::Live {
+    if visit.status.commit_index != index {
+        visit.recent = Recent::default();
+    }
+    if route.kind == Kind::Static {
         return Ok(Markup::default());
     }
     Ok(match route.handler.answer(client.clone(), visit.clone()).await? {
@@ -113,13 +139,18 @@ async fn has_role(client: &Client, role: i32) -> bool {
 
 pub(super) async fn stream(route: Route, client: Client, visit: Visit) -> Response {
     let refused = |why| Sse::new(stream::iter([Ok::<_, Infallible>(event("refused", why))])).into_response();
-    if client.ensure_reader().await.is_err() {
-        return refused("login");
+    match client.ensure_reader().await {
+        Ok(()) => {}
+        // A login would not help on a node that is starting or rejoining. The page offers the other servers instead.
+        Err(problem) if problem.code == "not_a_member" => return problem.into_response(),
+        Err(_) => return refused("login"),
     }
     let Ok(permit) = client.stream_permit() else { return refused("busy") };
     let feed = client.site.updates.feed(route, &client, visit.clone());
-    let pages =
-        WatchStream::new(feed.latest.subscribe()).filter_map(ready).map(|page| Some(event("page", &page)));
+    // The latest rendering may be older than the page that this viewer has just received.
+    let latest = feed.latest.subscribe();
+    let pages = sleep(RENDER_PAUSE).map(|()| WatchStream::new(latest)).flatten_stream();
+    let pages = pages.filter_map(ready).map(|page| Some(event("page", &page)));
     let events = stream::select(heartbeats(feed, client, &visit), pages);
     Sse::new(events.scan(permit, |_, event| ready(event.map(Ok::<_, Infallible>)))).into_response()
 }

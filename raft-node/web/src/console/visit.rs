@@ -1,5 +1,6 @@
 //! What a page knows about a request. It is plain data, so pages can be rendered without a daemon.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::http::{StatusCode, Uri};
@@ -7,6 +8,7 @@ use farm_auth::access::Level;
 use farm_proto::v1;
 
 use super::Form;
+use super::updates::Recent;
 use crate::language::Language;
 use crate::problem::{Problem, Result};
 
@@ -16,6 +18,8 @@ pub(crate) struct Visit {
     pub(crate) identity: v1::Identity,
     /// Empty on public pages.
     pub(crate) status: Arc<v1::StatusResponse>,
+    /// The address of the viewer; `None` on a page that viewers with other addresses share.
+    pub(crate) address: Option<IpAddr>,
     pub(crate) uri: Uri,
     /// The parameters in the route's path.
     pub(crate) path: Form,
@@ -24,6 +28,7 @@ pub(crate) struct Visit {
     pub(crate) form: Form,
     /// The page is rendered for all viewers with this role and language, so it must contain nothing personal.
     pub(crate) is_update: bool,
+    pub(crate) recent: Recent,
     pub(crate) levels: &'static [(&'static str, Level)],
 }
 

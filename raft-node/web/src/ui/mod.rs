@@ -1,10 +1,14 @@
 //! The components of the pages. `assets/farm.css` has their styles.
 
+#[cfg(test)]
+mod assets_test;
+mod consequences;
 mod field;
 mod state;
 
 use std::time::{Duration, UNIX_EPOCH};
 
+pub(crate) use consequences::{consequences, ends_service};
 pub(crate) use field::{Field, checkbox, hidden};
 use maud::{Markup, Render, html};
 pub(crate) use state::{Tone, badge, icon, life_state, node_badge, percent, share};

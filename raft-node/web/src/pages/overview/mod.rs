@@ -1,7 +1,261 @@
-//! The overview.
+//! The overview of the farm.
+
+mod summary;
+mod texts;
 
 use axum::Router;
+use farm_proto::v1;
+use farm_telemetry::journal::KEPT;
+use farm_view::{Level, State};
+use maud::{Markup, Render, html};
+use texts::Texts;
+
+use super::logs::timeline;
+use super::module::{Instance, addresses};
+use crate::client::{Client, rpc};
+use crate::console::{Answer, Page, Section, Visit, live, url};
+use crate::facts;
+use crate::ui::{self, Tone};
+
+/// Events on the page.
+const EVENTS_SHOWN: usize = 7;
+/// Events from which an update chooses them.
+const EVENTS_READ: usize = 100;
+/// Kinds of events that begin like this are steps of the protocol. Only the logs show them.
+const ROUTINE: [&str; 3] = ["buckets_", "electors_", "module_state"];
+
+/// What the page shows besides the status. It is empty if the daemon cannot tell.
+#[derive(Default)]
+struct Background {
+    events: Vec<v1::Event>,
+    losses: Vec<v1::Loss>,
+}
 
 pub(super) fn routes() -> Router {
-    Router::new()
+    Router::new().route("/", live(show))
+}
+
+async fn show(client: Client, visit: Visit) -> Answer {
+    let background = visit.recent.get(async {
+        // Only the last backup needs the whole journal, and it is not updated.
+        let events = timeline::events(&client, "", "", if visit.is_update { EVENTS_READ } else { KEPT });
+        let (events, check) =
+            tokio::join!(events, async { rpc!(client, cluster_check, v1::ClusterCheckRequest {}) });
+        Background { events: events.unwrap_or_default(), losses: check.unwrap_or_default().losses }
+    });
+    Ok(page(&visit, &*background.await).into())
+}
+
+fn page(visit: &Visit, background: &Background) -> Page {
+    let t = Texts(visit.language);
+    let content = html! {
+        (summary::summary(visit))
+        dl.card.facts {
+            div #clients data-live { dt { (t.clients()) } (clients(visit)) }
+            div #survival data-live { dt { (t.next_failure()) } (survival(t, &background.losses)) }
+            div { dt { (t.last_backup()) } (last_backup(t, &background.events)) }
+        }
+        section #modules .card data-live { h2 { (t.modules()) } (modules(visit)) }
+        div.two {
+            (events(t, &background.events))
+            div #tasks .sections data-live { (tasks(visit)) (recommendations(visit)) }
+        }
+    };
+    Page::new(Section::Overview, t.title(), content)
+}
+
+fn verdict(tone: Tone, text: impl Render) -> Markup {
+    html! { dd { (ui::icon(tone)) span { (text) } } }
+}
+
+fn clients(visit: &Visit) -> Markup {
+    let (t, conditions) = (Texts(visit.language), &visit.status.conditions);
+    let is_unserved = |name: &&String| {
+        conditions.iter().any(|c| {
+            c.resource == **name && ["no_owner", "not_served", "not_healthy"].contains(&c.code.as_str())
+        })
+    };
+    let unserved: Vec<_> = visit.modules().map(|(module, _)| &module.name).filter(is_unserved).collect();
+    let has = |codes: &[&str]| conditions.iter().any(|condition| codes.contains(&condition.code.as_str()));
+    let is_stranded =
+        |node: &v1::NodeStatus| node.buckets > 0 && State::of(node, visit.status.epoch).level() == Level::Red;
+    if visit.status.modules.is_empty() {
+        verdict(Tone::Stop, t.no_module_yet())
+    } else if has(&["no_leader", "no_lease"]) {
+        verdict(Tone::Failed, t.no_quorum())
+    } else if !unserved.is_empty() {
+        verdict(Tone::Failed, t.not_served(t.0.list(unserved)))
+    } else if has(&["service_network_down", "vip_duplicate"]) || visit.status.nodes.iter().any(is_stranded) {
+        verdict(Tone::Failed, t.partly_served())
+    } else {
+        verdict(Tone::Up, t.all_served())
+    }
+}
+
+fn survival(t: Texts, losses: &[v1::Loss]) -> Markup {
+    let fatal = losses.iter().filter(|loss| !loss.node.is_empty() && !loss.reasons.is_empty());
+    match fatal.map(|loss| &loss.node).collect::<Vec<_>>() {
+        _ if losses.is_empty() => verdict(Tone::Stop, t.unknown()),
+        needed if needed.is_empty() => verdict(Tone::Up, t.survives()),
+        needed => verdict(Tone::Wait, html! { a href="/servers" { (t.needs(t.0.list(needed))) } }),
+    }
+}
+
+fn last_backup(t: Texts, events: &[v1::Event]) -> Markup {
+    let is_download = |fact: &v1::Fact| {
+        fact.code == "audit_done" && fact.values.iter().any(|value| value.code == "object_backup")
+    };
+    match events.iter().rfind(|event| event.coded_text.as_ref().is_some_and(is_download)) {
+        Some(event) => verdict(Tone::Up, ui::time(event.time_unix_ms)),
+        None => verdict(Tone::Stop, t.no_backup()),
+    }
+}
+
+fn modules(visit: &Visit) -> Markup {
+    let t = Texts(visit.language);
+    html! {
+        @if visit.status.modules.is_empty() {
+            div.foot.stack {
+                p { (t.no_modules()) }
+                @if visit.may("module_apply") { div.buttons { a.button.first href="/new-module" { (t.add_module()) } } }
+            }
+        } @else {
+            div.scrolls { table.list.grid {
+                thead { tr { td {} @for (node, status) in visit.servers() { (server(visit, node, status)) } } }
+                tbody {
+                    @for (module, status) in visit.modules() {
+                        tr data-key=(module.name) {
+                            th scope="row" {
+                                a href=(url(&["modules", &module.name], &[])) { (module.name) }
+                                p.small.soft.num { (addresses(module)) }
+                            }
+                            @for instance in Instance::all(visit, module, status) {
+                                td data-label=(instance.node.name) { (instance.link()) (instance.share()) (instance.reason()) }
+                            }
+                        }
+                    }
+                }
+            } }
+        }
+    }
+}
+
+fn server(visit: &Visit, node: &v1::Node, status: &v1::NodeStatus) -> Markup {
+    html! {
+        th scope="col" {
+            a href=(url(&["servers", &node.name], &[])) { (node.name) }
+            p.num {
+                @if let Some(address) = node.addresses.first() { (address.ip) }
+                @if !node.room.is_empty() { " · " (node.room) }
+            }
+            @if status.heard && !matches!(State::of(status, visit.status.epoch), State::Ready | State::Behind) { (ui::node_badge(visit, status)) }
+        }
+    }
+}
+
+fn events(t: Texts, events: &[v1::Event]) -> Markup {
+    let notable =
+        events.iter().rev().filter(|event| !ROUTINE.iter().any(|start| event.kind.starts_with(start)));
+    html! {
+        section #events .card data-live {
+            h2 { (t.events()) }
+            ol.rows.journal {
+                @for event in notable.take(EVENTS_SHOWN) {
+                    li data-key=(event.id) { (ui::time(event.time_unix_ms)) span.lines { (facts::event(t.0, event)) } }
+                }
+            }
+            p.foot { a href="/logs" { (t.all_events()) } }
+        }
+    }
+}
+
+fn tasks(visit: &Visit) -> Markup {
+    let t = Texts(visit.language);
+    let mut tasks = vec![
+        ("module_apply", "/new-module", t.add_module(), t.add_module_about()),
+        ("maintenance_on", "/servers", t.maintenance(), t.maintenance_about()),
+        ("drill", "/drills", t.drill(), t.drill_about()),
+        ("backup", "/backup", t.backup(), t.backup_about()),
+        ("collect", "/support", t.support(), t.support_about()),
+    ];
+    tasks.retain(|(call, ..)| visit.may(call));
+    html! {
+        @if !tasks.is_empty() {
+            section.card {
+                h2 { (t.tasks()) }
+                ul.rows { @for (_, path, name, about) in tasks { li { a href=(path) { b { (name) } } p.small.soft { (about) } } } }
+            }
+        }
+    }
+}
+
+fn recommendations(visit: &Visit) -> Markup {
+    let (t, all) = (Texts(visit.language), &visit.status.recommendations);
+    html! {
+        @if !all.is_empty() {
+            section.card {
+                h2 { (t.recommendations()) }
+                ul.rows { @for one in all { li { (ui::fact(t.0, &facts::recommendation(t.0, one))) } } }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use v1::UserRole;
+
+    use super::*;
+    use crate::console::fake::{self, HOSTILE};
+    use crate::language::Language;
+
+    fn render(visit: &Visit) -> String {
+        let events = vec![v1::Event { text: HOSTILE.into(), time_unix_ms: u64::MAX, ..Default::default() }];
+        fake::render(visit, &page(visit, &Background { events, ..Background::default() }))
+    }
+
+    #[test]
+    fn a_healthy_farm_says_so_in_both_languages() {
+        for language in Language::ALL {
+            let html = render(&fake::visit(language, UserRole::Admin));
+            assert!(
+                html.contains(language.pick("All is well", "Tout va bien")) && html.contains("50 %"),
+                "{html}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_worst_condition_comes_first_with_a_button_for_roles_that_may_use_it() {
+        for (role, may) in [(UserRole::Control, true), (UserRole::Monitor, false)] {
+            let mut visit = fake::visit(Language::English, role);
+            let condition = |code: &str, passing| v1::Condition {
+                code: code.into(),
+                resource: "booking".into(),
+                cause: HOSTILE.into(),
+                next: "farmctl module applog booking --node node2".into(),
+                passing,
+                ..Default::default()
+            };
+            fake::status(&mut visit).conditions =
+                vec![condition("check_off", true), condition("application_stopped", false)];
+            fake::status(&mut visit).modules[0].lives[1].failed = true;
+            let html = render(&visit);
+            let (first, _) = html.split_once("One more condition").unwrap();
+            assert!(first.contains("summary failed"), "{html}");
+            assert_eq!(
+                [first.contains("Start booking on node2"), html.contains("Get help")],
+                [may; 2],
+                "{html}"
+            );
+        }
+    }
+
+    #[test]
+    fn clients_of_a_dead_server_do_not_count_as_served() {
+        let mut visit = fake::visit(Language::English, UserRole::Admin);
+        fake::status(&mut visit).nodes[1] = v1::NodeStatus { heard: false, buckets: 2048, ..fake::node(2) };
+        let html = render(&visit);
+        assert!(!html.contains("All are served") && html.contains("1 of 2 voting nodes answers"), "{html}");
+    }
 }

@@ -1,0 +1,47 @@
+//! The texts of the overview.
+
+crate::language::texts! {
+    title = "Overview", "Accueil";
+    all_well = "All is well", "Tout va bien";
+    servers_work[count] = "The server works normally." | "All {count} servers work normally.",
+        "Le serveur fonctionne normalement." | "Les {count} serveurs fonctionnent normalement.";
+    no_member = "This server belongs to no farm", "Ce serveur n’appartient à aucune ferme";
+    set_up = "To create a farm, run `farmctl setup` as root. To join one, use “Add a server” in its console.",
+        "Pour créer une ferme, exécutez `farmctl setup` en tant que root. Pour en rejoindre une, utilisez « Ajouter un serveur » dans sa console.";
+    since(time) = "For {time}", "Depuis {time}";
+    just_now = "For less than a minute", "Depuis moins d’une minute";
+    more[count] = "One more condition" | "{count} more conditions", "Un autre point d’attention" | "{count} autres points d’attention";
+    start(module) = "Start {module}", "Démarrer {module}";
+    start_on(module, node) = "Start {module} on {node}", "Démarrer {module} sur {node}";
+    show(name) = "Show {name}", "Voir {name}";
+    show_log = "Show the log", "Voir le journal";
+    clients = "Clients", "Clients";
+    all_served = "All are served", "Tous sont servis";
+    not_served(modules) = "Not served: {modules}", "Non servis : {modules}";
+    no_quorum = "Unknown without a quorum", "État inconnu sans quorum";
+    partly_served = "Some may not be served", "Certains ne sont peut-être pas servis";
+    no_module_yet = "No module yet", "Aucun module pour l’instant";
+    next_failure = "If a server fails now", "Si un serveur tombe maintenant";
+    survives = "Another server takes over", "Un autre serveur prend le relais";
+    needs(nodes) = "The service depends on {nodes}", "Le service dépend de {nodes}";
+    unknown = "Unknown", "Inconnu";
+    last_backup = "Last download of a backup", "Dernière sauvegarde téléchargée";
+    no_backup = "None recently", "Aucune récemment";
+    modules = "Modules", "Modules";
+    no_modules = "A module runs an application on the servers, behind one address.",
+        "Un module exécute une application sur les serveurs, derrière une seule adresse.";
+    events = "Latest events", "Derniers événements";
+    all_events = "All events and logs", "Tous les événements et journaux";
+    recommendations = "Recommendations", "Recommandations";
+    tasks = "Common tasks", "Tâches courantes";
+    add_module = "Add a module", "Ajouter un module";
+    add_module_about = "An application, its address and its health checks", "Une application, son adresse et ses contrôles de santé";
+    maintenance = "Work on a server", "Intervenir sur un serveur";
+    maintenance_about = "Move its clients to the other servers first", "Déplacer d’abord ses clients vers les autres serveurs";
+    drill = "Run a drill", "Lancer un exercice";
+    drill_about = "Cause a failure on purpose, and watch the failover", "Provoquer une panne et observer le basculement";
+    backup = "Back up the farm", "Sauvegarder la ferme";
+    backup_about = "A copy of the configuration to keep elsewhere", "Une copie de la configuration à conserver ailleurs";
+    support = "Get help", "Obtenir de l’aide";
+    support_about = "One file from all servers for your support team", "Un seul fichier de tous les serveurs pour votre support";
+}
