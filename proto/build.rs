@@ -17,6 +17,7 @@ const OMITTED: &[&str] = &[
     "CollectedPart.content",
     "Module.assignment",
     "ModuleFile.content",
+    "ModuleImportRequest.archive",
     "Revision.content",
     "ScriptRequest.token",
     "TieBreak.start_alone_ms",
@@ -33,6 +34,9 @@ const FORMATTED: &[(&str, &str)] = &[
     ("StatusResponse.cluster", "as_hex"),
 ];
 
+/// Messages that are read from JSON like requests, because the event journal stores them.
+const READ_BACK: &[&str] = &["farm.v1.Authorship", "farm.v1.Fact"];
+
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=farm");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
@@ -46,6 +50,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     for call in api.methods() {
         collect(&call.input(), &mut requests);
         collect(&call.output(), &mut responses);
+    }
+    for name in READ_BACK {
+        collect(&pool.get_message_by_name(name).ok_or(*name)?, &mut requests);
     }
     let mut builder = tonic_prost_build::configure().bytes(".");
     for name in responses.keys() {

@@ -2,6 +2,7 @@
 //! conversion into the core's types lives in `farm-wire`.
 #![forbid(unsafe_code)]
 
+mod fact;
 pub mod json;
 pub mod schema;
 

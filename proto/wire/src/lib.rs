@@ -27,6 +27,7 @@ mod access;
 mod command;
 mod condition;
 mod error;
+mod fact;
 mod ids;
 mod keys;
 mod lease;
@@ -39,6 +40,7 @@ mod tiebreak;
 
 pub use condition::condition;
 pub use error::WireError;
+pub use fact::{coded, fact_from_wire};
 pub use model::maintenance_to_wire;
 pub use module::module_to_wire;
 pub use problem::{problem_from_wire, problem_to_wire};

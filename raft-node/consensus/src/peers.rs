@@ -6,7 +6,6 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
-use farm_core::Problem;
 use farm_core::apply::LEVEL;
 use farm_core::command::Command;
 use farm_core::condition::Absence;
@@ -15,6 +14,7 @@ use farm_core::id::{Epoch, NodeId};
 use farm_core::lease::{Ask, Expiry};
 use farm_core::model::ModuleName;
 use farm_core::time::{BootTime, Span};
+use farm_core::{Problem, fact};
 use farm_proto::v1;
 use farm_telemetry::redact::Redact;
 use farm_wire::{Wire, problem_from_wire, problem_to_wire};
@@ -40,6 +40,8 @@ const MODULE_TIMEOUT: Duration = Duration::from_secs(8);
 /// A self-test lasts as long as a real tie-break, and the node may have to learn of it first.
 const SELF_TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Exceeds the time in which a node tries the checks of a draft, or the ports of its peers.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Exceeds the sum of the timeouts with which a node examines its machine and every peer.
 const EXAMINE_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -112,6 +114,7 @@ enum Purpose {
     Look,
     Modules,
     Examine,
+    Probe,
 }
 
 /// Calls any node of the cluster. A question to this node goes straight to its own [`PeerHandler`]. Connections to other
@@ -254,14 +257,66 @@ impl Peers {
     /// # Errors
     /// Its refusal, or `node_silent`.
     pub async fn control(&self, node: NodeId, request: v1::ControlRequest) -> Result<(), Problem> {
-        // Do not wait for a dead node. One that was never heard has just joined.
+        self.ensure_alive(node)?;
+        let answer = ask!(self, node, control(request), Purpose::Modules, MODULE_TIMEOUT);
+        check_refusal(answer?.refused)
+    }
+
+    /// Avoids the wait for a dead node. One that was never heard has just joined.
+    ///
+    /// # Errors
+    /// `node_silent`.
+    pub fn ensure_alive(&self, node: NodeId) -> Result<(), Problem> {
         let is_dead =
             matches!(self.cluster.absence(node), Some(Absence::Silent(last)) if last != BootTime(0));
         if is_dead && node != self.cluster.me() {
-            return Err(Problem::new("node_silent", "the node does not respond", "farmctl node list"));
+            return Err(Problem::new(
+                "node_silent",
+                fact!("peer_silent", "the node does not respond"),
+                "farmctl node list",
+            ));
         }
-        let answer = ask!(self, node, control(request), Purpose::Modules, MODULE_TIMEOUT);
-        check_refusal(answer?.refused)
+        Ok(())
+    }
+
+    /// Counts the open connections of each module on `node`.
+    ///
+    /// # Errors
+    /// `node_silent`.
+    pub async fn connections(
+        &self,
+        node: NodeId,
+        request: v1::ConnectionsRequest,
+    ) -> Result<v1::ConnectionsResponse, Problem> {
+        self.ensure_alive(node)?;
+        ask!(self, node, connections(request), Purpose::Modules, CALL_TIMEOUT)
+    }
+
+    /// Tries the health checks and the ports of a draft on `node`.
+    ///
+    /// # Errors
+    /// `node_silent`.
+    pub async fn probe_draft(
+        &self,
+        node: NodeId,
+        request: v1::ProbeDraftRequest,
+    ) -> Result<v1::ProbedServer, Problem> {
+        self.ensure_alive(node)?;
+        ask!(self, node, probe_draft(request), Purpose::Probe, PROBE_TIMEOUT)
+    }
+
+    /// Reports or opens the firewall of `node`, even if it seems dead: only its lease port may be blocked.
+    ///
+    /// # Errors
+    /// Its refusal, or `node_silent`.
+    pub async fn firewall(
+        &self,
+        node: NodeId,
+        request: v1::PeerFirewallRequest,
+    ) -> Result<v1::PeerFirewallResponse, Problem> {
+        let timeout = if request.open { EXAMINE_TIMEOUT } else { PROBE_TIMEOUT };
+        let mut answer = ask!(self, node, firewall(request), Purpose::Probe, timeout)?;
+        check_refusal(answer.refused.take()).map(|()| answer)
     }
 
     /// Asks the leader for a drill.
@@ -361,5 +416,9 @@ fn failed(error: &CallError) -> Problem {
 }
 
 fn not_responding(error: &dyn std::fmt::Display) -> Problem {
-    Problem::new("node_silent", format!("the node does not respond: {error}"), "farmctl node list")
+    Problem::new(
+        "node_silent",
+        fact!("peer_call_failed", "the node does not respond: {error}", error),
+        "farmctl node list",
+    )
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use farm_core::Problem;
 use farm_core::id::{Leadership, NodeId};
+use farm_core::{Problem, fact};
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
@@ -38,7 +38,8 @@ pub struct Role {
 /// The error for a node that knows no leader.
 #[must_use]
 pub fn no_leader() -> Problem {
-    let fact = "the cluster has no leader: no majority of the voters can reach each other";
+    let fact =
+        fact!("no_leader", "the cluster has no leader: no majority of the voters can reach each other");
     Problem::new("no_leader", fact, "farmctl cluster status")
 }
 

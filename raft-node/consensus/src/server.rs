@@ -60,6 +60,24 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// Sends echo requests from the tie-break address.
     async fn echoes(&self, from: Caller, request: v1::EchoesRequest) -> Result<v1::EchoesResponse, Status>;
 
+    /// Counts the open connections of each module on this node.
+    async fn connections(
+        &self,
+        from: Caller,
+        request: v1::ConnectionsRequest,
+    ) -> Result<v1::ConnectionsResponse, Status>;
+    /// Tries the health checks and the ports of a draft on this node.
+    async fn probe_draft(
+        &self,
+        from: Caller,
+        request: v1::ProbeDraftRequest,
+    ) -> Result<v1::ProbedServer, Status>;
+    /// Reports or opens the firewall of this node.
+    async fn firewall(
+        &self,
+        from: Caller,
+        request: v1::PeerFirewallRequest,
+    ) -> Result<v1::PeerFirewallResponse, Status>;
     /// Runs the doctor's checks on this node.
     async fn examine(&self, from: Caller) -> Result<v1::ExamineResponse, Status>;
 }
@@ -264,6 +282,30 @@ impl v1::peer_server::Peer for PeerService {
     ) -> Result<Response<v1::ExamineResponse>, Status> {
         let from = member(&request)?;
         self.answer(self.handler.examine(from).await?)
+    }
+
+    async fn connections(
+        &self,
+        request: Request<v1::ConnectionsRequest>,
+    ) -> Result<Response<v1::ConnectionsResponse>, Status> {
+        let from = member(&request)?;
+        self.answer(self.handler.connections(from, request.into_inner()).await?)
+    }
+
+    async fn probe_draft(
+        &self,
+        request: Request<v1::ProbeDraftRequest>,
+    ) -> Result<Response<v1::ProbedServer>, Status> {
+        let from = server(&request)?;
+        self.answer(self.handler.probe_draft(from, request.into_inner()).await?)
+    }
+
+    async fn firewall(
+        &self,
+        request: Request<v1::PeerFirewallRequest>,
+    ) -> Result<Response<v1::PeerFirewallResponse>, Status> {
+        let from = server(&request)?;
+        self.answer(self.handler.firewall(from, request.into_inner()).await?)
     }
 }
 

@@ -13,6 +13,7 @@ pub use throttle::Throttle;
 use crate::id::NodeId;
 use crate::state::ClusterState;
 use crate::time::UnixTime;
+use crate::{Fact, fact};
 
 /// Ended logins that are remembered for each user. Logins that began before all of them end, too.
 const LOGOUTS_KEPT: usize = 32;
@@ -192,21 +193,36 @@ impl AccessEvent {
         }
     }
 
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> Fact {
         match self {
-            Self::Opened => "the farm is open: everyone on the network can read its state".into(),
-            Self::Closed => "the farm is closed: reading its state needs a login or a token".into(),
-            Self::UserAdded { name, role } => format!("the user {name} was added with the role {role}"),
+            Self::Opened => {
+                fact!("farm_opened", "the farm is open: everyone on the network can read its state")
+            }
+            Self::Closed => {
+                fact!("farm_closed", "the farm is closed: reading its state needs a login or a token")
+            }
+            Self::UserAdded { name, role } => {
+                fact!("user_added", "the user {name} was added with the role {role}", name, role)
+            }
             Self::UserChanged { name, role } => {
-                format!("the user {name} was changed, and has the role {role}")
+                fact!("user_changed", "the user {name} was changed, and has the role {role}", name, role)
             }
-            Self::UserRemoved { name } => format!("the user {name} was removed"),
+            Self::UserRemoved { name } => fact!("user_removed", "the user {name} was removed", name),
             Self::TokenCreated { name, role, expires } => {
-                format!("the token {name} has the role {role} until {expires}")
+                fact!(
+                    "token_created",
+                    "the token {name} has the role {role} until {expires}",
+                    name,
+                    role,
+                    expires
+                )
             }
-            Self::TokenRevoked { name } => format!("the token {name} was revoked"),
+            Self::TokenRevoked { name } => fact!("token_revoked", "the token {name} was revoked", name),
             Self::AuthorityReplaced => {
-                "the farm has a new certificate authority; export it with farmctl access certificate".into()
+                fact!(
+                    "authority_replaced",
+                    "the farm has a new certificate authority; export it with farmctl access certificate"
+                )
             }
         }
     }

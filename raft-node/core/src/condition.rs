@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::event::maintenance_text;
+use crate::event::with_end_and_reason;
 use crate::id::{Epoch, NodeId};
 use crate::model::{
     BucketState, Maintenance, Membership, Module, ModuleName, Node, Phase, Readiness, Role, Weight,
@@ -10,6 +10,7 @@ use crate::model::{
 use crate::state::ClusterState;
 use crate::tiebreak::decide::Kind;
 use crate::time::BootTime;
+use crate::{Fact, fact};
 
 /// One thing that is not green.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -21,7 +22,7 @@ pub struct Condition {
     /// Since when, as far as it is known.
     pub since: Since,
     /// Why, in a sentence.
-    pub cause: String,
+    pub cause: Fact,
     /// The command that ends it or shows more.
     pub next: String,
 }
@@ -106,7 +107,7 @@ pub fn conditions(state: &ClusterState, absent: &BTreeMap<NodeId, Absence>) -> V
         code: "service_retiring",
         resource: vip.at(*port),
         since: Since::Unknown,
-        cause: "the service was removed, but a node may not know that yet".into(),
+        cause: fact!("service_retiring", "the service was removed, but a node may not know that yet"),
         next: "farmctl node list".into(),
     }));
     found
@@ -136,17 +137,27 @@ fn unowned(
     let allowed = state.nodes.values().any(|node| state.may_serve(node, module));
     let weightless = servers().find(|node| up(node) && module.weight(node.id).0 == 0);
     let (cause, next) = match weightless {
-        _ if down => {
-            (format!("{name} is up on no node that responds"), format!("farmctl module start {name}"))
-        }
+        _ if down => (
+            fact!("up_nowhere", "{name} is up on no node that responds", name),
+            format!("farmctl module start {name}"),
+        ),
         Some(node) if !allowed => (
-            format!(
-                "the clients in {orphans} buckets are not served: every node that could serve {name} has weight 0"
+            fact!(
+                "unowned_weightless",
+                "the clients in {orphans} buckets are not served: every node that could \
+                 serve {name} has weight 0",
+                orphans,
+                name
             ),
             format!("farmctl module weight {name} {} {}", node.name, Weight::DEFAULT.0),
         ),
         _ => (
-            format!("the clients in {orphans} buckets are not served: no running node may serve {name}"),
+            fact!(
+                "unowned",
+                "the clients in {orphans} buckets are not served: no running node may serve {name}",
+                orphans,
+                name
+            ),
             "farmctl node list".into(),
         ),
     };
@@ -164,31 +175,49 @@ fn away(state: &ClusterState, node: NodeId, absence: Absence) -> Condition {
     let name = state.name_of(node);
     let owns = |b: &&BucketState| b.loser() == Some(node);
     let left = state.modules.values().flat_map(|m| &m.assignment).filter(owns).count();
-    let rest = if left > 0 {
-        format!("; the clients in its {left} buckets are not served yet")
-    } else {
-        String::new()
+
+    let (code, since, mut cause) = match absence {
+        Absence::Silent(heard) => {
+            ("node_silent", Since::Time(heard), fact!("node_silent", "{name} does not respond", name))
+        }
+        Absence::Idle => (
+            "node_idle",
+            Since::Unknown,
+            fact!("node_idle", "{name} responds, but has no lease and accepts no clients", name),
+        ),
     };
-    let (code, since, fact) = match absence {
-        Absence::Silent(heard) => ("node_silent", Since::Time(heard), "does not respond"),
-        Absence::Idle => ("node_idle", Since::Unknown, "responds, but has no lease and accepts no clients"),
-    };
-    let cause = format!("{name} {fact}{rest}");
+    if left > 0 {
+        cause = fact!(
+            "buckets_left",
+            "{cause}; the clients in its {left} buckets are not served yet",
+            cause,
+            left
+        );
+    }
     Condition { code, resource: name, since, cause, next: "farmctl node list".into() }
 }
 
 fn going(name: &str, membership: Membership) -> Option<Condition> {
     let (code, cause) = match membership {
         Membership::Member => return None,
-        Membership::Away => ("node_away", format!("{name} was stopped, and returns when farmd starts there")),
+        Membership::Away => {
+            ("node_away", fact!("node_away", "{name} was stopped, and returns when farmd starts there", name))
+        }
         Membership::Leaving => (
             "node_leaving",
-            format!("{name} is leaving the cluster, and its clients are being moved to other nodes"),
+            fact!(
+                "node_leaving",
+                "{name} is leaving the cluster, and its clients are being moved to other nodes",
+                name
+            ),
         ),
         Membership::Overruled => (
             "node_overruled",
-            format!(
-                "the cluster has continued without {name}: it rejoins automatically when it reaches the others, or with farmctl node join"
+            fact!(
+                "node_overruled",
+                "the cluster has continued without {name}: it rejoins automatically when \
+                 it reaches the others, or with farmctl node join",
+                name
             ),
         ),
     };
@@ -198,13 +227,16 @@ fn going(name: &str, membership: Membership) -> Option<Condition> {
 
 fn maintained(name: &str, maintenance: &Maintenance) -> Condition {
     let Maintenance { since, until, reason } = maintenance;
+    let state = fact!("in_maintenance", "{name} has been in maintenance since {since}", name, since);
     Condition {
         code: "node_maintenance",
         resource: name.to_owned(),
         since: Since::Unknown,
-        cause: format!(
-            "{name} has been in maintenance since {since}{}; when the work is done: farmctl node maintenance off {name}",
-            maintenance_text(*until, reason)
+        cause: fact!(
+            "maintenance_lasts",
+            "{state}; when the work is done: farmctl node maintenance off {name}",
+            state = with_end_and_reason(state, *until, reason),
+            name
         ),
         // Nothing has to be done while the maintenance lasts.
         next: "farmctl node list".into(),
@@ -216,7 +248,11 @@ fn restarting(name: &str) -> Condition {
         code: "node_restarting",
         resource: name.to_owned(),
         since: Since::Unknown,
-        cause: format!("the daemon of {name} is being restarted; its filter keeps running"),
+        cause: fact!(
+            "node_restarting",
+            "the daemon of {name} is being restarted; its filter keeps running",
+            name
+        ),
         next: "farmctl watch".into(),
     }
 }
@@ -225,18 +261,27 @@ fn moving(name: &ModuleName, module: &Module) -> Option<Condition> {
     let open = || module.assignment.iter().filter(|b| b.phase != Phase::Stable);
     let since = open().map(|b| b.changed).min()?;
     let closed = open().filter(|b| b.phase == Phase::MoveClosed).count();
-    let rest = if closed > 0 {
-        format!(
-            "; new connections to {closed} of them wait until the previous owner has provably stopped accepting them"
+    let moving = fact!(
+        "buckets_moving",
+        "{buckets} client buckets are being moved to other nodes",
+        buckets = open().count()
+    );
+    let cause = if closed > 0 {
+        fact!(
+            "buckets_closed",
+            "{moving}; new connections to {closed} of them wait until the previous \
+             owner has provably stopped accepting them",
+            moving,
+            closed
         )
     } else {
-        String::new()
+        moving
     };
     Some(Condition {
         code: "change_open",
         resource: name.0.clone(),
         since: Since::Epoch(since),
-        cause: format!("{} client buckets are being moved to other nodes{rest}", open().count()),
+        cause,
         next: "farmctl watch".into(),
     })
 }
@@ -247,17 +292,30 @@ fn tie_break(state: &ClusterState) -> Option<Condition> {
     let (code, cause, next) = match (tie_break.kind, tie_break.idle(&nodes, state.profile)) {
         (Kind::Exclusive, None) if tie_break.start_alone.is_some() => (
             "tie_break_lonely",
-            "a server that starts alone serves after a router has answered only this server: if the other server also serves but does not reach that router, both serve the same clients (split brain)".to_owned(),
+            fact!(
+                "tie_break_lonely",
+                "a server that starts alone serves after a router has answered only this \
+                 server: if the other server also serves but does not reach that router, \
+                 both serve the same clients (split brain)"
+            ),
             "farmctl cluster tie-break --help",
         ),
         (Kind::Plain, _) => (
             "tie_break_plain",
-            "the tie-break is plain: if two servers reach a router but not each other, both continue (split brain)".to_owned(),
+            fact!(
+                "tie_break_plain",
+                "the tie-break is plain: if two servers reach a router but not each other, \
+                 both continue (split brain)"
+            ),
             "farmctl cluster tie-break --help",
         ),
         (Kind::Exclusive, Some(why)) => (
             "tie_break_idle",
-            format!("the tie-break is disabled, so neither server continues alone: {why}"),
+            fact!(
+                "tie_break_idle",
+                "the tie-break is disabled, so neither server continues alone: {why}",
+                why
+            ),
             "farmctl cluster tie-break rehearse",
         ),
         (Kind::Exclusive, None) => return None,
@@ -267,16 +325,16 @@ fn tie_break(state: &ClusterState) -> Option<Condition> {
 
 fn electors(state: &ClusterState) -> Option<Condition> {
     let change = state.electors.change.as_ref()?;
-    let step = if change.seal.is_some() {
-        "waits until every node knows about it"
+    let cause = if change.seal.is_some() {
+        fact!("electors_wait_for_all", "the change of electors waits until every node knows about it")
     } else {
-        "waits for the running nodes"
+        fact!("electors_wait_for_running", "the change of electors waits for the running nodes")
     };
     Some(Condition {
         code: "electors_changing",
         resource: "electors".into(),
         since: Since::Epoch(change.joint),
-        cause: format!("the change of electors {step}"),
+        cause,
         next: "farmctl cluster status".into(),
     })
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use crate::id::NodeId;
 use crate::model::{ModuleName, Readiness};
 use crate::state::ClusterState;
-use crate::survival;
 use crate::time::Span;
+use crate::{Fact, fact, survival};
 
 /// How long something is out unless told otherwise: several times what any profile takes to hand its clients over.
 pub const LENGTH: Span = Span::seconds(10);
@@ -42,9 +42,12 @@ pub struct View<'a> {
 
 /// Why the drill must not run now, one sentence each; empty if it may.
 #[must_use]
-pub fn objections(target: &Target, view: &View<'_>) -> Vec<String> {
-    let mut found: Vec<String> =
-        view.open.iter().map(|what| format!("not everything is green: {what}")).collect();
+pub fn objections(target: &Target, view: &View<'_>) -> Vec<Fact> {
+    let mut found: Vec<Fact> = view
+        .open
+        .iter()
+        .map(|what| fact!("drill_not_green", "not everything is green: {what}", what))
+        .collect();
     match target {
         Target::Node(node) => without_node(*node, view, &mut found),
         Target::Application(module, node) => without_application(module, *node, view, &mut found),
@@ -52,38 +55,48 @@ pub fn objections(target: &Target, view: &View<'_>) -> Vec<String> {
     found
 }
 
-fn without_node(node: NodeId, view: &View<'_>, found: &mut Vec<String>) {
+fn without_node(node: NodeId, view: &View<'_>, found: &mut Vec<Fact>) {
     let name = view.state.name_of(node);
     if !view.present.contains(&node) {
-        found.push(format!("{name} does not respond"));
+        found.push(fact!("node_silent", "{name} does not respond", name));
     }
     // A router that is silent is not green: no drill comes so far.
     let deaf = BTreeSet::new();
     let survival =
         survival::View { state: view.state, present: view.present, voters: view.voters, deaf: &deaf };
-    found.extend(survival.without(&BTreeSet::from([node]), &name));
+    found.extend(survival.without(&BTreeSet::from([node]), &name.into()));
 }
 
-fn without_application(name: &ModuleName, node: NodeId, view: &View<'_>, found: &mut Vec<String>) {
+fn without_application(name: &ModuleName, node: NodeId, view: &View<'_>, found: &mut Vec<Fact>) {
     let node_name = view.state.name_of(node);
     let Some(module) = view.state.modules.get(name) else {
-        return found.push(format!("there is no module {name}"));
+        return found.push(fact!("unknown_module", "there is no module {name}", name));
     };
     if !module.has_application() {
-        return found.push(format!("{name} has no application of its own"));
+        return found.push(fact!("drill_no_application", "{name} has no application of its own", name));
     }
     if module.readiness(node) != Readiness::Open || !view.present.contains(&node) {
-        return found.push(format!("{name} is not up on {node_name}"));
+        return found.push(fact!("drill_not_up", "{name} is not up on {node}", name, node = node_name));
     }
     let others =
         view.state.nodes.values().filter(|other| other.id != node && view.present.contains(&other.id));
     if !module.kind.runs_everywhere() || !others.into_iter().any(|other| view.state.may_serve(other, module))
     {
-        found.push(format!("no node except {node_name} could serve {name}"));
+        found.push(fact!(
+            "drill_last_server",
+            "no node except {node} could serve {name}",
+            node = node_name,
+            name
+        ));
     }
     if let Some(left) = view.loops_left.filter(|left| *left < LOOPS_LEFT) {
-        found.push(format!(
-            "{name} has {left} automatic restarts left on {node_name}, and needs {LOOPS_LEFT}"
+        found.push(fact!(
+            "drill_few_restarts",
+            "{name} has {left} automatic restarts left on {node}, and needs {needed}",
+            name,
+            left,
+            node = node_name,
+            needed = LOOPS_LEFT
         ));
     }
 }

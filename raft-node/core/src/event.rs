@@ -1,5 +1,9 @@
 //! Events and their texts, shared by the CLI, the log, the web page and mail.
 
+mod text;
+
+pub(crate) use text::with_end_and_reason;
+
 use crate::access::AccessEvent;
 use crate::id::{EntryId, Epoch, FeatureLevel, NodeId};
 use crate::model::{Mode, ModuleName, Profile, Protocol, VirtualIp, Weight};
@@ -173,136 +177,6 @@ impl Kind {
             _ => Vec::new(),
         }
     }
-
-    /// The sentence.
-    #[must_use]
-    pub fn text(&self) -> String {
-        match self {
-            Self::ClusterRenamed { name } => format!("the cluster is now called {name}"),
-            Self::ClusterFounded { name } => format!("cluster {name} was created"),
-            Self::NodeJoined { node, name } => format!("{name} joined as node {node}"),
-            Self::NodeShutOut { name } => format!("the key of {name} is no longer accepted"),
-            Self::SecretEnded => "the shared secret is no longer accepted".into(),
-            Self::DataKeyReplaced => "the data key was replaced, because a former server knew it".into(),
-            Self::Access(event) => event.text(),
-            Self::NodeUpdated { name } => format!("{name} has new addresses or links"),
-            Self::NodeAway { name } => format!("{name} is being stopped, and remains a member"),
-            Self::NodeBack { name } => format!("{name} is back"),
-            Self::NodeLeaving { name } => format!("{name} is leaving: other nodes take over its clients"),
-            Self::NodeRemoved { name, node } => format!("{name} (node {node}) is no longer a member"),
-            Self::NodeOverruled { name } => overruled(name),
-            Self::TakenOver { name, overruled, generation } => went_on(name, overruled, *generation),
-            Self::ModuleCreated { module } => format!("module {module} was created"),
-            Self::ModuleApplied { module, revision } => {
-                format!("revision {revision} of module {module} was applied")
-            }
-            Self::ModuleOpened { module, name } => format!("{module} is up on {name} and accepts clients"),
-            Self::ModuleClosing { module, name } => {
-                format!("{module} is about to stop on {name}: new clients go to other nodes")
-            }
-            Self::ModuleClosed { module, name } => format!("{module} accepts no clients on {name}"),
-            Self::ModuleRemoved { module } => format!("module {module} and its services were removed"),
-            Self::ServiceAdded { module, vip, protocol, port, mode } => {
-                comes(module, vip, (*protocol, *port), *mode)
-            }
-            Self::ServiceRemoved { module, vip, protocol, port } => gone(module, vip, *protocol, *port),
-            Self::WeightSet { module, name, weight } => {
-                format!("weight of {name} for {module} is {}", weight.0)
-            }
-            Self::DrainSet { module, limit } => format!("the drain timeout of {module} is {limit}"),
-            Self::MaintenanceOn { name, until, reason } => {
-                format!("{name} goes into maintenance{}", maintenance_text(*until, reason))
-            }
-            Self::MaintenanceOff { name, due } => {
-                format!("the maintenance of {name} {}", if *due { "ended as planned" } else { "was ended" })
-            }
-            Self::RestartBegun { name } => format!("the daemon of {name} restarts; its filter keeps running"),
-            Self::RestartEnded { name } => format!("the restart of the daemon of {name} has ended"),
-            Self::TieBreakSet { to } => tie_break(to.as_ref()),
-            Self::TieBreakTested { failure, unfit } => rehearsed(failure, unfit),
-            Self::ProfileSet { profile } => format!("the timing profile is {}", profile_name(*profile)),
-            Self::LevelFinalized { level } => format!("the cluster uses feature level {level}"),
-            Self::Assigned { module, buckets } => {
-                format!("{buckets} buckets of {module} were assigned to their first owners")
-            }
-            Self::Prepared { module, buckets, epoch } => {
-                format!("{buckets} buckets of {module} are about to move (epoch {epoch})")
-            }
-            Self::Moved { losers, buckets, epoch, .. } => {
-                format!("{} lost {buckets} buckets (epoch {epoch})", losers.join(", "))
-            }
-            Self::Activated { buckets, epoch } => {
-                format!("new owners accept the clients of {buckets} buckets (epoch {epoch})")
-            }
-            Self::Settled { buckets, epoch } => transfer(*buckets, "is complete", *epoch),
-            Self::Cancelled { buckets, epoch } => transfer(*buckets, "was cancelled", *epoch),
-            Self::ElectorsJoint { from, to } => {
-                format!("electors change from {} to {}", from.join(", "), to.join(", "))
-            }
-            Self::ElectorsSealed => "the change of electors is sealed".into(),
-            Self::ElectorsChanged { electors } => format!("electors are {}", electors.join(", ")),
-            Self::ElectorsKept { electors } => {
-                format!("electors remain {}: no majority of the new ones responds", electors.join(", "))
-            }
-        }
-    }
-}
-
-/// Of a service.
-fn comes(module: &ModuleName, vip: &VirtualIp, at: (Protocol, u16), mode: Mode) -> String {
-    let (protocol, mode) = (protocol_name(at.0), mode_name(mode));
-    format!("{module} serves {vip} {protocol} port {} ({mode} mode)", at.1)
-}
-
-/// Of a service.
-fn gone(module: &ModuleName, vip: &VirtualIp, protocol: Protocol, port: u16) -> String {
-    format!("{module} no longer serves {vip} {} port {port}", protocol_name(protocol))
-}
-
-/// How a change of owners ended.
-fn transfer(buckets: usize, end: &str, epoch: Epoch) -> String {
-    format!("the move of {buckets} buckets {end} (epoch {epoch})")
-}
-
-/// Of a node that asks to join again under its name.
-fn overruled(name: &str) -> String {
-    format!("the cluster continues without the former {name}: its log was lost or is a copy")
-}
-
-/// Of a survivor.
-fn went_on(name: &str, overruled: &[String], generation: u64) -> String {
-    format!("{name} continues without {}: generation {generation} has begun", overruled.join(" and "))
-}
-
-fn tie_break(to: Option<&TieBreak>) -> String {
-    let Some(to) = to else {
-        return "the tie-break was removed: if two voters lose contact, neither continues alone".into();
-    };
-    let routers: Vec<String> = to.routers.keys().map(ToString::to_string).collect();
-    let routers = routers.join(", ");
-    let claimed = to.address.map(|address| format!(" at {address}")).unwrap_or_default();
-    let which = if to.address.is_some() { "the one" } else { "each one" };
-    format!(
-        "the tie-break is set: if two voters lose contact, {which} that gets an answer from {routers}{claimed} continues"
-    )
-}
-
-fn rehearsed(failure: &str, unfit: &[String]) -> String {
-    if !failure.is_empty() {
-        return format!("the tie-break failed its self-test and is disabled: {failure}");
-    }
-    let without = if unfit.is_empty() { String::new() } else { format!("; not used: {}", unfit.join("; ")) };
-    format!(
-        "the tie-break passed its self-test: the routers answer only the server that claimed the address last{without}"
-    )
-}
-
-/// Until when and why, as it follows "in maintenance".
-#[must_use]
-pub fn maintenance_text(until: Option<UnixTime>, reason: &str) -> String {
-    let until = until.map(|u| format!(" until {u}")).unwrap_or_default();
-    let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
-    until + &reason
 }
 
 /// Name of a protocol in commands and texts.

@@ -28,6 +28,7 @@ pub mod controller;
 pub mod drill;
 pub mod electors;
 pub mod event;
+pub mod fact;
 pub mod id;
 pub mod incident;
 pub mod keyring;
@@ -40,6 +41,7 @@ pub mod outage;
 pub mod planner;
 #[cfg(feature = "planted")]
 pub mod planted;
+pub mod preview;
 mod problem;
 pub mod reach;
 pub mod resource;
@@ -52,4 +54,5 @@ pub mod table;
 pub mod tiebreak;
 pub mod time;
 
+pub use fact::Fact;
 pub use problem::Problem;

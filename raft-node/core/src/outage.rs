@@ -12,6 +12,7 @@ use crate::id::NodeId;
 use crate::model::{BucketState, Module, ModuleName, Phase, Readiness};
 use crate::state::ClusterState;
 use crate::time::{BootTime, Span};
+use crate::{Fact, fact};
 
 /// A shorter lapse is counted, but no event: TCP sends again later than that.
 const BRIEF: Span = Span::millis(50);
@@ -65,27 +66,53 @@ impl Change {
 
     /// The sentence; `me` is the name of the node that notes it, `leased`: it has a lease, and so sees what others do.
     #[must_use]
-    pub fn text(&self, me: &str, leased: bool) -> String {
-        let after = |after: &Option<Span>| after.map(|after| format!(" after {after}")).unwrap_or_default();
+    pub fn text(&self, me: &str, leased: bool) -> Fact {
+        let after = |event: Fact, length: &Option<Span>| match length {
+            Some(length) => fact!("after", "{event} after {length}", event, length),
+            None => event,
+        };
         match self {
-            Self::QuorumLost { missing } => {
-                let verb = if missing.len() == 1 { "does" } else { "do" };
-                format!(
-                    "{me} lost quorum and accepts no clients: {} {verb} not respond",
-                    missing.join(" and ")
+            Self::QuorumLost { missing } if missing.len() == 1 => fact!(
+                "quorum_lost_one",
+                "{name} lost quorum and accepts no clients: {missing} does not respond",
+                name = me,
+                missing = missing[0]
+            ),
+            Self::QuorumLost { missing } => fact!(
+                "quorum_lost",
+                "{name} lost quorum and accepts no clients: {missing} do not respond",
+                name = me,
+                missing = Fact::all_of(missing)
+            ),
+            Self::LeaseLost { frozen: Some(span) } => {
+                fact!(
+                    "lease_lost_frozen",
+                    "{name} lost its lease and accepted no clients: farmd did not run for {span}",
+                    name = me,
+                    span
                 )
             }
-            Self::LeaseLost { frozen: Some(span) } => {
-                format!("{me} lost its lease and accepted no clients: farmd did not run for {span}")
-            }
             Self::LeaseLost { frozen: None } => {
-                format!("{me} lost its lease and accepts no clients: its renewals are not answered in time")
+                fact!(
+                    "lease_lost",
+                    "{name} lost its lease and accepts no clients: its renewals are not answered in time",
+                    name = me
+                )
             }
-            Self::LeaseRegained { after: length } => format!("{me} has a lease again{}", after(length)),
-            Self::ServiceStopped { module } if leased => format!("no node serves {module}"),
-            Self::ServiceStopped { module } => format!("no node that {me} reaches serves {module}"),
+            Self::LeaseRegained { after: length } => {
+                after(fact!("node_leased", "{name} has a lease again", name = me), length)
+            }
+            Self::ServiceStopped { module } if leased => {
+                fact!("service_stopped", "no node serves {module}", module)
+            }
+            Self::ServiceStopped { module } => fact!(
+                "service_stopped_here",
+                "no node that {name} reaches serves {module}",
+                name = me,
+                module
+            ),
             Self::ServiceResumed { module, after: length } => {
-                format!("{module} is served again{}", after(length))
+                after(fact!("service_resumed", "{module} is served again", module), length)
             }
         }
     }

@@ -4,6 +4,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use crate::Fact;
+
 /// A refusal or failure in words for the operator.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Problem {
@@ -13,12 +15,23 @@ pub struct Problem {
     pub fact: String,
     /// The command to type or the edit to make.
     pub cure: String,
+    /// `fact` with its code and values, if it has them. Boxed, because a problem is the error of many results.
+    pub coded: Option<Box<Fact>>,
 }
 
 impl Problem {
     /// A problem with its three parts.
-    pub fn new(code: impl Into<Cow<'static, str>>, fact: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self { code: code.into(), fact: fact.into(), cure: cure.into() }
+    pub fn new(code: impl Into<Cow<'static, str>>, fact: impl Into<Fact>, cure: impl Into<String>) -> Self {
+        let fact: Fact = fact.into();
+        let coded = (!fact.code.is_empty()).then(|| Box::new(fact.clone()));
+        Self { code: code.into(), fact: fact.text, cure: cure.into(), coded }
+    }
+
+    /// What was observed, with its code and values unless `fact` was changed later.
+    #[must_use]
+    pub fn observed(&self) -> Fact {
+        let coded = self.coded.as_deref().filter(|coded| coded.text == self.fact);
+        coded.cloned().unwrap_or_else(|| self.fact.as_str().into())
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::id::NodeId;
 use crate::model::Role;
 use crate::state::ClusterState;
+use crate::{Fact, fact};
 
 /// The cluster as one of its nodes sees it.
 #[derive(Clone, Copy, Debug)]
@@ -47,9 +48,9 @@ pub struct Loss {
     /// All of it is lost already: the reasons tell what is so now.
     pub gone: bool,
     /// Why clients would not be served any more, one sentence each; empty if the service continues.
-    pub reasons: Vec<String>,
+    pub reasons: Vec<Fact>,
     /// What would change that; empty where nothing needs to.
-    pub cure: String,
+    pub cure: Fact,
 }
 
 /// Every node and every room, with what its loss would do.
@@ -66,16 +67,19 @@ pub fn losses(view: &View<'_>) -> Vec<Loss> {
 
 /// What is on the way, and may change the answers by itself, a sentence each.
 #[must_use]
-pub fn notes(view: &View<'_>) -> Vec<String> {
+pub fn notes(view: &View<'_>) -> Vec<Fact> {
     let electors = &view.state.electors;
     let mut found = Vec::new();
     if electors.change.is_some() || electors.current != *view.voters {
-        found.push("the voters are being changed: try again in a moment".to_owned());
+        found.push(fact!("voters_changing", "the voters are being changed: try again in a moment"));
     }
     for id in view.voters.difference(view.present) {
         let name = view.state.name_of(*id);
-        found.push(format!(
-            "{name} does not respond and still has a vote: it loses the vote when the others have a quorum without it"
+        found.push(fact!(
+            "silent_voter",
+            "{name} does not respond and still has a vote: it loses the vote when the \
+             others have a quorum without it",
+            name
         ));
     }
     found
@@ -84,7 +88,7 @@ pub fn notes(view: &View<'_>) -> Vec<String> {
 impl View<'_> {
     /// Why the cluster would not serve all clients without `lost`, called `who`; empty if it would.
     #[must_use]
-    pub fn without(&self, lost: &BTreeSet<NodeId>, who: &str) -> Vec<String> {
+    pub fn without(&self, lost: &BTreeSet<NodeId>, who: &Fact) -> Vec<Fact> {
         let mut found = Vec::new();
         let stays = |id: &NodeId| !lost.contains(id) && self.present.contains(id);
         let (stay, all) = (self.voters.iter().filter(|id| stays(id)).count(), self.voters.len());
@@ -92,21 +96,31 @@ impl View<'_> {
         // If it has not decided about the lost nodes yet, it cannot any more.
         let decided = tie_break == TieBreak::Decides && !lost.is_disjoint(self.present);
         if stay * 2 <= all && !decided {
-            found.push(format!("without {who}, {stay} of {all} voters are left, which is no quorum"));
+            found.push(fact!(
+                "loss_of_quorum",
+                "without {who}, {stay} of {all} voters are left, which is no quorum",
+                who,
+                stay,
+                all
+            ));
         }
         if let TieBreak::Unheard(left) = tie_break {
             let name = self.state.name_of(left);
-            found.push(format!("the routers of the tie-break do not answer {name}"));
+            found.push(fact!("loss_of_routers", "the routers of the tie-break do not answer {name}", name));
         }
         if !self.state.electors.majority(|id| stays(&id)) && !decided {
-            found.push(format!("without {who}, no majority of the electors is left to grant leases"));
+            found.push(fact!(
+                "loss_of_electors",
+                "without {who}, no majority of the electors is left to grant leases",
+                who
+            ));
         }
         for (name, module) in &self.state.modules {
             let owns =
                 module.assignment.iter().any(|bucket| bucket.current.is_some_and(|id| lost.contains(&id)));
             let mut others = self.state.nodes.values().filter(|other| stays(&other.id));
             if owns && !others.any(|other| self.state.may_serve(other, module)) {
-                found.push(format!("no other node could serve the clients of {name}"));
+                found.push(fact!("loss_of_module", "no other node could serve the clients of {name}", name));
             }
         }
         found
@@ -134,16 +148,16 @@ impl View<'_> {
     fn loss(&self, lost: Lost, nodes: &BTreeSet<NodeId>) -> Loss {
         let gone = nodes.is_disjoint(self.present);
         let who = match &lost {
-            Lost::Node(id) => self.state.name_of(*id),
-            Lost::Room(room) => format!("room {room}"),
+            Lost::Node(id) => self.state.name_of(*id).into(),
+            Lost::Room(room) => fact!("room", "room {room}", room),
         };
         let reasons = self.without(nodes, &who);
-        let cure = if reasons.is_empty() { String::new() } else { self.cure(&lost, nodes) };
+        let cure = if reasons.is_empty() { Fact::default() } else { self.cure(&lost, nodes) };
         Loss { lost, gone, reasons, cure }
     }
 
     /// The simplest fix that would let the service survive.
-    fn cure(&self, lost: &Lost, nodes: &BTreeSet<NodeId>) -> String {
+    fn cure(&self, lost: &Lost, nodes: &BTreeSet<NodeId>) -> Fact {
         let stays = self.state.nodes.values().filter(|n| n.membership.stays());
         let servers = stays.clone().filter(|n| n.role == Role::Server).count();
         let absent = stays.clone().find(|n| !self.present.contains(&n.id));
@@ -152,31 +166,47 @@ impl View<'_> {
             n.role == Role::Server && !nodes.contains(&n.id) && self.state.maintenance.contains_key(&n.id)
         });
         if servers < 2 {
-            return "add a second server and a third voter: run farmctl node join PEER there".to_owned();
+            return fact!(
+                "cure_add_server",
+                "add a second server and a third voter: run farmctl node join PEER there"
+            );
         }
         if let Some(node) = absent {
-            return format!("bring {} back: run systemctl status farmd there", node.name);
+            return fact!(
+                "cure_bring_back",
+                "bring {name} back: run systemctl status farmd there",
+                name = node.name
+            );
         }
         if let Some(node) = late.filter(|_| self.voters.len().is_multiple_of(2)) {
-            return format!("wait until {} votes: farmctl watch", node.name);
+            return fact!("cure_wait_for_vote", "wait until {name} votes: farmctl watch", name = node.name);
         }
         if let Some(node) = idle {
-            return format!("farmctl node maintenance off {}", node.name);
+            return format!("farmctl node maintenance off {}", node.name).into();
         }
         match lost {
             Lost::Node(_)
                 if self.voters.len() == 2 && self.state.tie_break.is_some() && !self.deaf.is_empty() =>
             {
-                "bring the router back, or use another one: farmctl cluster tie-break --help".to_owned()
+                fact!(
+                    "cure_router",
+                    "bring the router back, or use another one: farmctl cluster tie-break --help"
+                )
             }
             Lost::Node(_) if self.voters.len() == 2 => {
-                "add a witness (farmd --role witness), or set a tie-break: farmctl cluster tie-break --help"
-                    .to_owned()
+                fact!(
+                    "cure_third_vote",
+                    "add a witness (farmd --role witness), or set a tie-break: farmctl cluster \
+                     tie-break --help"
+                )
             }
-            Lost::Node(_) => "farmctl doctor".to_owned(),
+            Lost::Node(_) => "farmctl doctor".into(),
             Lost::Room(_) => {
-                "distribute the voters over three rooms, with a witness in the third: farmd --role witness"
-                    .to_owned()
+                fact!(
+                    "cure_rooms",
+                    "distribute the voters over three rooms, with a witness in the third: \
+                     farmd --role witness"
+                )
             }
         }
     }

@@ -5,10 +5,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use farm_auth::access::Origin;
 use farm_core::access::Caller;
 use farm_core::time::{BootTime, Span};
+use farm_core::{Fact, fact};
+use farm_proto::v1;
+use farm_telemetry::journal::{Record, now_ms};
 use tonic::Status;
 
 use super::access::Call;
-use super::actions::{Action, failure_in};
+use super::actions::{Action, failure_in, revision_in};
 use super::refuse::CODE;
 use crate::handles::Lifecycle;
 
@@ -30,23 +33,23 @@ struct Pending<'a> {
     audit: &'a Audit,
     call: &'a Call,
     action: Action,
-    failure: Option<String>,
+    failure: Option<Fact>,
+    revision: Option<u64>,
 }
 
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
-        let Self { audit, call, action, failure } = self;
+        let Self { audit, call, action, failure, revision } = self;
         let Some(failure) = failure else {
             lock(&audit.last_failure).clear();
-            return audit.note(
-                "audit",
-                action.module.as_deref(),
-                format!("{} {}", subject(call), action.done()),
-            );
+            let authorship =
+                revision.map(|revision| v1::Authorship { revision, author: author(call).into() });
+            let record = Record { authorship, ..Record::saying(done(&subject(call), &action.done())) };
+            return audit.note("audit", action.module.as_deref(), record);
         };
-        let text = format!("{} {} ({failure})", subject(call), action.tried());
-        if std::mem::replace(&mut *lock(&audit.last_failure), text.clone()) != text {
-            audit.note("audit", None, text);
+        let text = tried(call, action, failure);
+        if std::mem::replace(&mut *lock(&audit.last_failure), text.to_string()) != *text {
+            audit.note("audit", None, Record::saying(text));
         }
     }
 }
@@ -63,10 +66,12 @@ impl Audit {
         action: Option<Action>,
         handler: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let failure = || Some("disconnected before the outcome was known".into());
-        let mut pending = action.map(|action| Pending { audit: self, call, action, failure: failure() });
+        let failure = || Some(fact!("outcome_unknown", "disconnected before the outcome was known"));
+        let mut pending =
+            action.map(|action| Pending { audit: self, call, action, failure: failure(), revision: None });
         let result = handler.await;
         if let Some(pending) = &mut pending {
+            pending.revision = result.as_ref().ok().and_then(|response| revision_in(response));
             pending.failure = result
                 .as_ref()
                 .map_or_else(|status| Some(code_of(status).into()), |response| failure_in(response));
@@ -75,19 +80,19 @@ impl Audit {
     }
 
     /// Records what a `user` did who was anonymous when the call began.
-    pub(super) fn done_by(&self, user: &str, origin: &Origin, done: &str) {
-        self.note("audit", None, format!("{user} ({origin}) {done}"));
+    pub(super) fn done_by(&self, user: &str, origin: &Origin, action: Fact) {
+        self.note("audit", None, Record::saying(done(&format!("{user} ({origin})").into(), &action)));
     }
 
     pub(super) fn denied(&self, call: &Call, action: &Action, code: &str) {
-        self.rejected(format!("{} {} ({code})", subject(call), action.tried()));
+        self.rejected(tried(call, action, &code.into()));
     }
 
-    pub(super) fn login_failed(&self, origin: &Origin, with: &str) {
-        self.rejected(format!("a login with {with} failed ({origin})"));
+    pub(super) fn login_failed(&self, origin: &Origin, with: Fact) {
+        self.rejected(fact!("audit_login_failed", "a login with {with} failed ({origin})", with, origin));
     }
 
-    fn rejected(&self, text: String) {
+    fn rejected(&self, text: Fact) {
         let (now, mut rejections) = (farm_lease::now(), lock(&self.rejections));
         let (ends, count) = &mut *rejections;
         if now >= *ends {
@@ -95,31 +100,59 @@ impl Audit {
         }
         *count = count.saturating_add(1);
         if *count <= REJECTIONS_MAX {
-            let more = if *count == REJECTIONS_MAX {
-                "; further rejections are not recorded for up to an hour"
-            } else {
-                ""
-            };
-            self.note("access_denied", None, text + more);
+            let more = (*count == REJECTIONS_MAX).then(|| {
+                fact!("rejections_not_recorded", "further rejections are not recorded for up to an hour")
+            });
+            self.note("access_denied", None, Record::saying(Fact::sequence([text].into_iter().chain(more))));
         }
     }
 
-    fn note(&self, kind: &str, module: Option<&str>, text: String) {
+    fn note(&self, kind: &str, module: Option<&str>, record: Record) {
         if let Some(handles) = self.daemon.handles() {
-            handles.journal.note_about(kind, module.unwrap_or("cluster"), text, "");
+            handles.journal.add(Record {
+                time_unix_ms: now_ms(),
+                node: handles.cluster.me().0,
+                kind: kind.into(),
+                resource: module.unwrap_or("cluster").into(),
+                ..record
+            });
         } else {
-            tracing::info!(%kind, "{text}");
+            tracing::info!(%kind, "{}", record.text);
         }
     }
 }
 
-fn subject(call: &Call) -> String {
+fn done(subject: &Fact, action: &Fact) -> Fact {
+    fact!("audit_done", "{subject} {action}", subject, action)
+}
+
+fn tried(call: &Call, action: &Action, failure: &Fact) -> Fact {
+    fact!(
+        "audit_tried",
+        "{subject} {action} ({failure})",
+        subject = subject(call),
+        action = action.tried(),
+        failure
+    )
+}
+
+fn author(call: &Call) -> &str {
+    match &call.caller {
+        Caller::User { name, .. } | Caller::Token { name, .. } => name,
+        Caller::Root => "root",
+        Caller::Anonymous | Caller::Rejected(_) => "",
+    }
+}
+
+fn subject(call: &Call) -> Fact {
     let origin = &call.origin;
     match &call.caller {
-        Caller::User { name, .. } => format!("{name} ({origin})"),
-        Caller::Token { name, .. } => format!("the token {name} ({origin})"),
-        Caller::Root => format!("root ({origin})"),
-        Caller::Anonymous | Caller::Rejected(_) => format!("an anonymous client ({origin})"),
+        Caller::User { name, .. } => format!("{name} ({origin})").into(),
+        Caller::Token { name, .. } => fact!("subject_token", "the token {name} ({origin})", name, origin),
+        Caller::Root => format!("root ({origin})").into(),
+        Caller::Anonymous | Caller::Rejected(_) => {
+            fact!("subject_anonymous", "an anonymous client ({origin})", origin)
+        }
     }
 }
 

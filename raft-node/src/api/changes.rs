@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use farm_consensus::Proposed;
 use farm_core::command::{Body, Command};
+use farm_core::fact;
 use farm_core::id::NodeId;
 use farm_core::model::{Maintenance, Mode, ModuleName, Node, Profile, Service, VirtualIp, Weight};
 use farm_core::restart::RESTART_LEASE;
@@ -59,7 +60,9 @@ pub(super) fn done(proposed: Proposed) -> Result<v1::Done, Status> {
 /// The member called `name`.
 pub(super) fn named(handles: &Handles, name: &str) -> Result<NodeId, Status> {
     let found = handles.cluster.snapshot().state.node_named(name);
-    found.ok_or_else(|| invalid("unknown_node", format!("there is no node {name}"), "farmctl node list"))
+    found.ok_or_else(|| {
+        invalid("unknown_node", fact!("unknown_node", "there is no node {name}", name), "farmctl node list")
+    })
 }
 
 /// The member called `name`, or all members if `name` is empty.
@@ -101,7 +104,11 @@ pub(super) async fn node_restart(
     // A node that does not respond could not return in time, and the nodes that take over its clients would still wait for
     // it.
     if handles.peers.look(node).await.is_none() {
-        let fact = format!("the daemon of {} does not respond, so it cannot be restarted", request.node);
+        let fact = fact!(
+            "restart_of_silent",
+            "the daemon of {name} does not respond, so it cannot be restarted",
+            name = request.node
+        );
         return Err(invalid("node_silent", fact, "farmctl node list"));
     }
     let state = handles.cluster.snapshot().state.clone();
@@ -154,7 +161,7 @@ pub(super) async fn propose_current(
 
 fn parsed_address(address: v1::Address) -> Result<(String, IpAddr), Status> {
     let ip = address.ip.parse().map_err(|_| {
-        let fact = format!("{} is not an IP address", address.ip);
+        let fact = fact!("bad_address", "{text} is not an IP address", text = address.ip);
         invalid("bad_address", fact, "farmctl node set NODE --address NETWORK=IP")
     })?;
     Ok((address.network, ip))
@@ -197,12 +204,16 @@ pub(super) async fn module_weight(
     request: v1::ModuleWeightRequest,
 ) -> Result<v1::Done, Status> {
     let node = named(handles, &request.node)?;
-    let weight = u16::try_from(request.weight).map_err(|_| {
-        let fact = format!("the weight {} is more than {}", request.weight, u16::MAX);
+    let weight = parsed_weight(request.weight)?;
+    propose(handles, Body::WeightSet { module: ModuleName(request.module), node, weight }).await
+}
+
+pub(super) fn parsed_weight(weight: u32) -> Result<Weight, Status> {
+    let weight = u16::try_from(weight).map_err(|_| {
+        let fact = fact!("weight_too_high", "the weight {weight} is more than {max}", weight, max = u16::MAX);
         invalid("bad_weight", fact, "farmctl module weight MODULE NODE 100")
     })?;
-    propose(handles, Body::WeightSet { module: ModuleName(request.module), node, weight: Weight(weight) })
-        .await
+    Ok(Weight(weight))
 }
 
 pub(super) async fn module_set(handles: &Handles, request: v1::ModuleSetRequest) -> Result<v1::Done, Status> {
@@ -230,19 +241,25 @@ pub(super) async fn check_vip_available(handles: &Handles, vip: VirtualIp) -> Re
     }
     let mut links = snapshot.state.nodes.values().flat_map(|node| &node.links);
     if let Some((ip, prefix)) = links.find_map(|link| link.reserves(vip)) {
-        let fact =
-            format!("{vip} cannot be a virtual IP: it is the network or broadcast address of {ip}/{prefix}");
+        let fact = fact!(
+            "vip_reserved",
+            "{vip} cannot be a virtual IP: it is the network or broadcast address of {ip}/{prefix}",
+            vip,
+            ip,
+            prefix
+        );
         return Err(invalid("vip_not_unicast", fact, "farmctl service add --help"));
     }
     let holder = handles.host.holder_of(vip, PROBE_WAIT).await.map_err(|error| {
-        let fact = format!("cannot ask the network whether {vip} is in use: {error}");
+        let fact =
+            fact!("vip_probe_failed", "cannot ask the network whether {vip} is in use: {error}", vip, error);
         invalid("probe_failed", fact, "ip -brief link")
     })?;
     match holder {
         None => Ok(()),
         Some(who) => Err(invalid(
             "vip_in_use",
-            format!("{vip} is already in use: {who}"),
+            fact!("vip_in_use", "{vip} is already in use: {who}", vip, who),
             "farmctl service add --help",
         )),
     }

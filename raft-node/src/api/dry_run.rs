@@ -6,15 +6,17 @@ use tonic::metadata::MetadataMap;
 use super::refuse::invalid;
 
 /// The calls whose handlers change nothing except through [`super::changes::submit`].
-const CALLS: [&str; 11] = [
+const CALLS: [&str; 13] = [
     "cluster_finalize",
     "cluster_rename",
+    "leave",
     "maintenance_off",
     "maintenance_on",
     "module_set",
     "module_weight",
     "node_restart",
     "node_set",
+    "preview",
     "profile_set",
     "service_add",
     "service_remove",

@@ -6,12 +6,12 @@ use std::time::Duration;
 use farm_auth::Vault;
 use farm_auth::invitation::VALID_FOR;
 use farm_consensus::Endpoint;
-use farm_core::Problem;
 use farm_core::command::{Body, Command};
 use farm_core::condition::Absence;
 use farm_core::id::NodeId;
 use farm_core::keyring::{KeyChange, NodeKey, SecretUse};
 use farm_core::model::Role;
+use farm_core::{Problem, fact};
 use farm_proto::v1;
 use farm_wire::Wire;
 use futures::future::join_all;
@@ -47,8 +47,11 @@ pub(super) fn invite(handles: &Handles, request: &v1::InviteRequest) -> Result<v
 pub(super) async fn leave(handles: &Handles, request: v1::LeaveRequest) -> Result<v1::Done, Status> {
     let node = named_or_own(handles, &request.node)?;
     if handles.cluster.snapshot().state.nodes.len() == 1 {
-        let fact = "the last node cannot leave; to give up the cluster, stop farmd, set its log aside and start farmd \
-                    again";
+        let fact = fact!(
+            "last_node",
+            "the last node cannot leave; to give up the cluster, stop farmd, set its log aside and start farmd \
+             again"
+        );
         return Err(invalid("last_node", fact, set_aside(&handles.store_dir)));
     }
     if request.now {
@@ -60,13 +63,12 @@ pub(super) async fn leave(handles: &Handles, request: v1::LeaveRequest) -> Resul
 /// Removes `node` without waiting for its connections. Returns when a quorum without it refuses its key for good.
 async fn shut_out(handles: &Handles, node: NodeId) -> Result<v1::Done, Status> {
     let (cluster, name) = (&handles.cluster, handles.cluster.snapshot().state.name_of(node));
-    cluster.snapshot().state.ensure_secured().map_err(|p| refused(&p))?;
-    if node == cluster.me() {
-        let fact = "a node cannot confirm that it has been shut out: run the command on another server";
-        return Err(invalid("bad_request", fact, format!("farmctl node leave {name} --now")));
-    }
+    ensure_can_shut_out(handles, node)?;
     let again = format!("farmctl node leave {name} --now");
-    propose(handles, Body::NodeLeave(node)).await?;
+    let leaving = propose(handles, Body::NodeLeave(node)).await?;
+    if super::dry_run::is_active() {
+        return Ok(leaving);
+    }
     // A node that still responds gives up the leadership and, if the others need it, its vote. Otherwise their leases would end.
     let is_unneeded = || {
         let (state, role) = (&cluster.snapshot().state, cluster.role());
@@ -79,8 +81,11 @@ async fn shut_out(handles: &Handles, node: NodeId) -> Result<v1::Done, Status> {
     let deadline = Instant::now() + STEP_TIMEOUT;
     while !is_unneeded() {
         if Instant::now() > deadline {
-            let fact = format!(
-                "{name} is leaving, but still has its key: the other nodes need its vote, or it keeps the leadership"
+            let fact = fact!(
+                "key_kept",
+                "{name} is leaving, but still has its key: the other nodes need its vote, \
+                 or it keeps the leadership",
+                name
             );
             return Err(refused(&Problem::new("node_busy", fact, again)));
         }
@@ -90,6 +95,19 @@ async fn shut_out(handles: &Handles, node: NodeId) -> Result<v1::Done, Status> {
     // Its own acknowledgement may have committed the entry, and it may lie about its log.
     let voters = &cluster.role().voters - &BTreeSet::from([node]);
     await_saved(handles, &voters, voters.len() / 2 + 1, done.index, "farmctl node list").await.map(|()| done)
+}
+
+pub(super) fn ensure_can_shut_out(handles: &Handles, node: NodeId) -> Result<(), Status> {
+    let (cluster, name) = (&handles.cluster, handles.cluster.snapshot().state.name_of(node));
+    cluster.snapshot().state.ensure_secured().map_err(|p| refused(&p))?;
+    if node == cluster.me() {
+        let fact = fact!(
+            "shut_out_self",
+            "a node cannot confirm that it has been shut out: run the command on another server"
+        );
+        return Err(invalid("bad_request", fact, format!("farmctl node leave {name} --now")));
+    }
+    Ok(())
 }
 
 /// Moves the cluster from its shared secret to keys: members first accept keys, then use them, then refuse the secret. Each step

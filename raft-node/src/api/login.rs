@@ -6,9 +6,11 @@ use std::sync::Arc;
 use farm_auth::access::cookie::{Login, VALID_FOR};
 use farm_auth::access::setup_code;
 use farm_consensus::servers_only;
-use farm_core::Problem;
 use farm_core::access::{AccessChange, Caller, Denial, User, UserRole};
+use farm_core::id::NodeId;
+use farm_core::state::ClusterState;
 use farm_core::time::UnixTime;
+use farm_core::{Problem, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use tonic::{Code, Status};
@@ -28,7 +30,7 @@ pub(super) async fn login(
     let (handles, name) = (for_passwords(api, call)?, normalized(&request.name));
     let password = check_password(api, &handles, call, &name, request.password).await?;
     let response = respond(api, &new_login(call, &name, &password))?;
-    api.audit.done_by(&name, &call.origin, "logged in");
+    api.audit.done_by(&name, &call.origin, fact!("did_log_in", "logged in"));
     Ok(response)
 }
 
@@ -66,15 +68,15 @@ pub(super) async fn change_password(
 pub(super) fn show_setup_code(handles: &Handles, config: &Config) -> Result<v1::SetupCodeResponse, Status> {
     handles.cluster.snapshot().state.ensure_needs_setup().map_err(|p| refused(&p))?;
     let code = setup_code::of(&handles.cluster.vault()).ok_or_else(|| refused(&servers_only()))?;
-    let link =
-        page_address(handles, config).map(|at| format!("https://{at}/setup#{code}")).unwrap_or_default();
+    let link = page_address(&handles.cluster.snapshot().state, handles.cluster.me(), config)
+        .map(|at| format!("https://{at}/setup#{code}"))
+        .unwrap_or_default();
     Ok(v1::SetupCodeResponse { code, link })
 }
 
 /// Where a browser most likely reaches this server: the service network comes before the cluster networks and loopback.
-fn page_address(handles: &Handles, config: &Config) -> Option<SocketAddr> {
-    let snapshot = handles.cluster.snapshot();
-    let node = snapshot.state.nodes.get(&handles.cluster.me())?;
+pub(super) fn page_address(state: &ClusterState, me: NodeId, config: &Config) -> Option<SocketAddr> {
+    let node = state.nodes.get(&me)?;
     let on_links = node.links.iter().flat_map(|link| &link.addresses).map(|(ip, _)| ip);
     let is_link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
     let own = on_links.chain(node.addresses.values()).filter(|ip| !is_link_local(ip));
@@ -95,8 +97,8 @@ pub(super) async fn first_user(
     let (handles, name) = (for_passwords(api, call)?, normalized(&request.name));
     handles.cluster.snapshot().state.ensure_needs_setup().map_err(|p| refused(&p))?;
     if !setup_code::matches(&handles.cluster.vault(), &request.code) {
-        api.audit.login_failed(&call.origin, "the set-up code");
-        let fact = "the set-up code is wrong; root on a server can show it";
+        api.audit.login_failed(&call.origin, fact!("with_setup_code", "the set-up code"));
+        let fact = fact!("setup_code_wrong", "the set-up code is wrong; root on a server can show it");
         return Err(status(
             Code::Unauthenticated,
             &Problem::new("setup_code_wrong", fact, "farmctl access setup-link"),
@@ -105,7 +107,7 @@ pub(super) async fn first_user(
     let password = api.passwords.seal(&handles.cluster, &name, request.password).await?;
     change(&handles, AccessChange::AddFirstAdmin(name.clone(), User::new(UserRole::Admin, password.clone())))
         .await?;
-    api.audit.done_by(&name, &call.origin, "became the first administrator");
+    api.audit.done_by(&name, &call.origin, fact!("did_become_admin", "became the first administrator"));
     respond(api, &new_login(call, &name, &password))
 }
 
@@ -135,10 +137,17 @@ async fn check_password(
         let exists = handles.cluster.snapshot().state.access.users.contains_key(name);
         api.audit.login_failed(
             &call.origin,
-            &if exists { format!("the name {name}") } else { "an unknown name".into() },
+            if exists {
+                fact!("with_name", "the name {name}", name)
+            } else {
+                fact!("with_unknown_name", "an unknown name")
+            },
         );
-        let problem =
-            Problem::new("login_failed", "the name or the password is wrong", "farmctl user password NAME");
+        let problem = Problem::new(
+            "login_failed",
+            fact!("login_failed", "the name or the password is wrong"),
+            "farmctl user password NAME",
+        );
         status(Code::Unauthenticated, &problem)
     })
 }

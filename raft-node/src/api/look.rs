@@ -47,9 +47,9 @@ pub struct SelfReport {
 }
 
 impl SelfReport {
-    /// Returns the current report.
+    /// Returns the current report. `console` is the URL of this node's console.
     #[must_use]
-    pub fn look(&self) -> v1::LookResponse {
+    pub fn look(&self, console: String) -> v1::LookResponse {
         let sockets = |(module, sockets): (&ModuleName, &u64)| v1::ModuleSockets {
             module: module.0.clone(),
             sockets: *sockets,
@@ -76,6 +76,7 @@ impl SelfReport {
             key: key_proof.map(|_| key.to_wire()),
             key_proof: key_proof.map(|proof| proof.as_bytes().to_vec()).unwrap_or_default().into(),
             roster_saved: self.roster.index(),
+            console,
         }
     }
 }
@@ -92,5 +93,5 @@ fn pressure(disk: &Gauge) -> v1::DiskPressure {
 /// Converts a notified condition to protobuf. Its age is no longer known.
 fn told(open: Open) -> v1::Condition {
     let Open { resource, word, red, cause, next } = open;
-    v1::Condition { passing: !red, ..condition(&word, &resource, cause, &next) }
+    v1::Condition { passing: !red, ..condition(&word, &resource, cause.into(), &next) }
 }

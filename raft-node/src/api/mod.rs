@@ -11,10 +11,12 @@ mod changes;
 mod collect;
 mod counters;
 mod doctor;
+mod drafts;
 mod dry_run;
 mod events;
 mod explain;
 mod files;
+mod firewall;
 mod keys;
 mod levels;
 mod login;
@@ -22,6 +24,7 @@ pub mod look;
 mod modules;
 mod passwords;
 pub mod peer;
+mod preview;
 mod refuse;
 pub mod socket;
 pub mod standard;
@@ -29,6 +32,8 @@ mod status;
 mod survival;
 mod tiebreak;
 mod users;
+mod verbs;
+mod zip;
 
 use std::sync::Arc;
 
@@ -135,6 +140,8 @@ calls! {
         applog::stream(api.handles()?, request, call.is_admin()).await;
     Monitor module_templates(_: ModuleTemplatesRequest) -> ModuleTemplatesResponse =
         Ok(modules::templates());
+    Monitor module_history(request: ModuleHistoryRequest) -> ModuleHistoryResponse =
+        modules::history(&*api.handles()?, request).await;
     Monitor login_renew(_: LoginRenewRequest) -> LoginResponse =
         login::renew(api, call);
     Monitor logout(_: LogoutRequest) -> Done =
@@ -144,6 +151,10 @@ calls! {
 
     Control tie_break_rehearse(_: TieBreakRehearseRequest) -> TieBreakResponse =
         tiebreak::self_test(&*api.handles()?).await;
+    Control preview(request: PreviewRequest) -> Consequences =
+        preview::preview(&*api.handles()?, request).await;
+    Control firewall_check(request: FirewallCheckRequest) -> FirewallCheckResponse =
+        firewall::check(&*api.handles()?, request).await;
     Control module_weight(request: ModuleWeightRequest) -> Done =
         changes::module_weight(&*api.handles()?, request).await;
     Control module_control(request: ModuleControlRequest) -> ModuleControlResponse =
@@ -171,6 +182,10 @@ calls! {
         changes::node_set(&*api.handles()?, request).await;
     Admin tie_break_set(request: TieBreakRequest) -> TieBreakResponse =
         tiebreak::set(&*api.handles()?, request).await;
+    Admin tie_break_suggest(_: TieBreakSuggestRequest) -> TieBreakSuggestion =
+        Ok(crate::tiebreak::suggest(&api.handles()?.cluster.snapshot().state).await.unwrap_or_default());
+    Admin firewall_open(request: FirewallOpenRequest) -> NodeFirewall =
+        firewall::open(&*api.handles()?, request).await;
     Admin service_add(request: ServiceAddRequest) -> Done =
         changes::service_add(&*api.handles()?, request).await;
     Admin service_remove(request: ServiceRemoveRequest) -> Done =
@@ -185,6 +200,10 @@ calls! {
         changes::module_set(&*api.handles()?, request).await;
     Admin module_apply(request: ModuleApplyRequest) -> ModuleApplyResponse =
         modules::apply(&*api.handles()?, request).await;
+    Admin module_probe(request: ModuleProbeRequest) -> ModuleProbeResponse =
+        Ok(drafts::probe(&*api.handles()?, request).await);
+    Admin module_import(request: ModuleImportRequest) -> ModuleImportResponse =
+        drafts::import(&request);
     Admin module_rollback(request: ModuleRollbackRequest) -> ModuleApplyResponse =
         modules::rollback(&*api.handles()?, request).await;
     Admin module_export(request: ModuleExportRequest) -> ModuleFiles =

@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use farm_core::Problem;
 use farm_core::apply::LEVEL;
 use farm_core::command::{Body, Command};
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Outline, Readiness, Revision, Role, VirtualIp};
 use farm_core::state::ClusterState;
+use farm_core::{Problem, fact};
 use farm_host::syntax::{is_python, mistake};
 use farm_module::{Definition, Effect, FILES, Files, Finding, TEMPLATES, diff};
 use farm_proto::v1;
 use farm_supervisor::Verb;
+use farm_telemetry::journal::KEPT;
+use farm_wire::coded;
 use futures::future::join_all;
 use tonic::{Code, Status};
 
@@ -19,6 +21,7 @@ use super::changes::{check_vip_available, done, named_or_all, propose_current, s
 use super::files;
 use super::refuse::{self, invalid, status};
 use crate::handles::Handles;
+use crate::health::events::merge_journals;
 
 pub(super) async fn apply(
     handles: &Handles,
@@ -46,8 +49,14 @@ async fn syntax(files: &Files) -> Vec<Finding> {
         Some(Finding {
             file: path.into(),
             line: mistake.line,
-            fact: format!("{name}: {}", mistake.text),
-            remedy: format!("correct it, then test it: {name} {test} {path}"),
+            fact: format!("{name}: {}", mistake.text).into(),
+            remedy: fact!(
+                "script_syntax_remedy",
+                "correct it, then test it: {name} {test} {path}",
+                name,
+                test,
+                path
+            ),
         })
     }));
     found.await.into_iter().flatten().collect()
@@ -123,10 +132,23 @@ fn check_revision(state: &ClusterState, name: &ModuleName, expected: Option<u64>
     let current = revisions(state, name).ok().and_then(<[_]>::last).map_or(0, |revision| revision.number);
     let fact = match (expected.filter(|expected| *expected != current), current) {
         (None, _) => return Ok(()),
-        (Some(0), _) => format!("{name} already exists, with revision {current}"),
-        (Some(expected), 0) => format!("revision {expected} of {name} was expected, but there is none"),
+        (Some(0), _) => {
+            fact!("module_exists", "{name} already exists, with revision {current}", name, current)
+        }
+        (Some(expected), 0) => fact!(
+            "revision_gone",
+            "revision {expected} of {name} was expected, but there is none",
+            expected,
+            name
+        ),
         (Some(expected), _) => {
-            format!("revision {expected} of {name} was expected, but the current one is {current}")
+            fact!(
+                "revision_conflict",
+                "revision {expected} of {name} was expected, but the current one is {current}",
+                expected,
+                name,
+                current
+            )
         }
     };
     Err(refuse::refused(&Problem::new("revision_conflict", fact, format!("farmctl module log {name}"))))
@@ -138,8 +160,8 @@ fn outline(definition: &Definition, state: &ClusterState) -> Result<Outline, Vec
     let unknown = definition.weights.keys().filter(|name| id(name).is_none()).map(|name| Finding {
         file: "module.toml".into(),
         line: None,
-        fact: format!("[weights] names {name}, which is not a member"),
-        remedy: "see farmctl node list".into(),
+        fact: fact!("weight_of_stranger", "[weights] names {name}, which is not a member", name),
+        remedy: fact!("see_node_list", "see farmctl node list"),
     });
     let unknown: Vec<Finding> = unknown.collect();
     if !unknown.is_empty() {
@@ -155,8 +177,15 @@ fn outline(definition: &Definition, state: &ClusterState) -> Result<Outline, Vec
     })
 }
 
-fn findings(found: Vec<Finding>) -> v1::ModuleApplyResponse {
-    let finding = |f: Finding| v1::Finding { file: f.file, line: f.line, fact: f.fact, remedy: f.remedy };
+pub(super) fn findings(found: Vec<Finding>) -> v1::ModuleApplyResponse {
+    let finding = |f: Finding| v1::Finding {
+        file: f.file,
+        line: f.line,
+        coded_fact: coded(&f.fact),
+        coded_remedy: coded(&f.remedy),
+        fact: f.fact.text,
+        remedy: f.remedy.text,
+    };
     let findings = found.into_iter().map(finding).collect();
     v1::ModuleApplyResponse { findings, ..v1::ModuleApplyResponse::default() }
 }
@@ -167,7 +196,7 @@ fn change(change: farm_module::Change) -> v1::ModuleChange {
         Effect::NextRun => v1::ChangeEffect::NextRun,
         Effect::Stopped => v1::ChangeEffect::Stopped,
     };
-    v1::ModuleChange { text: change.text, effect: effect.into() }
+    v1::ModuleChange { coded_text: coded(&change.text), text: change.text.into(), effect: effect.into() }
 }
 
 /// Returns `None` if the module is new, or was created by single commands.
@@ -184,23 +213,32 @@ fn current_definition(
 }
 
 pub(super) fn module<'a>(state: &'a ClusterState, name: &ModuleName) -> Result<&'a Module, Status> {
-    state
-        .modules
-        .get(name)
-        .ok_or_else(|| invalid("unknown_module", format!("there is no module {name}"), "farmctl module list"))
+    state.modules.get(name).ok_or_else(|| {
+        invalid(
+            "unknown_module",
+            fact!("unknown_module", "there is no module {name}", name),
+            "farmctl module list",
+        )
+    })
 }
 
 fn revisions<'a>(state: &'a ClusterState, name: &ModuleName) -> Result<&'a [Revision], Status> {
     let definition = module(state, name)?.definition.as_ref();
     definition.map(|d| d.revisions.as_slice()).ok_or_else(|| {
-        let fact = format!("{name} was created by single commands, so it has no definition");
+        let fact =
+            fact!("no_definition", "{name} was created by single commands, so it has no definition", name);
         invalid("no_definition", fact, "farmctl service list")
     })
 }
 
 fn unknown_revision(name: &ModuleName, revisions: &[Revision]) -> Status {
     let kept: Vec<String> = revisions.iter().map(|r| r.number.to_string()).collect();
-    let fact = format!("that revision is not stored; the stored revisions of {name} are {}", kept.join(", "));
+    let fact = fact!(
+        "unknown_revision",
+        "that revision is not stored; the stored revisions of {name} are {revisions}",
+        name,
+        revisions = kept.join(", ")
+    );
     invalid("unknown_revision", fact, format!("farmctl module show {name}"))
 }
 
@@ -226,6 +264,31 @@ pub(super) fn export(
     let wanted = wanted.ok_or_else(|| unknown_revision(&name, revisions))?;
     let files = files::to_wire(&unpacked(handles, &name, wanted)?);
     Ok(v1::ModuleFiles { module: name.0, revision: wanted.number, files })
+}
+
+/// Adds to the stored revisions what the journals still know about them. Only the node that was called has the audit event.
+pub(super) async fn history(
+    handles: &Handles,
+    request: v1::ModuleHistoryRequest,
+) -> Result<v1::ModuleHistoryResponse, Status> {
+    let (snapshot, name) = (handles.cluster.snapshot(), ModuleName(request.module));
+    let definition = &module(&snapshot.state, &name)?.definition;
+    let mut nodes = named_or_all(handles, "")?;
+    nodes.retain(|node| handles.peers.ensure_alive(*node).is_ok());
+    let events = merge_journals(&handles.health, &nodes, KEPT as u64).await.for_module(&name.0);
+    let applied = |&Revision { number, .. }: &Revision| {
+        let stored = events.iter().rfind(|event| event.kind == "module_applied" && event.index == number);
+        let authorship =
+            events.iter().filter_map(|event| event.authorship.as_ref()).rfind(|by| by.revision == number);
+        v1::AppliedRevision {
+            number,
+            author: authorship.map(|by| by.author.clone()).unwrap_or_default(),
+            applied_ms: stored.map_or(0, |event| event.time_unix_ms),
+        }
+    };
+    Ok(v1::ModuleHistoryResponse {
+        revisions: definition.iter().flat_map(|d| &d.revisions).map(applied).collect(),
+    })
 }
 
 pub(super) fn templates() -> v1::ModuleTemplatesResponse {
@@ -280,17 +343,7 @@ pub(super) async fn control(
         return Err(invalid("bad_request", fact, format!("farmctl drill app {name}")));
     }
     let snapshot = handles.cluster.snapshot();
-    let application =
-        module(&snapshot.state, &name)?.definition.as_ref().and_then(|d| d.application.as_ref());
-    if application.is_none() {
-        let fact = format!("{name} has no scripts: there is nothing to start or stop");
-        return Err(invalid("no_application", fact, format!("farmctl module show {name}")));
-    }
-    let mut nodes = named_or_all(handles, &request.node)?;
-    if request.node.is_empty() {
-        // A witness runs no application.
-        nodes.retain(|id| snapshot.state.nodes.get(id).is_some_and(|node| node.role == Role::Server));
-    }
+    let nodes = controlled_nodes(handles, &name, &request.node)?;
     let control = v1::ControlRequest {
         module: request.module,
         action: request.action,
@@ -305,9 +358,30 @@ pub(super) async fn control(
     let answers = join_all(asked).await.into_iter().map(|(node, done)| v1::ModuleControlled {
         node: node.0,
         name: snapshot.state.nodes.get(&node).map(|n| n.name.clone()).unwrap_or_default(),
+        coded_failed: done.as_ref().err().and_then(|p| coded(&p.observed())),
         failed: done.err().map(|p| p.fact).unwrap_or_default(),
     });
     Ok(v1::ModuleControlResponse { nodes: answers.collect() })
+}
+
+/// The nodes on which a request for `node` starts or stops the application of a module.
+pub(super) fn controlled_nodes(
+    handles: &Handles,
+    name: &ModuleName,
+    node: &str,
+) -> Result<Vec<NodeId>, Status> {
+    let snapshot = handles.cluster.snapshot();
+    let application = module(&snapshot.state, name)?.definition.as_ref().and_then(|d| d.application.as_ref());
+    if application.is_none() {
+        let fact = fact!("no_application", "{name} has no scripts: there is nothing to start or stop", name);
+        return Err(invalid("no_application", fact, format!("farmctl module show {name}")));
+    }
+    let mut nodes = named_or_all(handles, node)?;
+    if node.is_empty() {
+        // A witness runs no application.
+        nodes.retain(|id| snapshot.state.nodes.get(id).is_some_and(|node| node.role == Role::Server));
+    }
+    Ok(nodes)
 }
 
 pub(super) async fn script(

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use farm_auth::access::password;
 use farm_consensus::{Cluster, servers_only};
-use farm_core::Problem;
 use farm_core::access::Throttle;
 use farm_core::time::Span;
+use farm_core::{Fact, Problem, fact};
 use tokio::sync::OwnedMutexGuard;
 use tonic::{Code, Status};
 
@@ -60,7 +60,7 @@ impl Passwords {
         name: &str,
         password: String,
     ) -> Result<Option<Arc<[u8]>>, Status> {
-        let too_early = |wait| throttled("too many logins have failed", wait);
+        let too_early = |wait| throttled(fact!("logins_failed", "too many logins have failed"), wait);
         lock(&self.throttle).check(address, name, farm_lease::now()).map_err(too_early)?;
         let _waiting = self.enqueue(address)?;
         let turn = self.turn.clone().lock_owned().await;
@@ -79,7 +79,10 @@ impl Passwords {
         let mut waiting = lock(&self.waiting);
         let own = waiting.iter().filter(|other| **other == address).count();
         if waiting.len() == WAITING_MAX || own == WAITING_PER_ADDRESS_MAX {
-            return Err(throttled("too many logins are in progress", Span::seconds(1)));
+            return Err(throttled(
+                fact!("logins_in_progress", "too many logins are in progress"),
+                Span::seconds(1),
+            ));
         }
         waiting.push(address);
         Ok(Waiting(self, address))
@@ -98,11 +101,11 @@ async fn hash<T: Send + 'static>(
     hashed.await.map_err(|error| Status::internal(error.to_string()))?.map_err(|p| refused(&p))
 }
 
-fn throttled(cause: &str, wait: Span) -> Status {
+fn throttled(cause: Fact, wait: Span) -> Status {
     let seconds = wait.0.div_ceil(Span::seconds(1).0);
     let problem = Problem::new(
         "login_throttled",
-        format!("{cause}: try again in {seconds} s"),
+        fact!("try_again_in", "{cause}: try again in {seconds} s", cause, seconds),
         "farmctl help login_throttled",
     );
     let mut status = status(Code::ResourceExhausted, &problem);

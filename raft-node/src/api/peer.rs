@@ -10,18 +10,22 @@ use farm_core::command::Command;
 use farm_core::controller::DrainState;
 use farm_core::id::{Epoch, FeatureLevel, Leadership, NodeId};
 use farm_core::lease::{Ask, Expiry};
-use farm_core::model::{BucketSet, ModuleName};
+use farm_core::model::{BucketSet, ModuleName, Role};
+use farm_core::state::Snapshot;
+use farm_module::{Definition, Files};
 use farm_proto::v1;
 use farm_wire::{Wire, WireError, problem_to_wire};
 use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status};
 
+use super::login::page_address;
 use super::look::SelfReport;
 use super::refuse::status;
 use crate::failover::effects::Feedback;
 use crate::membership::admission::Admission;
 use crate::operations::collect::Collector;
 use crate::operations::drill;
+use crate::operations::firewall::Firewall;
 use crate::tiebreak::RouterTest;
 
 /// How long an elector waits for a queried entry to arrive before it answers `NotFenced`.
@@ -113,7 +117,51 @@ impl PeerHandler for PeerApi {
     }
 
     async fn look(&self, _: Caller) -> Result<v1::LookResponse, Status> {
-        Ok(self.report.look())
+        Ok(self.report.look(self.console().unwrap_or_default()))
+    }
+
+    async fn connections(
+        &self,
+        _: Caller,
+        _: v1::ConnectionsRequest,
+    ) -> Result<v1::ConnectionsResponse, Status> {
+        let (host, snapshot) = (&self.report.host, self.snapshot());
+        let counted =
+            host.spreads.recount(self.report.me, &snapshot.state, &host.socketless).await.into_iter();
+        let modules =
+            counted.map(|(name, spread)| v1::ModuleSockets { module: name.0, sockets: spread.connections });
+        Ok(v1::ConnectionsResponse { modules: modules.collect() })
+    }
+
+    async fn probe_draft(
+        &self,
+        _: Caller,
+        request: v1::ProbeDraftRequest,
+    ) -> Result<v1::ProbedServer, Status> {
+        let draft = Files::unpack(&request.files)
+            .ok()
+            .and_then(|files| Definition::parse(&request.module, files).ok());
+        let draft = draft.ok_or_else(|| Status::invalid_argument("this version cannot read the draft"))?;
+        Ok(self.report.modules.probe(&draft, self.snapshot().state.modules.get(&draft.name)).await)
+    }
+
+    async fn firewall(
+        &self,
+        _: Caller,
+        request: v1::PeerFirewallRequest,
+    ) -> Result<v1::PeerFirewallResponse, Status> {
+        let (snapshot, Collector { config, doctor, .. }) = (self.snapshot(), &self.collector);
+        let firewall = Firewall::find(config, &snapshot.state, self.report.me, &request.module);
+        let (done, blocked) = if request.open {
+            (async { firewall.await?.open().await }.await, Vec::new())
+        } else {
+            tokio::join!(async { firewall.await.map(|found| found.to_wire()) }, doctor.blocked_ports())
+        };
+        Ok(v1::PeerFirewallResponse {
+            firewall: done.clone().ok(),
+            blocked,
+            refused: done.err().map(problem_to_wire),
+        })
     }
 
     async fn control(&self, _: Caller, request: v1::ControlRequest) -> Result<v1::ControlResponse, Status> {
@@ -159,6 +207,17 @@ impl PeerHandler for PeerApi {
 }
 
 impl PeerApi {
+    fn snapshot(&self) -> Arc<Snapshot> {
+        self.raft.state().borrow().clone()
+    }
+
+    /// The URL at which users on other machines can log in.
+    fn console(&self) -> Option<String> {
+        let config = &self.collector.config;
+        let at = page_address(&self.snapshot().state, self.report.me, config)?;
+        (config.role == Role::Server && !at.ip().is_loopback()).then(|| format!("https://{at}/"))
+    }
+
     /// Waits until the elector holds the fence of the entry.
     async fn wait_for_fence(&self, ask: Ask) -> Expiry {
         let mut appended = self.appended.clone();

@@ -1,8 +1,8 @@
 //! Converts a [`Problem`] to a gRPC status: the fact becomes the message, and the code and the fix become metadata.
 
 use farm_consensus::{ProposeError, no_leader};
-use farm_core::Problem;
 use farm_core::access::Denial;
+use farm_core::{Fact, Problem};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
@@ -15,6 +15,9 @@ pub const CURE: &str = "farm-cure";
 #[must_use]
 pub fn status(grpc: Code, problem: &Problem) -> Status {
     let mut status = Status::new(grpc, &problem.fact);
+    if let Some(coded) = farm_wire::coded(&problem.observed()) {
+        coded.attach_to(&mut status);
+    }
     for (key, text) in [(CODE, &*problem.code), (CURE, &problem.cure)] {
         // Header values must be printable ASCII. Drop other characters instead of failing.
         let ascii: String = text.chars().filter(|c| c.is_ascii() && !c.is_ascii_control()).collect();
@@ -33,7 +36,7 @@ pub fn refused(problem: &Problem) -> Status {
 
 /// The request itself is wrong.
 #[must_use]
-pub fn invalid(code: &'static str, fact: impl Into<String>, cure: impl Into<String>) -> Status {
+pub fn invalid(code: &'static str, fact: impl Into<Fact>, cure: impl Into<String>) -> Status {
     status(Code::InvalidArgument, &Problem::new(code, fact, cure))
 }
 

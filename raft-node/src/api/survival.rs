@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use farm_core::Fact;
 use farm_core::id::NodeId;
 use farm_core::survival::{Loss, Lost, View, losses, notes};
 use farm_core::tiebreak::TieBreak;
 use farm_proto::v1;
+use farm_wire::coded;
 
 use crate::handles::Handles;
 
@@ -24,7 +26,8 @@ pub(super) async fn check(handles: &Handles) -> v1::ClusterCheckResponse {
     let deaf = nodes_where(&|node| snapshot.state.tie_break.as_ref().is_some_and(|t| !decides(node, t)));
     let view = View { state: &snapshot.state, present: &present, voters: &voters, deaf: &deaf };
     let losses = losses(&view).into_iter().map(|loss| wire(loss, &view)).collect();
-    v1::ClusterCheckResponse { losses, notes: notes(&view) }
+    let (notes, coded_notes) = sentences(notes(&view));
+    v1::ClusterCheckResponse { losses, notes, coded_notes }
 }
 
 fn wire(loss: Loss, view: &View<'_>) -> v1::Loss {
@@ -33,5 +36,10 @@ fn wire(loss: Loss, view: &View<'_>) -> v1::Loss {
         Lost::Node(id) => (view.state.name_of(id), String::new()),
         Lost::Room(room) => (String::new(), room),
     };
-    v1::Loss { node, room, gone, reasons, cure }
+    let (reasons, coded_reasons) = sentences(reasons);
+    v1::Loss { node, room, gone, reasons, coded_reasons, coded_cure: coded(&cure), cure: cure.text }
+}
+
+fn sentences(facts: Vec<Fact>) -> (Vec<String>, Vec<v1::Fact>) {
+    facts.iter().map(|fact| (fact.text.clone(), coded(fact).unwrap_or_default())).unzip()
 }

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Readiness};
 use farm_core::state::ClusterState;
+use farm_core::{Fact, fact};
 use farm_proto::v1::{self, LifeStatus, Place, ResourceState};
+use farm_wire::{coded, fact_from_wire};
 
 use super::status::{NodeReports, condition};
 
@@ -49,7 +51,8 @@ pub(super) fn explain(conditions: &mut [v1::Condition], state: &ClusterState, re
         }
         let lives = lives(state, reports, &name);
         if let Some((why, next)) = reason(&name, &lives) {
-            unserved.cause = format!("no node serves {name}: {why}");
+            let cause = fact!("not_served", "no node serves {name}: {why}", name, why);
+            (unserved.coded_cause, unserved.cause) = (coded(&cause), cause.text);
             unserved.next = next;
             // A deliberate stop blocks nothing, not even a drill.
             unserved.chosen = lives.iter().all(|(_, life)| is_stopped(life));
@@ -58,7 +61,7 @@ pub(super) fn explain(conditions: &mut [v1::Condition], state: &ClusterState, re
 }
 
 /// Why an application is not up on any node, and the command to run next. Failures take precedence over transitions.
-fn reason(name: &ModuleName, lives: &[Instance<'_>]) -> Option<(String, String)> {
+fn reason(name: &ModuleName, lives: &[Instance<'_>]) -> Option<(Fact, String)> {
     let log = |node: &str| format!("farmctl module applog {name} --node {node}");
     let all = |is: fn(&v1::ModuleLife) -> bool| {
         let nodes = lives.iter().filter(|(_, life)| is(life)).map(|(node, _)| node.as_str());
@@ -66,20 +69,41 @@ fn reason(name: &ModuleName, lives: &[Instance<'_>]) -> Option<(String, String)>
     };
     let first = |is: fn(&v1::ModuleLife) -> bool| lives.iter().find(|(_, life)| is(life));
     if let Some((node, life)) = first(|life| life.failed) {
-        return Some((format!("stopped on {}: {}", all(|life| life.failed), life.cause), log(node)));
+        return Some((
+            fact!(
+                "stopped_on",
+                "stopped on {nodes}: {cause}",
+                nodes = all(|life| life.failed),
+                cause = cause_of(life)
+            ),
+            log(node),
+        ));
     }
     if let Some((_, life)) = first(waits) {
-        let why = waits_for(life).unwrap_or_else(|| life.cause.clone());
-        return Some((format!("waiting on {}: {why}", all(waits)), format!("farmctl module show {name}")));
+        let why = waits_for(life).unwrap_or_else(|| cause_of(life));
+        return Some((
+            fact!("waiting_on", "waiting on {nodes}: {why}", nodes = all(waits), why),
+            format!("farmctl module show {name}"),
+        ));
     }
     if let Some((node, life)) = first(|life| life.wanted) {
-        return Some((format!("starting on {}: {}", all(|life| life.wanted), progress(life)), log(node)));
+        return Some((
+            fact!(
+                "starting_on",
+                "starting on {nodes}: {progress}",
+                nodes = all(|life| life.wanted),
+                progress = progress(life)
+            ),
+            log(node),
+        ));
     }
     let start = format!("farmctl module start {name}");
     match lives {
         [] => None,
-        _ if lives.iter().all(|(_, life)| life.never_started) => Some(("it was never started".into(), start)),
-        _ => Some(("it is stopped".into(), start)),
+        _ if lives.iter().all(|(_, life)| life.never_started) => {
+            Some((fact!("never_started", "it was never started"), start))
+        }
+        _ => Some((fact!("is_stopped", "it is stopped"), start)),
     }
 }
 
@@ -93,32 +117,49 @@ fn waits(life: &v1::ModuleLife) -> bool {
 }
 
 /// The cause of the current transition, and its current step.
-fn progress(life: &v1::ModuleLife) -> String {
-    let parts = [life.cause.as_str(), life.doing.as_str()].into_iter().filter(|part| !part.is_empty());
-    parts.collect::<Vec<_>>().join("; ")
+fn progress(life: &v1::ModuleLife) -> Fact {
+    Fact::sequence([cause_of(life), fact_from_wire(&life.doing, life.coded_doing.as_ref())])
+}
+
+fn cause_of(life: &v1::ModuleLife) -> Fact {
+    fact_from_wire(&life.cause, life.coded_cause.as_ref())
 }
 
 /// The conditions of an application on one node: failed, waiting or in transition, and those of its checks.
 fn on_node(life: &v1::ModuleLife, node: &str) -> Vec<v1::Condition> {
-    let v1::ModuleLife { module, cause, since_ms, .. } = life;
+    let v1::ModuleLife { module, since_ms, .. } = life;
+    let cause = cause_of(life);
     let log = || format!("farmctl module applog {module} --node {node}");
     if life.failed {
-        let fact = format!("{module} is stopped on {node}: {cause}");
+        let fact =
+            fact!("application_stopped", "{module} is stopped on {node}: {cause}", module, node, cause);
         return vec![condition("application_stopped", module, *since_ms, fact, log())];
     }
     if waits(life) {
-        let why = waits_for(life).unwrap_or_else(|| cause.clone());
-        let fact = format!("{module} is waiting on {node}: {why}");
+        let why = waits_for(life).unwrap_or(cause);
+        let fact = fact!("application_waits", "{module} is waiting on {node}: {why}", module, node, why);
         let next = format!("farmctl module show {module}");
         return vec![condition("application_waits", module, *since_ms, fact, next)];
     }
     let transition = (life.status() == LifeStatus::Transient).then(|| {
         let progress = progress(life);
         if life.wanted {
-            let fact = format!("{module} is starting on {node}: {progress}");
+            let fact = fact!(
+                "application_starting",
+                "{module} is starting on {node}: {progress}",
+                module,
+                node,
+                progress
+            );
             return condition("application_starting", module, *since_ms, fact, log());
         }
-        let fact = format!("{module} is stopping on {node}: {progress}");
+        let fact = fact!(
+            "application_stopping",
+            "{module} is stopping on {node}: {progress}",
+            module,
+            node,
+            progress
+        );
         condition("application_stopping", module, *since_ms, fact, "farmctl watch".into())
     });
     let checks = life.resources.iter().filter_map(|resource| check(life, resource, node));
@@ -131,21 +172,43 @@ fn check(life: &v1::ModuleLife, resource: &v1::Resource, node: &str) -> Option<v
     let show = || format!("farmctl module show {module}");
     Some(match resource.state() {
         _ if resource.off => {
-            let fact = format!("the check {name} of {module} is disabled on {node}");
+            let fact =
+                fact!("check_off", "the check {name} of {module} is disabled on {node}", name, module, node);
             let next = format!("farmctl checker on {module} {name}");
             condition("check_off", module, *since_ms, fact, next)
         }
         ResourceState::Down => {
-            let fact = format!("{name} of {module} is down on {node}: {detail}");
+            let fact = fact!(
+                "resource_down",
+                "{name} of {module} is down on {node}: {detail}",
+                name,
+                module,
+                node,
+                detail
+            );
             condition("resource_down", module, *since_ms, fact, show())
         }
         // The check has failed since the start, but is still in its grace period.
         ResourceState::Init if life.status() == LifeStatus::Ready && !detail.is_empty() => {
-            let fact = format!("{name} of {module} has not passed yet on {node}: {detail}");
+            let fact = fact!(
+                "resource_not_passed",
+                "{name} of {module} has not passed yet on {node}: {detail}",
+                name,
+                module,
+                node,
+                detail
+            );
             condition("resource_down", module, *since_ms, fact, show())
         }
         ResourceState::Unknown => {
-            let fact = format!("{name} of {module} cannot be checked on {node}: {detail}");
+            let fact = fact!(
+                "resource_unknown",
+                "{name} of {module} cannot be checked on {node}: {detail}",
+                name,
+                module,
+                node,
+                detail
+            );
             condition("check_unknown", module, *since_ms, fact, show())
         }
         ResourceState::Init | ResourceState::Up | ResourceState::Unspecified => return None,
@@ -153,9 +216,12 @@ fn check(life: &v1::ModuleLife, resource: &v1::Resource, node: &str) -> Option<v
 }
 
 /// Describes the resource that the application waits for.
-fn waits_for(life: &v1::ModuleLife) -> Option<String> {
+fn waits_for(life: &v1::ModuleLife) -> Option<Fact> {
     let down = |r: &&v1::Resource| !r.off && r.state() == ResourceState::Down;
-    life.resources.iter().find(down).map(|r| format!("{} is down: {}", r.name, r.detail))
+    life.resources
+        .iter()
+        .find(down)
+        .map(|r| fact!("check_down", "{name} is down: {why}", name = r.name, why = r.detail))
 }
 
 /// A port or page of the application that fails on every node where it is up: without an action, clients are still sent
@@ -173,7 +239,13 @@ fn fails_everywhere(name: &ModuleName, lives: &[Instance<'_>]) -> Option<v1::Con
         .iter()
         .filter(checks_application)
         .find(|r| up.iter().all(|(_, l)| fails(l, &r.name)))?;
-    let fact = format!("{} fails on every node where {name} is up: {}", check.name, check.detail);
+    let fact = fact!(
+        "not_healthy",
+        "{check} fails on every node where {name} is up: {detail}",
+        check = check.name,
+        name,
+        detail = check.detail
+    );
     let next = format!("farmctl module applog {name} --node {node}");
     Some(condition("not_healthy", &name.0, check.since_ms, fact, next))
 }
@@ -190,7 +262,7 @@ fn missing(
     if !module.kind.runs_everywhere() {
         let nowhere = !lives.is_empty() && never().count() == lives.len() && open.is_empty();
         let next = format!("farmctl module start {name}");
-        let fact = format!("{name} was never started");
+        let fact = fact!("application_not_started", "{name} was never started", name);
         return Vec::from_iter(
             nowhere.then(|| condition("application_not_started", &name.0, lives[0].1.since_ms, fact, next)),
         );
@@ -200,12 +272,16 @@ fn missing(
     }
     let start = |node: &str| format!("farmctl module start {name} --node {node}");
     let new = never().map(|(node, life)| {
-        let fact = format!("{name} was never started on {node}");
+        let fact = fact!("application_not_started_on", "{name} was never started on {node}", name, node);
         condition("application_not_started", &name.0, life.since_ms, fact, start(node))
     });
     let stopped = lives.iter().find(|(_, life)| is_stopped(life));
     let alone = stopped.filter(|_| open.len() == 1 && !module.services.is_empty()).map(|(node, life)| {
-        let fact = format!("{name} is up on one node only: if that node fails, {name} is not served");
+        let fact = fact!(
+            "not_redundant",
+            "{name} is up on one node only: if that node fails, {name} is not served",
+            name
+        );
         condition("not_redundant", &name.0, life.since_ms, fact, start(node))
     });
     new.chain(alone).collect()

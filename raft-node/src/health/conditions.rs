@@ -8,6 +8,7 @@ use farm_core::condition::{self, Absence, Condition, Since};
 use farm_core::id::NodeId;
 use farm_core::state::ClusterState;
 use farm_core::time::BootTime;
+use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_wire::condition;
 
@@ -77,28 +78,46 @@ fn local_conditions(health: &Health, now: BootTime) -> Vec<v1::Condition> {
     let snapshot = health.cluster.snapshot();
     found.extend(leaderless(health));
     if let Some(denied) = health.cluster.trouble() {
-        found.push(condition("peers_at_odds", "cluster", denied, "farmctl events"));
+        found.push(condition("peers_at_odds", "cluster", denied.into(), "farmctl events"));
     }
     for (vip, mac) in health.host.duplicates.at(tokio::time::Instant::now()) {
         let mac = farm_dataplane::guard::format_mac(&mac);
-        let cause = format!("the host {mac} has {vip} too: clients may reach that host instead of the farm");
+        let cause = fact!(
+            "vip_duplicate",
+            "the host {mac} has {vip} too: clients may reach that host instead of the farm",
+            mac,
+            vip
+        );
         found.push(condition("vip_duplicate", &vip.to_string(), cause, "farmctl help vip_duplicate"));
     }
     if let Some(trouble) = health.tie_break.status.trouble() {
-        let cause = format!("{} cannot ask the routers of the tie-break: {trouble}", health.name);
+        let cause = fact!(
+            "tie_break_deaf",
+            "{name} cannot ask the routers of the tie-break: {trouble}",
+            name = health.name,
+            trouble
+        );
         found.push(condition("tie_break_deaf", &health.name, cause, "farmctl cluster tie-break"));
     }
     if health.host.lost() {
-        let cause = "the filter or the guard is missing on this node, so it accepts no clients".into();
+        let cause =
+            fact!("filter_lost", "the filter or the guard is missing on this node, so it accepts no clients");
         found.push(condition("filter_lost", "filter", cause, "farmctl events"));
     }
     if let Some(trouble) = health.host.guard_trouble() {
-        let cause = format!("nft did not report whether the guard is in place on this node: {trouble}");
+        let cause = fact!(
+            "guard_unknown",
+            "nft did not report whether the guard is in place on this node: {trouble}",
+            trouble
+        );
         found.push(condition("guard_unknown", "filter", cause, "nft list ruleset"));
     }
     if let Some(trouble) = health.host.socketless.trouble() {
-        let cause = format!(
-            "connections to containers and virtual machines on this node are cut when their clients are moved: {trouble}"
+        let cause = fact!(
+            "flows_unknown",
+            "connections to containers and virtual machines on this node are cut when \
+             their clients are moved: {trouble}",
+            trouble
         );
         found.push(condition("flows_unknown", &health.name, cause, "farmctl events"));
     }
@@ -110,8 +129,12 @@ fn local_conditions(health: &Health, now: BootTime) -> Vec<v1::Condition> {
         found.extend(foresight::not_voting(&snapshot.state, &role.voters, is_silent));
     }
     if health.host.attached() && !health.lease.is_valid() {
-        let cause =
-            format!("{} has no lease and accepts no clients: {}", health.name, no_lease_cause(health));
+        let cause = fact!(
+            "no_lease",
+            "{name} has no lease and accepts no clients: {why}",
+            name = health.name,
+            why = no_lease_cause(health)
+        );
         found.push(condition("no_lease", &health.name, cause, "farmctl node list"));
     }
     found
@@ -126,7 +149,7 @@ fn leaderless(health: &Health) -> Option<v1::Condition> {
         return None;
     }
     let (cause, next) = if missing.is_empty() {
-        (no_leader().fact, "farmctl node list".into())
+        (no_leader().observed(), "farmctl node list".into())
     } else {
         // Never suggest `recover`: the other nodes may be healthy, and this node cut off.
         (no_quorum_cause(health, &role.voters, &missing), format!("farmctl doctor --node {}", health.name))
@@ -147,24 +170,34 @@ fn missing_voters(health: &Health) -> BTreeSet<NodeId> {
 }
 
 /// Describes which nodes are needed for a quorum, and what would end the wait.
-fn no_quorum_cause(health: &Health, voters: &BTreeSet<NodeId>, missing: &BTreeSet<NodeId>) -> String {
+fn no_quorum_cause(health: &Health, voters: &BTreeSet<NodeId>, missing: &BTreeSet<NodeId>) -> Fact {
     let snapshot = health.cluster.snapshot();
     let rest = health.tie_break.serves_alone_after().map_or_else(
-        || "check the cable, addresses and firewall of this node first".to_owned(),
-        |hold| format!("it starts to serve when the routers have answered only this node for {hold}"),
+        || fact!("check_own_network", "check the cable, addresses and firewall of this node first"),
+        |hold| {
+            fact!(
+                "serves_alone_after",
+                "it starts to serve when the routers have answered only this node for {hold}",
+                hold
+            )
+        },
     );
     let heard = voters.len() - missing.len();
     let needed = needed(snapshot.state.names(missing), voters.len() / 2 + 1 - heard.min(voters.len() / 2));
-    format!("{} cannot reach {needed} for a quorum: {rest}", health.name)
+    fact!("no_quorum", "{name} cannot reach {needed} for a quorum: {rest}", name = health.name, needed, rest)
 }
 
 /// Says that `count` of the nodes in `names` are needed.
-fn needed(names: Vec<String>, count: usize) -> String {
+fn needed(names: Vec<String>, count: usize) -> Fact {
     match (names.len(), count) {
-        (1, _) => format!("{}, and needs it", names[0]),
-        (all, count) if count >= all => format!("{}, and needs them", names.join(" and ")),
-        (_, 1) => format!("{}, and needs one of them", names.join(" or ")),
-        (_, count) => format!("{}, and needs {count} of them", names.join(", ")),
+        (1, _) => fact!("needs_it", "{node}, and needs it", node = names[0]),
+        (all, count) if count >= all => {
+            fact!("needs_all", "{nodes}, and needs them", nodes = Fact::all_of(names))
+        }
+        (_, 1) => fact!("needs_one", "{nodes}, and needs one of them", nodes = Fact::one_of(names)),
+        (_, count) => {
+            fact!("needs_some", "{nodes}, and needs {count} of them", nodes = names.join(", "), count)
+        }
     }
 }
 
@@ -179,8 +212,13 @@ fn lost_networks(health: &Health, state: &ClusterState, now: BootTime) -> Vec<v1
     };
     let missed = |(network, nodes): (&str, BTreeSet<NodeId>)| {
         let (own, names) = (&health.name, state.names(&nodes).join(", "));
-        let cause = format!(
-            "{own} and {names} cannot reach each other on the network {network}; leases use the other networks"
+        let cause = fact!(
+            "network_lost",
+            "{own} and {names} cannot reach each other on the network {network}; \
+             leases use the other networks",
+            own,
+            names,
+            network
         );
         condition("network_lost", network, cause, "farmctl doctor")
     };
@@ -188,21 +226,26 @@ fn lost_networks(health: &Health, state: &ClusterState, now: BootTime) -> Vec<v1
 }
 
 /// Describes why this node has no lease, usually by naming the electors that would have to grant it.
-fn no_lease_cause(health: &Health) -> String {
+fn no_lease_cause(health: &Health) -> Fact {
     let snapshot = health.cluster.snapshot();
     let (state, electors) = (&snapshot.state, &snapshot.state.electors);
     let current = state.names(&electors.current).join(", ");
     if let Some((other, hold)) = health.tie_break.returns_after() {
         let other = state.name_of(other);
-        return format!(
-            "it was away for so long that {other} may have started alone; it serves again when the routers have answered only this node for {hold}, or when {other} has been removed (farmctl node leave {other})"
+        return fact!(
+            "away_too_long",
+            "it was away for so long that {other} may have started alone; it serves \
+             again when the routers have answered only this node for {hold}, or when \
+             {other} has been removed (farmctl node leave {other})",
+            other,
+            hold
         );
     }
     match &electors.change {
-        None => format!("no majority of {current} grants one"),
+        None => fact!("no_grant", "no majority of {current} grants one", current),
         Some(change) => {
             let next = state.names(&change.next).join(", ");
-            format!("no majority of {current}, and of {next}, grants one")
+            fact!("no_joint_grant", "no majority of {current}, and of {next}, grants one", current, next)
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use farm_core::electors::VOTERS_MAX;
+use farm_core::fact;
 use farm_core::id::NodeId;
 use farm_core::state::ClusterState;
 use farm_core::time::{BootTime, Span};
@@ -28,7 +29,11 @@ pub(super) fn not_voting(
     let missing = wanted.into_iter().take(VOTERS_MAX).filter(|id| !voters.contains(id) && !alone);
     let to_condition = |id| {
         let name = state.name_of(id);
-        let cause = format!("{name} does not vote yet: until it does, the next failure may stop the service");
+        let cause = fact!(
+            "node_learner",
+            "{name} does not vote yet: until it does, the next failure may stop the service",
+            name
+        );
         condition("node_learner", &name, cause, "farmctl node list")
     };
     missing.map(to_condition).collect()
@@ -57,9 +62,14 @@ impl FlapHistory {
         let often = self.0.iter().filter(|(_, times)| times.len() >= FLAP_THRESHOLD);
         let to_condition = |((code, resource), times): (&(String, String), &VecDeque<BootTime>)| {
             let last = times.back().map_or(0, |at| now.since(*at).as_millis() / 1000);
-            let cause = format!(
-                "{resource} had the same problem ({code}) {} times in ten minutes, the last one {last} s ago",
-                times.len()
+            let cause = fact!(
+                "unsteady",
+                "{resource} had the same problem ({code}) {times} times in ten minutes, \
+                 the last one {last} s ago",
+                resource,
+                code,
+                times = times.len(),
+                last
             );
             // `farmctl why` does not accept these three resources as names.
             let next = match resource.as_str() {

@@ -42,12 +42,13 @@ fn record(me: NodeId, log_event: &farm_consensus::LogEvent, epoch: u64) -> Recor
         node: me.0,
         kind: event.kind.code().into(),
         resource: event.kind.resource(),
-        text: event.kind.text(),
+
         // A cause refers to a log entry by the id of its first event.
         cause: event.cause.map(|e| format!("log-{}.0", e.index)).unwrap_or_default(),
         index: entry.index,
         epoch,
         also: event.kind.also(),
         late: *late,
+        ..Record::saying(event.kind.text())
     }
 }

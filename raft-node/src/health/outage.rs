@@ -123,11 +123,11 @@ impl Outages {
             node: self.cluster.me().0,
             kind: change.code().into(),
             resource,
-            text: change.text(&self.name, leased),
+
             cause: cause.into(),
             also,
             late: !matches!(change, Change::LeaseRegained { .. } | Change::ServiceResumed { .. }),
-            ..Record::default()
+            ..Record::saying(change.text(&self.name, leased))
         })
     }
 }

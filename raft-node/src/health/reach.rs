@@ -6,6 +6,7 @@ use farm_core::id::NodeId;
 use farm_core::model::{Node, Role};
 use farm_core::reach::{Reach, Reachability, judge};
 use farm_core::state::ClusterState;
+use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_wire::Wire;
 
@@ -52,24 +53,33 @@ pub(super) fn conditions(
 fn unreached(state: &ClusterState, reports: &NodeReports, id: NodeId) -> v1::Condition {
     let (name, missed) = (state.name_of(id), FailedProbes::of(reports, &[id].into()));
     let why = match reports.get(&id).map(|report| report.service_down.as_str()) {
-        None | Some("") => format!("no other server reaches {name} on {}", missed.links),
-        Some(down) => format!("{down} on {name}"),
+        None | Some("") => {
+            fact!("unreached_on", "no other server reaches {name} on {links}", name, links = missed.links)
+        }
+        Some(down) => fact!("link_down_on", "{down} on {name}", down, name),
     };
     let owners: BTreeSet<NodeId> =
         state.modules.values().flat_map(|m| &m.assignment).filter_map(|b| b.current).collect();
     let rest = if owners.contains(&id) {
-        "its clients get no answer".to_owned()
+        fact!("clients_unanswered", "its clients get no answer")
     } else {
-        format!("its clients are served by {}", state.names(&owners).join(" and "))
+        fact!(
+            "clients_served_by",
+            "its clients are served by {nodes}",
+            nodes = Fact::all_of(state.names(&owners))
+        )
     };
-    condition("node_unreached", &name, missed.since, format!("{why}; {rest}"), doctor(&name))
+    condition("node_unreached", &name, missed.since, Fact::sequence([why, rest]), doctor(&name))
 }
 
 fn never_reached(state: &ClusterState, reports: &NodeReports, id: NodeId) -> v1::Condition {
     let (name, missed) = (state.name_of(id), FailedProbes::of(reports, &[id].into()));
-    let cause = format!(
-        "no other server has reached {name} on {} yet: clients may get no answer there, or it ignores pings",
-        missed.links
+    let cause = fact!(
+        "node_unproven",
+        "no other server has reached {name} on {links} yet: clients may get no \
+         answer there, or it ignores pings",
+        name,
+        links = missed.links
     );
     condition("node_unproven", &name, missed.since, cause, doctor(&name))
 }
@@ -77,9 +87,11 @@ fn never_reached(state: &ClusterState, reports: &NodeReports, id: NodeId) -> v1:
 /// No server reaches another one: the switch or another shared component has failed.
 fn network_down(reports: &NodeReports, lost: &BTreeSet<NodeId>) -> v1::Condition {
     let missed = FailedProbes::of(reports, lost);
-    let cause = format!(
-        "no server reaches another one on {}: clients may get no answer, and each server keeps its clients",
-        missed.links
+    let cause = fact!(
+        "service_network_down",
+        "no server reaches another one on {links}: clients may get no answer, and \
+         each server keeps its clients",
+        links = missed.links
     );
     condition("service_network_down", &missed.links, missed.since, cause, "farmctl doctor".into())
 }
@@ -90,7 +102,7 @@ fn doctor(node: &str) -> String {
 
 /// Where requests to some servers are not answered, and since when (Unix time in ms).
 struct FailedProbes {
-    links: String,
+    links: Fact,
     since: u64,
 }
 
@@ -104,7 +116,11 @@ impl FailedProbes {
         };
         let links: BTreeSet<String> = missed.iter().map(|u| place(u)).collect();
         let links: Vec<String> = links.into_iter().collect();
-        let links = if links.is_empty() { "the service network".into() } else { links.join(" and ") };
+        let links = if links.is_empty() {
+            fact!("service_network", "the service network")
+        } else {
+            Fact::all_of(links)
+        };
         Self {
             links,
             since: missed.iter().map(|u| u.since_ms).min().unwrap_or_else(farm_telemetry::journal::now_ms),

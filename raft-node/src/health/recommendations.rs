@@ -4,7 +4,9 @@ use farm_core::access::AccessChange;
 use farm_core::command::{Body, Command};
 use farm_core::id::NodeId;
 use farm_core::state::ClusterState;
+use farm_core::{Fact, fact};
 use farm_proto::v1;
+use farm_wire::coded;
 
 /// In the order in which they can be followed. `configured_open` is the choice of an administrator, so it is not questioned.
 pub(super) fn of(state: &ClusterState, me: NodeId, configured_open: Option<bool>) -> Vec<v1::Recommendation> {
@@ -12,18 +14,27 @@ pub(super) fn of(state: &ClusterState, me: NodeId, configured_open: Option<bool>
     let mut all = Vec::new();
     if state.keyring.secret.authenticates() {
         let is_final = state.level >= Command::any(Body::Access(AccessChange::SetClosed(true))).level;
-        let first = if is_final { "" } else { "; first upgrade all nodes and run farmctl cluster finalize" };
+        let risk =
+            fact!("secret_in_use", "the nodes accept a shared secret that crosses the network unencrypted");
+        let first = (!is_final)
+            .then(|| fact!("finalize_first", "first upgrade all nodes and run farmctl cluster finalize"));
+        let text = Fact::sequence([risk].into_iter().chain(first));
         all.push(v1::Recommendation {
             code: "secret_in_use".into(),
-            text: format!("the nodes accept a shared secret that crosses the network unencrypted{first}"),
+            coded_text: coded(&text),
+            text: text.into(),
             next: "farmctl cluster secure".into(),
         });
     }
     if !access.closed && configured_open != Some(true) {
+        let text = fact!(
+            "access_open",
+            "everyone on the network can read the state and the events of the farm without a login"
+        );
         all.push(v1::Recommendation {
             code: "access_open".into(),
-            text: "everyone on the network can read the state and the events of the farm without a login"
-                .into(),
+            coded_text: coded(&text),
+            text: text.into(),
             next: "farmctl access close".into(),
         });
     }

@@ -10,6 +10,7 @@ use farm_core::model::{Membership, Module, ModuleName, Node, Phase, Role, Weight
 use farm_core::reach::Reachability;
 use farm_core::state::ClusterState;
 use farm_core::time::Span;
+use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_traffic::no_filter;
@@ -83,9 +84,14 @@ fn unanswered(health: &Health, state: &ClusterState, reports: &NodeReports) -> V
     let silent = others.filter(expected).filter(|n| renews(n.id));
     let to_condition = |node: &Node| {
         let Node { name, peer_port, .. } = node;
-        let cause = format!(
-            "{name} renews its lease, but does not answer {} on TCP port {peer_port}: it may not receive the log, and the next failure may stop the service",
-            health.name
+        let cause = fact!(
+            "peer_port_closed",
+            "{name} renews its lease, but does not answer {caller} on TCP port \
+             {peer_port}: it may not receive the log, and the next failure may stop the \
+             service",
+            name,
+            caller = health.name,
+            peer_port
         );
         farm_wire::condition("peer_port_closed", name, cause, "farmctl doctor")
     };
@@ -120,6 +126,7 @@ fn node(
         restarting: state.restarting(id).is_some(),
         silent_routers: look.iter().flat_map(|l| &l.silent_routers).map(|r| r.router.clone()).collect(),
         reachability: reach::to_wire(reach).into(),
+        console: look.map(|l| l.console.clone()).unwrap_or_default(),
     }
 }
 
@@ -177,8 +184,12 @@ pub(crate) fn reported(state: &ClusterState, reports: &NodeReports, reach: &Reac
 /// A router of the tie-break that does not answer `node`.
 fn silent(router: &v1::SilentRouter, node: &str) -> v1::Condition {
     let v1::SilentRouter { router, since_ms } = router;
-    let cause = format!(
-        "{router} does not answer {node}, so it cannot help {node} to continue alone if the servers lose contact"
+    let cause = fact!(
+        "router_silent",
+        "{router} does not answer {node}, so it cannot help {node} to continue \
+         alone if the servers lose contact",
+        router,
+        node
     );
     condition("router_silent", router, *since_ms, cause, format!("ping {router}"))
 }
@@ -187,8 +198,8 @@ fn silent(router: &v1::SilentRouter, node: &str) -> v1::Condition {
 fn disk(pressure: v1::DiskPressure, node: &str) -> Option<v1::Condition> {
     use farm_wire::condition;
     let (low, full) = (
-        format!("the disk of {node} is nearly full; when it is full, the node stops"),
-        format!("the disk of {node} is full: it refuses changes, and is about to stop"),
+        fact!("disk_low", "the disk of {node} is nearly full; when it is full, the node stops", node),
+        fact!("disk_full", "the disk of {node} is full: it refuses changes, and is about to stop", node),
     );
     let next = format!("farmctl doctor --node {node}");
     match pressure {
@@ -209,7 +220,7 @@ pub(super) fn condition(
     code: &str,
     resource: &str,
     since_ms: u64,
-    cause: String,
+    cause: Fact,
     next: String,
 ) -> v1::Condition {
     let since_ms = now_ms().saturating_sub(since_ms);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use farm_consensus::{Cluster, Proposer};
 use farm_core::command::Body;
 use farm_core::condition::Absence;
+use farm_core::fact;
 use farm_core::id::NodeId;
 use farm_core::model::{Membership, Node, Role};
 use farm_core::state::Snapshot;
@@ -151,7 +152,10 @@ impl Presence {
         if !complete {
             self.journal.note(
                 "hand_over_incomplete",
-                "stopping, although this node still has clients or connections",
+                fact!(
+                    "stopping_with_clients",
+                    "stopping, although this node still has clients or connections"
+                ),
             );
         }
     }

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use farm_consensus::{Cluster, Denied, Endpoint};
-use farm_core::Problem;
+use farm_core::{Problem, fact};
 use farm_host::file;
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
@@ -84,7 +84,7 @@ impl Rejoin {
     /// The condition `rejoining`. `last` is the result of the last attempt.
     #[must_use]
     pub fn condition(&self, name: &str, last: &str) -> v1::Condition {
-        let cause = format!("{name} is rejoining: {}; {last}", self.why);
+        let cause = fact!("rejoining", "{name} is rejoining: {why}; {last}", name, why = self.why, last);
         let since_ms = now_ms().saturating_sub(self.since_ms);
         v1::Condition { since_ms, ..condition("rejoining", name, cause, "farmctl events") }
     }

@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, on};
+use farm_core::fact;
 use farm_core::model::ModuleName;
 use farm_proto::v1;
 use farm_web::{CHECK, Listening, readers_only};
@@ -35,7 +36,12 @@ pub fn routes(daemon: Arc<dyn Lifecycle>) -> Router {
 #[must_use]
 pub fn conditions(listening: &Listening) -> Vec<v1::Condition> {
     let closed = listening.refused().into_iter().map(|(at, why)| {
-        let cause = format!("the HTTP server (health, metrics, web page) cannot listen on {at}: {why}");
+        let cause = fact!(
+            "http_closed",
+            "the HTTP server (health, metrics, web page) cannot listen on {at}: {why}",
+            at,
+            why
+        );
         condition("http_closed", &at.to_string(), cause, &format!("ss -ltnp sport = :{}", at.port()))
     });
     closed.collect()

@@ -82,6 +82,40 @@ impl Doctor {
         }
     }
 
+    /// The ports of the other nodes from which this node gets no answer.
+    pub async fn blocked_ports(&self) -> Vec<v1::BlockedPort> {
+        let snapshot = self.state.borrow().clone();
+        let state = &snapshot.state;
+        let sealer = &Sealer::new(state.cluster, self.me, self.credentials.lease_keys());
+        let tried =
+            peers(state, self.me).into_iter().map(|(id, Peer { name, own, ip, ports, .. })| async move {
+                let lease = SocketAddr::new(ip, ports.lease);
+                let (tcp, udp) = tokio::join!(
+                    farm_doctor::port_open(ip, ports.peer),
+                    call::answers(own, lease, id, sealer)
+                );
+                let node_responds = tcp == Ok(Ok(())) || udp == Ok(Ok(())) || self.has_renewed(id, state);
+                let results = [(v1::Protocol::Tcp, ports.peer, tcp), (v1::Protocol::Udp, ports.lease, udp)];
+                let unanswered = results.into_iter().filter(|(.., result)| matches!(result, Ok(Err(_))));
+                unanswered.map(move |(protocol, port, _)| v1::BlockedPort {
+                    from: state.name_of(self.me),
+                    node: name.clone(),
+                    ip: ip.to_string(),
+                    protocol: protocol.into(),
+                    port: port.into(),
+                    node_responds,
+                })
+            });
+        join_all(tried).await.into_iter().flatten().collect()
+    }
+
+    /// A node whose firewall lets nothing in still sends its renewals.
+    fn has_renewed(&self, node: NodeId, state: &ClusterState) -> bool {
+        let (now, lease) = (farm_lease::now(), Timing::of(state.profile).lease);
+        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        heard.values().any(|last| last.node == node && now.since(last.heard.at) < lease)
+    }
+
     /// Warns of modules whose files every user of this server can read, unless `module.toml` asks for that.
     fn module_files(&self, state: &ClusterState) -> Vec<Finding> {
         let vault = self.credentials.vault();

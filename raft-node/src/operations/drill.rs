@@ -13,12 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_consensus::{Cluster, Peers};
-use farm_core::Problem;
 use farm_core::drill::{LENGTH, LENGTH_MAX, Target, View, objections};
 use farm_core::id::NodeId;
 use farm_core::model::{ModuleName, Readiness};
 use farm_core::state::ClusterState;
 use farm_core::time::Span;
+use farm_core::{Fact, Problem, fact};
 use farm_module::Definition;
 use farm_proto::v1;
 use farm_telemetry::journal::Journal;
@@ -108,7 +108,7 @@ impl Drills {
         let view = View { state, present: &present, voters: &voters, open: &open, loops_left };
         let found = objections(&target, &view);
         if !found.is_empty() {
-            return Err(Problem::new("drill_unsafe", found.join("; "), "farmctl status"));
+            return Err(Problem::new("drill_unsafe", Fact::sequence(found), "farmctl status"));
         }
         // An application is killed immediately, and the time of its restart is not fixed.
         let (node, before, length) = match &target {
@@ -146,12 +146,16 @@ impl Drills {
 
 fn already_running(until: Instant) -> Problem {
     let left = until.saturating_duration_since(Instant::now()).as_secs() + 1;
-    Problem::new("drill_open", format!("another drill is running, and ends in {left} s"), "farmctl status")
+    Problem::new(
+        "drill_open",
+        fact!("drill_running", "another drill is running, and ends in {left} s", left),
+        "farmctl status",
+    )
 }
 
 fn length(ms: u64) -> Result<Span, Problem> {
     if ms > LENGTH_MAX.as_millis() {
-        let fact = format!("a drill can take {LENGTH_MAX} at most");
+        let fact = fact!("drill_too_long", "a drill can take {max} at most", max = LENGTH_MAX);
         return Err(Problem::new("bad_request", fact, "farmctl drill --help"));
     }
     Ok(if ms == 0 { LENGTH } else { Span::millis(ms) })
@@ -168,8 +172,13 @@ fn target(
     leader: NodeId,
 ) -> Result<Target, Problem> {
     let named = |name: &str| {
-        let unknown =
-            || Problem::new("unknown_node", format!("there is no node {name}"), "farmctl node list");
+        let unknown = || {
+            Problem::new(
+                "unknown_node",
+                fact!("unknown_node", "there is no node {name}", name),
+                "farmctl node list",
+            )
+        };
         state.node_named(name).ok_or_else(unknown)
     };
     if request.module.is_empty() {
@@ -195,18 +204,24 @@ pub fn freeze(journal: &Journal, name: &str, order: &v1::PauseRequest) -> Result
     let after = duration(Span::millis(order.after_ms.min(START_DELAY.as_millis())));
     let length = duration(length(order.for_ms)?);
     let (journal, name) = (journal.clone(), name.to_owned());
-    let paused =
-        std::thread::Builder::new().name("farm-drill".into()).spawn(move || {
-            std::thread::sleep(after);
-            let seconds = length.as_secs_f32();
-            journal.note("drill_began", format!("drill: the daemon of {name} is frozen for {seconds} s"));
-            match farm_host::pause::freeze(length) {
-                Ok(()) => journal
-                    .note("drill_over", format!("the drill has ended: the daemon of {name} runs again")),
-                Err(error) => journal
-                    .note("drill_failed", format!("drill: the daemon of {name} cannot be frozen: {error}")),
-            }
-        });
+    let paused = std::thread::Builder::new().name("farm-drill".into()).spawn(move || {
+        std::thread::sleep(after);
+        let seconds = length.as_secs_f32();
+        journal.note(
+            "drill_began",
+            fact!("drill_began", "drill: the daemon of {name} is frozen for {seconds} s", name, seconds),
+        );
+        match farm_host::pause::freeze(length) {
+            Ok(()) => journal.note(
+                "drill_over",
+                fact!("drill_over", "the drill has ended: the daemon of {name} runs again", name),
+            ),
+            Err(error) => journal.note(
+                "drill_failed",
+                fact!("drill_failed", "drill: the daemon of {name} cannot be frozen: {error}", name, error),
+            ),
+        }
+    });
     let failed = |e: std::io::Error| Problem::new("no_runtime", e.to_string(), "systemctl status farmd");
     paused.map(drop).map_err(failed)
 }

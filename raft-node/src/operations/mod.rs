@@ -5,6 +5,7 @@ pub mod certificates;
 pub mod collect;
 pub mod doctor;
 pub mod drill;
+pub mod firewall;
 pub mod notify;
 pub mod recover;
 pub mod restore;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use farm_auth::random;
 use farm_consensus::TakeOver;
 use farm_core::condition::Absence;
+use farm_core::fact;
 use farm_core::id::{Decided, NodeId};
 use farm_core::lease::Timing;
 use farm_core::model::Role;
@@ -184,8 +185,10 @@ impl TieBreaker {
         let checks = if before.peer == Some(peer) { before.checks.saturating_add(1) } else { 1 };
         if checks == 2 {
             let peer = snapshot.state.name_of(peer);
-            let text = format!(
-                "{peer} was already unreachable, so the tie-break cannot be used; waiting for {peer}"
+            let text = fact!(
+                "contest_missed",
+                "{peer} was already unreachable, so the tie-break cannot be used; waiting for {peer}",
+                peer
             );
             self.journal.note("contest_missed", text);
         }
@@ -346,7 +349,11 @@ impl TieBreaker {
             if phase != Phase::Together && !begun {
                 self.journal.note(
                     "contest_begun",
-                    format!("{other} does not respond: asking the routers of the tie-break"),
+                    fact!(
+                        "contest_begun",
+                        "{other} does not respond: asking the routers of the tie-break",
+                        other
+                    ),
                 );
             }
             begun = matches!(phase, Phase::Claiming { .. } | Phase::Recording { .. });
@@ -354,16 +361,22 @@ impl TieBreaker {
                 Phase::Together | Phase::Claiming { .. } | Phase::Recording { .. } => {}
                 Phase::Alone => {
                     self.status.count(WON);
-                    self.journal.note("contest_won", format!("this node continues without {other}"));
+                    self.journal.note(
+                        "contest_won",
+                        fact!("contest_won", "this node continues without {other}", other),
+                    );
                 }
                 Phase::Spent { loss: Loss::Heard, .. } => {
                     self.status.count(OVER);
-                    self.journal.note("contest_over", format!("{other} responds again"));
+                    self.journal
+                        .note("contest_over", fact!("node_heard", "{name} responds again", name = other));
                 }
                 Phase::Spent { loss, .. } => {
                     self.status.count(LOST);
-                    self.journal
-                        .note("contest_lost", format!("this node does not continue alone: {}", loss.text()));
+                    self.journal.note(
+                        "contest_lost",
+                        fact!("contest_lost", "this node does not continue alone: {why}", why = loss.text()),
+                    );
                 }
             }
         }

@@ -7,6 +7,7 @@ mod routers;
 mod selftest;
 mod start_alone;
 mod status;
+mod suggest;
 mod watch;
 
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ use farm_telemetry::journal::Journal;
 pub use routers::Routers;
 pub use selftest::{RouterTest, prepare};
 pub use status::TieBreakStatus;
+pub use suggest::suggest;
 
 /// The tie-break on this node.
 pub struct TieBreaker {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use farm_core::fact;
 use farm_core::model::Role;
 use farm_core::resource::{Damping, Health, Resource, Verdict};
 use farm_core::state::ClusterState;
@@ -100,12 +101,14 @@ impl TieBreaker {
     async fn ping_router(&self, router: IpAddr) {
         let found = check::ping(router, ANSWER_WITHIN).await;
         match self.routers.judge(router, verdict(found)) {
-            Some(Err(why)) => {
-                self.journal.note("router_silent", format!("{why}: the tie-break cannot use this router now"))
-            }
-            Some(Ok(())) => self
-                .journal
-                .note("router_answers", format!("{router} answers again: the tie-break can use it")),
+            Some(Err(why)) => self.journal.note(
+                "router_silent",
+                fact!("router_unusable", "{why}: the tie-break cannot use this router now", why),
+            ),
+            Some(Ok(())) => self.journal.note(
+                "router_answers",
+                fact!("router_answers", "{router} answers again: the tie-break can use it", router),
+            ),
             None => {}
         }
     }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use farm_consensus::Handle;
-use farm_core::Problem;
 use farm_core::command::Body;
 use farm_core::id::{Leadership, NodeId};
 use farm_core::lease::Timing;
@@ -16,6 +15,7 @@ use farm_core::state::ClusterState;
 use farm_core::tiebreak::decide::{Decider, Kind, Phase, Rules};
 use farm_core::tiebreak::{Mac, SelfTest, TieBreak};
 use farm_core::time::{Span, UnixTime};
+use farm_core::{Fact, Problem, fact};
 use farm_dataplane::guard::format_mac;
 use farm_dataplane::realtime;
 use farm_host::probe;
@@ -31,7 +31,7 @@ use super::decide::{link_to, place};
 use super::watch::{Router, TieBreakWatch};
 
 /// Timeout for resolving an address. A router on the link answers at once.
-const RESOLVE_WITHIN: Duration = Duration::from_secs(1);
+pub(super) const RESOLVE_WITHIN: Duration = Duration::from_secs(1);
 /// The timeout during a self-test. It is shorter because no server continues alone before the test is over.
 const RESOLVE_AGAIN_WITHIN: Duration = Duration::from_millis(300);
 /// How long a node waits to learn the tested settings from the log; they may have been set just now.
@@ -58,19 +58,22 @@ const SETTLED: Duration = Duration::from_millis(500);
 const CURE: &str = "farmctl cluster tie-break --help";
 
 /// The MAC addresses of all hosts that answer for `ip` on the link of this machine.
-async fn who_has(ip: IpAddr, within: Duration) -> io::Result<BTreeSet<Mac>> {
+pub(super) async fn who_has(ip: IpAddr, within: Duration) -> io::Result<BTreeSet<Mac>> {
     let (ifindex, own) = link_to(ip).await?;
     probe::holders(ifindex, own, ip, within).await.map_err(io::Error::other)
 }
 
 /// The MAC address of `router`, as this machine sees it.
 async fn mac_of(router: IpAddr) -> Result<Mac, Problem> {
-    let problem = |fact: String| Problem::new("router_unknown", fact, format!("ip neigh show {router}"));
-    let found = who_has(router, RESOLVE_WITHIN).await.map_err(|e| problem(e.to_string()))?;
+    let problem = |fact: Fact| Problem::new("router_unknown", fact, format!("ip neigh show {router}"));
+    let found = who_has(router, RESOLVE_WITHIN).await.map_err(|e| problem(e.to_string().into()))?;
     if found.len() > 1 {
         return Err(Problem::new("tie_break", shared_address_error(router, &found), CURE));
     }
-    found.first().copied().ok_or_else(|| problem(format!("no host on the link answers for {router}")))
+    found
+        .first()
+        .copied()
+        .ok_or_else(|| problem(fact!("router_absent", "no host on the link answers for {router}", router)))
 }
 
 /// The error for an address that several routers share: each of them would be a separate lock.
@@ -106,8 +109,9 @@ pub async fn prepare(
     start_alone: Option<Span>,
 ) -> Result<TieBreak, Problem> {
     let parse = |text: &str| {
-        text.parse::<IpAddr>()
-            .map_err(|_| Problem::new("bad_request", format!("{text} is not an IP address"), CURE))
+        text.parse::<IpAddr>().map_err(|_| {
+            Problem::new("bad_request", fact!("bad_address", "{text} is not an IP address", text), CURE)
+        })
     };
     let address = (!address.is_empty()).then(|| parse(address)).transpose()?;
     let mut known = BTreeMap::new();
@@ -126,7 +130,11 @@ async fn refuse_used(address: IpAddr) -> Result<(), Problem> {
     match who_has(address, RESOLVE_WITHIN).await {
         Ok(found) if found.is_empty() => Ok(()),
         Ok(_) => {
-            let fact = format!("a host answers for {address}: the address to claim must be free");
+            let fact = fact!(
+                "claim_in_use",
+                "a host answers for {address}: the address to claim must be free",
+                address
+            );
             Err(Problem::new("tie_break", fact, format!("ip neigh show {address}")))
         }
         Err(error) => Err(Problem::new("tie_break", error.to_string(), CURE)),

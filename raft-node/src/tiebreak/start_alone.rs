@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_core::condition::Absence;
+use farm_core::fact;
 use farm_core::id::{Decided, NodeId};
 use farm_core::tiebreak::decide::{Kind, Loss};
 use farm_core::tiebreak::start_alone::{StartAlone, Turn};
@@ -312,8 +313,12 @@ impl TieBreaker {
             }
             Ok(decision) => {
                 let peer = self.cluster.snapshot().state.name_of(peer);
-                let text = format!(
-                    "this node started without {peer}, and the routers answered only this node for {hold}: it serves with the settings that it has"
+                let text = fact!(
+                    "served_alone",
+                    "this node started without {peer}, and the routers answered only this node \
+                     for {hold}: it serves with the settings that it has",
+                    peer,
+                    hold
                 );
                 self.journal.note("served_alone", text);
                 self.continue_alone(decision).await;

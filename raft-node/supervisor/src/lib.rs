@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod context;
+mod draft;
 mod home;
 mod keeper;
 mod memory;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use farm_core::Fact;
 use farm_core::life::Loops;
 use farm_core::time::UnixTime;
 use farm_host::file;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// The contents of `memory.json`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Memory {
     /// An operator wants it to run here.
@@ -33,6 +34,9 @@ pub struct Memory {
     pub born: u64,
     /// The cause, if the module was stopped because of a failure.
     pub failed: Option<String>,
+    /// The code and the values of `failed`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub coded_failed: Option<farm_proto::v1::Fact>,
     /// The disabled checks, each with its expiry as Unix time in ms.
     pub off: BTreeMap<String, Option<u64>>,
     /// The boot ID when the state was saved.
@@ -65,6 +69,11 @@ impl Memory {
     /// Replaces the file atomically, so that a power failure leaves either the old or the new state.
     pub fn save(&self, path: &Path) -> std::io::Result<()> {
         file::replace(path, &serde_json::to_vec(self)?)
+    }
+
+    /// The cause, if the module was stopped because of a failure.
+    pub fn failure(&self) -> Option<Fact> {
+        self.failed.as_ref().map(|text| farm_wire::fact_from_wire(text, self.coded_failed.as_ref()))
     }
 
     /// Whether the machine has been rebooted since.

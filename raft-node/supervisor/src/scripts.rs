@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use farm_core::life::{Request, Run, Script as Which};
 use farm_core::model::Protocol;
+use farm_core::{Fact, fact};
 use farm_host::applog;
 use farm_host::cgroup::Cgroup;
 use farm_host::check::{Holder, holder};
@@ -90,7 +91,7 @@ pub struct ScriptRunner {
 
 impl ScriptRunner {
     /// Runs a script to completion. `Err` describes the failure.
-    pub async fn run(self, run: Run, definition: &Definition) -> Result<(), String> {
+    pub async fn run(self, run: Run, definition: &Definition) -> Result<(), Fact> {
         let name = run.script.name();
         let program = self.files.join("bin").join(name);
         if !program.exists() {
@@ -101,8 +102,9 @@ impl ScriptRunner {
         if let Some(holder) = &taken {
             self.log_line(LABEL, &format!("before {name}: {holder}"), definition);
         }
-        let output =
-            self.pump(name, definition).map_err(|e| format!("{name}: its log cannot be written: {e}"))?;
+        let output = self.pump(name, definition).map_err(|e| {
+            fact!("script_log_failed", "{name}: its log cannot be written: {error}", name, error = e)
+        })?;
         let script = Script {
             program,
             arguments: run.arguments().map(OsString::from).collect(),
@@ -118,16 +120,27 @@ impl ScriptRunner {
         self.runs.add(of, begun.elapsed());
         let why = match outcome {
             Outcome::Exited(0) => return Ok(()),
-            Outcome::Exited(code) => format!("{name} exited with {code}"),
-            Outcome::Signalled(signal) => format!("{name} was killed by signal {signal}"),
+            Outcome::Exited(code) => fact!("script_exited", "{name} exited with {code}", name, code),
+            Outcome::Signalled(signal) => {
+                fact!("script_signalled", "{name} was killed by signal {signal}", name, signal)
+            }
             Outcome::TimedOut => {
                 let (key, limit) = limit(&run, definition);
-                format!("{name} killed after {} ({key})", humantime::format_duration(limit))
+                fact!(
+                    "script_timed_out",
+                    "{name} killed after {limit} ({key})",
+                    name,
+                    limit = humantime::format_duration(limit),
+                    key
+                )
             }
-            Outcome::NotRun(why) => format!("{name} cannot be run: {why}"),
-            Outcome::NotStarted(why) => format!("{name} cannot be started: {why}"),
+            Outcome::NotRun(why) => fact!("script_not_run", "{name} cannot be run: {why}", name, why),
+            Outcome::NotStarted(why) => {
+                fact!("script_not_started", "{name} cannot be started: {why}", name, why)
+            }
         };
-        Err(taken.map_or_else(|| why.clone(), |holder| format!("{why}; {holder}")))
+        Err(taken
+            .map_or_else(|| why.clone(), |holder| Fact::sequence([why.clone(), holder.to_string().into()])))
     }
 
     /// Returns the write end of a pipe into the log. The reader is a separate process, so that the application can keep
@@ -171,17 +184,24 @@ impl ScriptRunner {
     }
 
     /// Kills all remaining processes of the module.
-    pub async fn kill(self, limit: Duration) -> Result<(), String> {
+    pub async fn kill(self, limit: Duration) -> Result<(), Fact> {
         let failed = |error: std::io::Error| {
-            format!("the remaining processes of {} cannot be killed: {error}", self.module)
+            fact!(
+                "kill_failed",
+                "the remaining processes of {module} cannot be killed: {error}",
+                module = self.module,
+                error
+            )
         };
         let group = Cgroup::at(&self.cgroup);
         group.kill().map_err(failed)?;
         match tokio::time::timeout(limit, group.emptied()).await {
             Ok(emptied) => emptied.map_err(failed),
-            Err(_) => {
-                Err(format!("some processes of {} are still running, although they were killed", self.module))
-            }
+            Err(_) => Err(fact!(
+                "kill_timed_out",
+                "some processes of {module} are still running, although they were killed",
+                module = self.module
+            )),
         }
     }
 
@@ -217,7 +237,7 @@ pub async fn taken_port(definition: &Definition, group: PathBuf) -> Option<Holde
 }
 
 /// Whether this is the module's own application, started by another manager.
-fn is_watched(definition: &Definition, holder: &Holder) -> bool {
+pub fn is_watched(definition: &Definition, holder: &Holder) -> bool {
     definition.processes.iter().any(|process| match &process.what {
         What::Unit(unit) => full_name(unit) == holder.unit,
         What::Command(command, Scope::Host) => *command == holder.name,

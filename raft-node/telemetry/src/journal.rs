@@ -11,13 +11,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use farm_core::Fact;
 use farm_core::id::NodeId;
 use farm_proto::v1;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
 use crate::journald::Journald;
-use crate::redact::{Redact, redact};
+use crate::redact::{Redact, redact_fact};
 
 /// Events kept in memory: an incident with all its causes is some dozens.
 pub const KEPT: usize = 2000;
@@ -30,7 +31,7 @@ const WAITING_MAX: usize = 1024;
 const FOLLOW_LAG: usize = 512;
 
 /// One event.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     /// Unique in the cluster: node and counter, or the log entry.
     pub id: String,
@@ -57,9 +58,21 @@ pub struct Record {
     /// at that time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub late: bool,
+    /// The code and the values of `text`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coded_text: Option<v1::Fact>,
+    /// The revision that an audited call stored, and who made the call.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authorship: Option<v1::Authorship>,
 }
 
 impl Record {
+    /// An event that has only its sentence so far.
+    #[must_use]
+    pub fn saying(fact: Fact) -> Self {
+        Self { coded_text: farm_wire::coded(&fact), text: fact.text, ..Self::default() }
+    }
+
     /// Whether both describe the same log event. The index is not enough, because another cluster uses the same
     /// indexes.
     fn is_same(&self, other: &Self) -> bool {
@@ -69,7 +82,8 @@ impl Record {
 
 impl Redact for Record {
     fn redacted(self) -> Self {
-        Self { text: redact(&self.text), ..self }
+        let (text, coded_text) = redact_fact(&self.text, self.coded_text);
+        Self { text, coded_text, ..self }
     }
 }
 
@@ -88,6 +102,8 @@ impl From<Record> for v1::Event {
             clock_ahead_ms: 0,
             also: r.also,
             late: r.late,
+            coded_text: r.coded_text,
+            authorship: r.authorship,
         }
     }
 }
@@ -176,20 +192,19 @@ impl Journal {
     }
 
     /// Records an event about this node.
-    pub fn note(&self, kind: &str, text: impl Into<String>) {
+    pub fn note(&self, kind: &str, text: impl Into<Fact>) {
         self.note_about(kind, &self.name, text, "");
     }
 
     /// Records an event about `resource`. Returns its id, which later events can name as their `cause`.
-    pub fn note_about(&self, kind: &str, resource: &str, text: impl Into<String>, cause: &str) -> String {
+    pub fn note_about(&self, kind: &str, resource: &str, text: impl Into<Fact>, cause: &str) -> String {
         self.add(Record {
             time_unix_ms: now_ms(),
             node: self.node.0,
             kind: kind.into(),
             resource: resource.into(),
-            text: text.into(),
             cause: cause.into(),
-            ..Record::default()
+            ..Record::saying(text.into())
         })
     }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use farm_core::fact;
 use farm_core::model::{Membership, VirtualIp, Vlan};
 use farm_core::state::{ClusterState, Snapshot};
 use farm_core::table::virtual_mac;
@@ -105,9 +106,13 @@ impl Watcher {
         let foreign = is_foreign(&self.state.borrow().state, vip, claim.mac);
         if foreign && self.host.duplicates.record_claim(vip, claim.mac, Instant::now()) {
             let mac = format_mac(&claim.mac);
-            let text = format!(
-                "the host {mac} on {} has {vip} too: clients may reach that host instead of the farm",
-                link.name
+            let text = fact!(
+                "vip_duplicate_on",
+                "the host {mac} on {link} has {vip} too: clients may reach that host \
+                 instead of the farm",
+                mac,
+                link = link.name,
+                vip
             );
             self.journal.note_about("vip_duplicate", &vip.to_string(), text, "");
         }

@@ -37,6 +37,7 @@ pub use desired::{Carried, carried, handed_over, is_local, lease_state, routes, 
 pub use drains::{Drains, SurveyContext, draining, leaves, survey};
 pub use duplicates::{Duplicates, Watcher as DuplicatesWatcher};
 pub use error::HostError;
+use farm_core::fact;
 use farm_core::id::{ClusterId, Epoch, NodeId};
 use farm_core::model::{ModuleName, VirtualIp};
 use farm_core::state::{ClusterState, Snapshot};
@@ -358,7 +359,8 @@ impl Follower {
         match self.host.restore_addresses(&self.carried).await {
             Ok(restored) => {
                 for vip in restored {
-                    let text = format!("{vip} was missing on lo, and has been added again");
+                    let text =
+                        fact!("address_restored", "{vip} was missing on lo, and has been added again", vip);
                     self.journal.note_about("address_restored", &vip.to_string(), text, "");
                 }
             }
@@ -370,7 +372,7 @@ impl Follower {
     fn reopen(&mut self) {
         let Some(cause) = self.shut.take_if(|_| !self.host.lost()) else { return };
         self.lease.give(Order::Shut(false));
-        let text = "the guard and the filter are in place again";
+        let text = fact!("filter_restored", "the guard and the filter are in place again");
         self.journal.note_about("filter_restored", "filter", text, &cause);
     }
 

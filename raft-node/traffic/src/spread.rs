@@ -10,6 +10,7 @@ use farm_core::model::{BUCKETS, Module, ModuleName};
 use farm_core::state::{ClusterState, Snapshot};
 use farm_host::sockets::SockDiag;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::{SocketlessServices, census};
 
@@ -29,7 +30,11 @@ pub struct Spread {
 
 /// The last count, by module.
 #[derive(Debug, Default)]
-pub struct Spreads(Mutex<BTreeMap<ModuleName, Spread>>);
+pub struct Spreads {
+    counted: Mutex<BTreeMap<ModuleName, Spread>>,
+    /// When a request may cause the next count.
+    next_recount: tokio::sync::Mutex<Option<Instant>>,
+}
 
 impl Spreads {
     /// The spread of one module; `None` before the first count.
@@ -40,7 +45,25 @@ impl Spreads {
 
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<ModuleName, Spread>> {
         // The map is replaced atomically, so a panic cannot leave it inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts now, unless frequent requests would take too much processor time. Empty if the kernel cannot be asked.
+    pub async fn recount(
+        &self,
+        me: NodeId,
+        state: &ClusterState,
+        socketless: &SocketlessServices,
+    ) -> BTreeMap<ModuleName, Spread> {
+        let mut next = self.next_recount.lock().await;
+        let start = Instant::now();
+        if next.is_none_or(|next| next <= start) {
+            let counted = async { count(&mut SockDiag::open()?, me, state, socketless).await };
+            let Ok(counted) = counted.await else { return BTreeMap::new() };
+            *self.lock() = counted;
+            *next = Some(start + start.elapsed() * COUNT_SHARE);
+        }
+        self.lock().clone()
     }
 
     /// Counts periodically until the state's sender is gone.
@@ -55,7 +78,7 @@ impl Spreads {
             Err(error) => return tracing::error!(%error, "connections are not counted"),
         };
         while state.has_changed().is_ok() {
-            let start = tokio::time::Instant::now();
+            let start = Instant::now();
             let snapshot = state.borrow().clone();
             match count(&mut diag, me, &snapshot.state, &socketless).await {
                 Ok(counted) => *self.lock() = counted,

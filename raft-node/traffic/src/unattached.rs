@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use tokio::time::Instant;
@@ -54,8 +55,13 @@ impl Unattached {
 
 /// The message that `node` has no filter because of `cause`.
 #[must_use]
-pub fn no_filter(node: &str, cause: &str) -> String {
-    format!("{node} accepts no clients, because its filter cannot be attached: {cause}")
+pub fn no_filter(node: &str, cause: &str) -> Fact {
+    fact!(
+        "no_filter",
+        "{node} accepts no clients, because its filter cannot be attached: {cause}",
+        node,
+        cause
+    )
 }
 
 fn pause(loads: u32) -> Duration {

@@ -7,7 +7,7 @@ use super::{Done, NO_EVENT, ensure, happened};
 use crate::access::{Access, AccessChange, AccessEvent, ApiToken, Authority, User, UserRole};
 use crate::event::Kind;
 use crate::state::ClusterState;
-use crate::{Problem, limits};
+use crate::{Problem, fact, limits};
 
 impl ClusterState {
     /// Checks that the first administrator can be created with the set-up code.
@@ -17,7 +17,10 @@ impl ClusterState {
     pub fn ensure_needs_setup(&self) -> Result<(), Problem> {
         self.ensure_secured()?;
         ensure(self.access.admins().next().is_none(), || {
-            let fact = "the farm already has an administrator; root can replace a forgotten password";
+            let fact = fact!(
+                "admin_exists",
+                "the farm already has an administrator; root can replace a forgotten password"
+            );
             Problem::new("setup_done", fact, "farmctl user password NAME")
         })
     }
@@ -68,7 +71,11 @@ impl Access {
 
     fn add_user(&mut self, name: &str, user: &User) -> Done {
         ensure(!self.users.contains_key(name), || {
-            Problem::new("user_exists", format!("the user {name} already exists"), "farmctl user list")
+            Problem::new(
+                "user_exists",
+                fact!("user_exists", "the user {name} already exists", name),
+                "farmctl user list",
+            )
         })?;
         check_new("user", name, self.users.len())?;
         self.users.insert(name.into(), user.clone());
@@ -100,14 +107,18 @@ impl Access {
     /// Without an administrator, the old set-up code would work again.
     fn ensure_not_last_admin(&self, name: &str) -> Result<(), Problem> {
         ensure(!self.admins().eq([name]), || {
-            let fact = format!("{name} is the only administrator: add another one first");
+            let fact = fact!("last_admin", "{name} is the only administrator: add another one first", name);
             Problem::new("last_admin", fact, "farmctl user add NAME --role admin")
         })
     }
 
     fn add_token(&mut self, name: &str, token: &ApiToken) -> Done {
         ensure(!self.tokens.contains_key(name), || {
-            let fact = format!("the token {name} already exists: choose another name, or revoke it");
+            let fact = fact!(
+                "token_exists",
+                "the token {name} already exists: choose another name, or revoke it",
+                name
+            );
             Problem::new("api_token_exists", fact, format!("farmctl token revoke {name}"))
         })?;
         check_new("token", name, self.tokens.len())?;
@@ -117,8 +128,13 @@ impl Access {
 
     fn revoke_token(&mut self, name: &str) -> Done {
         // The message omits the name, because people pass the token's value by mistake.
-        let unknown =
-            || Problem::new("unknown_api_token", "no API token has this name", "farmctl token list");
+        let unknown = || {
+            Problem::new(
+                "unknown_api_token",
+                fact!("unknown_token", "no API token has this name"),
+                "farmctl token list",
+            )
+        };
         self.tokens.remove(name).ok_or_else(unknown)?;
         changed(AccessEvent::TokenRevoked { name: name.into() })
     }
@@ -129,7 +145,11 @@ fn changed(event: AccessEvent) -> Done {
 }
 
 fn unknown_user(name: &str) -> Problem {
-    Problem::new("unknown_user", format!("there is no user {name:?}"), "farmctl user list")
+    Problem::new(
+        "unknown_user",
+        fact!("unknown_user", "there is no user {name}", name = format!("{name:?}")),
+        "farmctl user list",
+    )
 }
 
 /// Checks the name of a new user or token, of which there are `count`. A mail address is a valid name.

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::modules::unknown_module;
 use super::{Done, ensure, happened};
-use crate::Problem;
 use crate::event::{Event, Kind, mode_name};
 use crate::id::{EntryId, NodeId};
 use crate::limits;
 use crate::model::{Definition, Mode, Module, ModuleName, Outline, Readiness, Revision, Service};
 use crate::state::ClusterState;
+use crate::{Problem, fact};
 
 impl ClusterState {
     /// Atomic: the changes are made on a copy first.
@@ -21,10 +21,12 @@ impl ClusterState {
         entry: EntryId,
     ) -> Done {
         ensure(content.len() <= limits::DEFINITION, || {
-            let fact = format!(
-                "the files of {name} have {} bytes; the limit is {}",
-                content.len(),
-                limits::DEFINITION
+            let fact = fact!(
+                "module_too_large",
+                "the files of {name} have {bytes} bytes; the limit is {limit}",
+                name,
+                bytes = content.len(),
+                limit = limits::DEFINITION
             );
             Problem::new("definition_too_large", fact, format!("farmctl module apply {name}"))
         })?;
@@ -54,10 +56,13 @@ impl ClusterState {
         let size = |d: &Definition| d.revisions.iter().map(|r| r.content.len()).sum::<usize>();
         let kept: usize = self.modules.values().filter_map(|m| m.definition.as_ref()).map(size).sum();
         ensure(kept + content.len() <= limits::DEFINITIONS, || {
-            let fact = format!(
-                "with {name}, the stored definitions of all modules would have {} bytes; the limit is {}",
-                kept + content.len(),
-                limits::DEFINITIONS
+            let fact = fact!(
+                "modules_too_large",
+                "with {name}, the stored definitions of all modules would have {bytes} \
+                 bytes; the limit is {limit}",
+                name,
+                bytes = kept + content.len(),
+                limit = limits::DEFINITIONS
             );
             Problem::new("definitions_too_large", fact, "farmctl module list")
         })
@@ -67,7 +72,11 @@ impl ClusterState {
     fn check_scripts_stay(&self, name: &ModuleName, outline: &Outline) -> Result<(), Problem> {
         let runs = self.modules.get(name).is_some_and(runs);
         ensure(outline.application || !runs, || {
-            let fact = format!("{name} is running: its scripts cannot be removed until it has been stopped");
+            let fact = fact!(
+                "scripts_in_use",
+                "{name} is running: its scripts cannot be removed until it has been stopped",
+                name
+            );
             Problem::new("module_runs", fact, format!("farmctl module stop {name} --wait"))
         })
     }
@@ -152,7 +161,11 @@ fn runs(module: &Module) -> bool {
 
 /// The kind cannot change, because nodes run each kind in a different way.
 pub(super) fn kind_conflict(name: &ModuleName) -> Problem {
-    let fact = format!("the kind of {name} cannot change: remove the module, then apply it again");
+    let fact = fact!(
+        "kind_is_fixed",
+        "the kind of {name} cannot change: remove the module, then apply it again",
+        name
+    );
     Problem::new("kind_conflict", fact, format!("farmctl module remove {name}"))
 }
 
@@ -169,10 +182,12 @@ fn check_unchanged(name: &ModuleName, module: &Module, service: &Service, mode: 
     }
     ensure(module.vips.get(&service.vip) == Some(&mode), || {
         let has = module.vips.get(&service.vip).map_or("no", |mode| mode_name(*mode));
-        let fact = format!(
-            "{} uses {has} mode, which cannot change while it has services: remove them, apply, add them again and \
+        let fact = fact!(
+            "mode_is_fixed",
+            "{vip} uses {has} mode, which cannot change while it has services: remove them, apply, add them again and \
              apply",
-            service.vip
+            vip = service.vip,
+            has
         );
         Problem::new("mode_conflict", fact, cure())
     })

@@ -1,31 +1,37 @@
 //! Maintenance: servers that get no clients while an operator works on them.
 
 use super::{Done, ensure, happened};
-use crate::Problem;
 use crate::event::Kind;
 use crate::id::NodeId;
 use crate::limits;
 use crate::model::{Maintenance, Role};
 use crate::state::ClusterState;
 use crate::time::UnixTime;
+use crate::{Problem, fact};
 
 impl ClusterState {
     pub(super) fn maintenance_on(&mut self, id: NodeId, maintenance: &Maintenance) -> Done {
         let node = self.member(id)?;
         let name = node.name.clone();
         ensure(node.role == Role::Server, || {
-            let fact = format!("{name} is a witness and serves no clients: stop it without maintenance");
+            let fact = fact!(
+                "witness_maintenance",
+                "{name} is a witness and serves no clients: stop it without maintenance",
+                name
+            );
             Problem::new("witness", fact, "farmctl node list")
         })?;
         check_reason(&maintenance.reason)?;
         ensure(maintenance.until.is_none_or(|until| until > maintenance.since), || {
-            let fact = "the end of the maintenance is not in the future";
+            let fact = fact!("maintenance_in_past", "the end of the maintenance is not in the future");
             Problem::new("bad_until", fact, format!("farmctl node maintenance on {name} --until 30m"))
         })?;
         let others = self.nodes.values().filter(|n| n.id != id && n.role == Role::Server);
         ensure(others.into_iter().any(|n| self.takes_part(n)), || {
-            let fact = format!(
-                "{name} is the last server that takes part: no other server could take over its clients"
+            let fact = fact!(
+                "maintenance_of_last",
+                "{name} is the last server that takes part: no other server could take over its clients",
+                name
             );
             Problem::new("last_server", fact, "farmctl node list")
         })?;
@@ -37,7 +43,7 @@ impl ClusterState {
     pub(super) fn maintenance_off(&mut self, id: NodeId, due: Option<UnixTime>) -> Done {
         let name = self.member(id)?.name.clone();
         let Some(maintenance) = self.maintenance.get(&id) else {
-            let fact = format!("{name} is not in maintenance");
+            let fact = fact!("not_in_maintenance", "{name} is not in maintenance", name);
             return Err(Problem::new("no_maintenance", fact, "farmctl node list"));
         };
         ensure(due.is_none() || maintenance.until == due, || {
@@ -52,7 +58,11 @@ impl ClusterState {
 fn check_reason(reason: &str) -> Result<(), Problem> {
     let good = reason.len() <= limits::REASON && !reason.chars().any(char::is_control);
     ensure(good, || {
-        let fact = format!("the reason must be one line of at most {} bytes", limits::REASON);
+        let fact = fact!(
+            "bad_reason",
+            "the reason must be one line of at most {limit} bytes",
+            limit = limits::REASON
+        );
         Problem::new("bad_reason", fact, "farmctl node maintenance on --help")
     })
 }

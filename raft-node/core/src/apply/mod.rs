@@ -116,8 +116,13 @@ impl ClusterState {
     /// # Errors
     /// The refusal.
     pub fn dry_run(&self, command: &Command) -> Result<(), Problem> {
+        self.clone().suppose(command)
+    }
+
+    /// Applies a command that is not in the log. For copies of the state only.
+    pub(crate) fn suppose(&mut self, command: &Command) -> Result<(), Problem> {
         let next = EntryId { index: u64::MAX, ..EntryId::default() };
-        let outcome = self.clone().apply(command, next);
+        let outcome = self.apply(command, next);
         outcome.map_err(|e| Problem::new("old_version", e.to_string(), "farmd --version"))?.result.map(drop)
     }
 

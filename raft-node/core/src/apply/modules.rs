@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::definition::kind_conflict;
 use super::nodes::{check_name, own_addresses};
 use super::{Done, ensure, happened};
-use crate::Problem;
 use crate::event::{Event, Kind, mode_name, protocol_name};
 use crate::id::NodeId;
 use crate::limits;
@@ -15,6 +14,7 @@ use crate::model::{
 };
 use crate::state::{ClusterState, Retired};
 use crate::time::Span;
+use crate::{Problem, fact};
 
 impl ClusterState {
     pub(super) fn module_put(&mut self, name: &ModuleName, kind: ModuleKind) -> Done {
@@ -37,7 +37,12 @@ impl ClusterState {
         let runs =
             application.and_then(|on| on.iter().find(|(_, readiness)| **readiness != Readiness::Closed));
         if let Some((node, _)) = runs {
-            let fact = format!("{name} runs on {}: stop it first", self.name_of(*node));
+            let fact = fact!(
+                "module_runs",
+                "{name} runs on {node}: stop it first",
+                name,
+                node = self.name_of(*node)
+            );
             return Err(Problem::new("module_runs", fact, format!("farmctl module stop {name} --wait")));
         }
         let module = self.modules.remove(name).ok_or_else(|| unknown_module(name))?;
@@ -107,7 +112,8 @@ impl ClusterState {
         let member = self.member(node)?;
         let member_name = member.name.clone();
         ensure(member.role == Role::Server, || {
-            let fact = format!("{member_name} is a witness and serves no clients");
+            let fact =
+                fact!("witness_weight", "{name} is a witness and serves no clients", name = member_name);
             Problem::new("witness", fact, "farmctl node list")
         })?;
         let module = self.modules.get_mut(name).ok_or_else(|| unknown_module(name))?;
@@ -117,7 +123,12 @@ impl ClusterState {
 
     pub(super) fn drain_set(&mut self, name: &ModuleName, limit: Span) -> Done {
         ensure(limit <= limits::DRAIN, || {
-            let fact = format!("a drain timeout of {limit} is too long; the limit is {}", limits::DRAIN);
+            let fact = fact!(
+                "drain_too_long",
+                "a drain timeout of {limit} is too long; the limit is {max}",
+                limit,
+                max = limits::DRAIN
+            );
             Problem::new("drain_too_long", fact, format!("farmctl module set {name} --drain 24h"))
         })?;
         let module = self.modules.get_mut(name).ok_or_else(|| unknown_module(name))?;
@@ -135,7 +146,11 @@ impl ClusterState {
         check_name("module", &name.0)?;
         let free = (0..limits::MODULES).find(|s| self.modules.values().all(|m| usize::from(m.slot) != *s));
         let slot = free.and_then(|s| u8::try_from(s).ok()).ok_or_else(|| {
-            let fact = format!("the cluster has {} modules, which is the limit", limits::MODULES);
+            let fact = fact!(
+                "too_many_modules",
+                "the cluster has {limit} modules, which is the limit",
+                limit = limits::MODULES
+            );
             Problem::new("too_many_modules", fact, "farmctl service list")
         })?;
         Ok(Module::new(kind, slot, self.buckets))
@@ -149,8 +164,12 @@ impl ClusterState {
         self.check_vip(vip)?;
         if let Some((owner, module)) = self.module_of(vip) {
             ensure(owner == name, || {
-                let fact =
-                    format!("{vip} belongs to module {owner}; a virtual IP can belong to one module only");
+                let fact = fact!(
+                    "vip_of_other_module",
+                    "{vip} belongs to module {owner}; a virtual IP can belong to one module only",
+                    vip,
+                    owner
+                );
                 Problem::new("vip_taken", fact, "farmctl service list")
             })?;
             check_same_vip(module, service, mode)?;
@@ -166,8 +185,12 @@ impl ClusterState {
         let all: Vec<VirtualIp> = others.copied().chain([vip]).collect();
         let serves = |n: &Node| n.role == Role::Server && all.iter().all(|vip| n.reaches(*vip));
         ensure(self.nodes.values().any(serves), || {
-            let fact = format!(
-                "no single server has interfaces in the subnets of {vip} and of all other virtual IPs of {name}"
+            let fact = fact!(
+                "vips_on_no_server",
+                "no single server has interfaces in the subnets of {vip} and of all other \
+                 virtual IPs of {name}",
+                vip,
+                name
             );
             Problem::new("module_uncovered", fact, "farmctl node list")
         })
@@ -176,16 +199,23 @@ impl ClusterState {
     fn check_vip(&self, vip: VirtualIp) -> Result<(), Problem> {
         let ip = vip.ip;
         ensure(is_unicast(ip), || {
-            let fact = format!("{ip} cannot be a virtual IP: it is not a unicast address");
+            let fact =
+                fact!("vip_not_unicast", "{ip} cannot be a virtual IP: it is not a unicast address", ip);
             Problem::new("vip_not_unicast", fact, "farmctl service add --help")
         })?;
         if let Some(node) = self.nodes.values().find(|n| own_addresses(n).any(|own| own == ip)) {
-            let fact = format!("{ip} is an address of {}; a virtual IP must be unused", node.name);
+            let fact = fact!(
+                "vip_of_node",
+                "{ip} is an address of {node}; a virtual IP must be unused",
+                ip,
+                node = node.name
+            );
             return Err(Problem::new("vip_is_node_address", fact, "farmctl node list"));
         }
         self.ensure_untied(ip)?;
         ensure(self.nodes.values().any(|n| n.reaches(vip)), || {
-            let fact = format!("{vip} is in no subnet of a member's service interfaces");
+            let fact =
+                fact!("vip_in_no_subnet", "{vip} is in no subnet of a member's service interfaces", vip);
             Problem::new("vip_uncovered", fact, "farmctl node list")
         })
     }
@@ -193,12 +223,20 @@ impl ClusterState {
     fn check_room(&self, vip: VirtualIp) -> Result<(), Problem> {
         let vips = self.modules.values().map(|m| m.vips.len()).sum::<usize>();
         ensure(vips < limits::VIPS || self.module_of(vip).is_some(), || {
-            let fact = format!("the cluster has {} virtual IPs, which is the limit", limits::VIPS);
+            let fact = fact!(
+                "too_many_vips",
+                "the cluster has {limit} virtual IPs, which is the limit",
+                limit = limits::VIPS
+            );
             Problem::new("too_many_vips", fact, "farmctl service list")
         })?;
         let services = self.modules.values().map(|m| m.services.len()).sum::<usize>();
         ensure(services < limits::SERVICES, || {
-            let fact = format!("the cluster has {} services, which is the limit", limits::SERVICES);
+            let fact = fact!(
+                "too_many_services",
+                "the cluster has {limit} services, which is the limit",
+                limit = limits::SERVICES
+            );
             Problem::new("too_many_services", fact, "farmctl service list")
         })
     }
@@ -212,11 +250,13 @@ impl ClusterState {
         waiting.map_or(Ok(()), |retired| {
             let nodes = retired.unfenced.iter().copied().chain(retired.pending.iter().map(|p| p.node));
             let names: Vec<String> = nodes.map(|n| self.name_of(n)).collect();
-            let fact = format!(
-                "{} port {} was removed moments ago, and {} may not know that yet; try again in a second",
-                service.vip,
-                service.port,
-                names.join(", ")
+            let fact = fact!(
+                "service_just_removed",
+                "{vip} port {port} was removed moments ago, and {nodes} may not know that \
+                 yet; try again in a second",
+                vip = service.vip,
+                port = service.port,
+                nodes = names.join(", ")
             );
             Err(Problem::new("service_retiring", fact, "farmctl service list"))
         })
@@ -241,7 +281,11 @@ fn check_same_vip(module: &Module, service: &Service, mode: Mode) -> Result<(), 
 }
 
 pub(super) fn unknown_module(name: &ModuleName) -> Problem {
-    Problem::new("unknown_module", format!("there is no module {name}"), "farmctl service list")
+    Problem::new(
+        "unknown_module",
+        fact!("unknown_module", "there is no module {name}", name),
+        "farmctl service list",
+    )
 }
 
 fn parties(module: &Module) -> BTreeSet<NodeId> {

@@ -3,12 +3,12 @@
 use core::net::IpAddr;
 
 use super::{Done, ensure, happened};
-use crate::Problem;
 use crate::event::Kind;
 use crate::id::{Decided, EntryId, Generation, NodeId};
 use crate::limits;
 use crate::model::{Membership, Node, Readiness, Role, is_name};
 use crate::state::ClusterState;
+use crate::{Problem, fact};
 
 /// A DNS label (RFC 1123 §2.1) in lower case that starts with a letter.
 pub(super) fn check_name(what: &str, name: &str) -> Result<(), Problem> {
@@ -75,7 +75,12 @@ impl ClusterState {
         let name = node.name.clone();
         let stays = |n: &Node| n.id != id && n.membership.stays() && n.role == Role::Server;
         ensure(node.role == Role::Witness || self.nodes.values().any(stays), || {
-            let fact = format!("{name} is the last server of cluster {}", self.name);
+            let fact = fact!(
+                "last_server",
+                "{name} is the last server of cluster {cluster}",
+                name,
+                cluster = self.name
+            );
             Problem::new("last_node", fact, "farmctl node list")
         })?;
         // It may have decided something while this server served alone.
@@ -170,7 +175,11 @@ impl ClusterState {
         let node = self.member(id)?;
         let name = node.name.clone();
         ensure(node.membership.stays(), || {
-            Problem::new("node_leaving", format!("{name} is leaving the cluster"), "farmctl node list")
+            Problem::new(
+                "node_leaving",
+                fact!("already_leaving", "{name} is leaving the cluster", name),
+                "farmctl node list",
+            )
         })?;
         if node.membership == to {
             return Ok((Vec::new(), None));

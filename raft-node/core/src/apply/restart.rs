@@ -1,12 +1,12 @@
 //! Planned restarts of a daemon.
 
 use super::{Done, ensure, happened};
-use crate::Problem;
 use crate::event::Kind;
 use crate::id::{EntryId, NodeId};
 use crate::restart::{RESTART_LEASE_MAX, Restart};
 use crate::state::ClusterState;
 use crate::time::Span;
+use crate::{Problem, fact};
 
 impl ClusterState {
     pub(super) fn restart_begin(&mut self, id: NodeId, lease: Span, everybody: bool, entry: EntryId) -> Done {
@@ -22,11 +22,19 @@ impl ClusterState {
         })?;
         // A restart that has ended but is still recorded does not block the next one, because the longer leases are the same.
         if let Some(other) = self.restarts.iter().find(|(_, r)| r.over.is_none()).map(|(id, _)| *id) {
-            let fact = format!("the daemon of {} is being restarted", self.name_of(other));
+            let fact = fact!(
+                "restart_in_progress",
+                "the daemon of {name} is being restarted",
+                name = self.name_of(other)
+            );
             return Err(Problem::new("restart_open", fact, "farmctl watch"));
         }
         ensure(!self.restarts.contains_key(&id), || {
-            let fact = format!("the longer leases of the last restart of {name} may still be valid");
+            let fact = fact!(
+                "restart_too_soon",
+                "the longer leases of the last restart of {name} may still be valid",
+                name
+            );
             Problem::new("restart_open", fact, "farmctl watch")
         })?;
         self.restarts.insert(id, Restart { entry, lease, everybody, over: None });

@@ -4,12 +4,12 @@ use core::net::IpAddr;
 
 use super::nodes::own_addresses;
 use super::{Done, ensure, happened};
-use crate::Problem;
-use crate::event;
 use crate::model::is_unicast;
 use crate::state::ClusterState;
 use crate::tiebreak::decide::Kind;
 use crate::tiebreak::{ROUTERS_MAX, START_ALONE_MIN, SelfTest, TieBreak};
+use crate::{Fact, event};
+use crate::{Problem, fact};
 
 const CURE: &str = "farmctl cluster tie-break --help";
 
@@ -40,9 +40,11 @@ impl ClusterState {
         let may_start_alone = self.tie_break.as_ref().is_some_and(|now| now.start_alone.is_some());
         let off = self.awaited().find(|_| may_start_alone);
         off.map_or(Ok(()), |n| {
-            let fact = format!(
-                "{} is off, and could start alone with the tie-break that it knows: bring it back or remove it first",
-                n.name
+            let fact = fact!(
+                "tie_break_node_off",
+                "{name} is off, and could start alone with the tie-break that it knows: \
+                 bring it back or remove it first",
+                name = n.name
             );
             Err(Problem::new("tie_break", fact, format!("farmctl node leave {}", n.name)))
         })
@@ -67,43 +69,69 @@ impl ClusterState {
     }
 
     fn check_tie_break(&self, to: &TieBreak) -> Result<(), Problem> {
-        let refuse = |fact: String| Problem::new("tie_break", fact, CURE);
+        let refuse = |fact: Fact| Problem::new("tie_break", fact, CURE);
         let count = to.routers.len();
         ensure((1..=ROUTERS_MAX).contains(&count), || {
-            refuse(format!("{count} routers are given; a tie-break has 1 to {ROUTERS_MAX}"))
+            refuse(fact!(
+                "router_count",
+                "{count} routers are given; a tie-break has 1 to {max}",
+                count,
+                max = ROUTERS_MAX
+            ))
         })?;
         to.routers.keys().try_for_each(|router| {
-            ensure(is_unicast(*router), || refuse(format!("{router} cannot be the address of a router")))?;
+            ensure(is_unicast(*router), || {
+                refuse(fact!("bad_router", "{router} cannot be the address of a router", router))
+            })?;
             self.ensure_foreign(*router)
         })?;
         ensure(to.start_alone.is_none_or(|hold| hold >= START_ALONE_MIN), || {
-            refuse(format!("a server that starts alone must wait for at least {START_ALONE_MIN}"))
+            refuse(fact!(
+                "start_alone_too_soon",
+                "a server that starts alone must wait for at least {min}",
+                min = START_ALONE_MIN
+            ))
         })?;
         ensure(to.start_alone.is_none() || to.kind == Kind::Exclusive, || {
-            refuse("only an exclusive tie-break can tell whether another server serves".into())
+            refuse(fact!(
+                "start_alone_plain",
+                "only an exclusive tie-break can tell whether another server serves"
+            ))
         })?;
         match (to.kind, to.address) {
             (Kind::Plain, None) => Ok(()),
-            (Kind::Plain, Some(_)) => Err(refuse("a plain tie-break claims no address".into())),
-            (Kind::Exclusive, None) => Err(refuse("an exclusive tie-break needs an address to claim".into())),
+            (Kind::Plain, Some(_)) => {
+                Err(refuse(fact!("plain_with_address", "a plain tie-break claims no address")))
+            }
+            (Kind::Exclusive, None) => Err(refuse(fact!(
+                "exclusive_without_address",
+                "an exclusive tie-break needs an address to claim"
+            ))),
             (Kind::Exclusive, Some(address)) => self.check_lock(to, address),
         }
     }
 
     fn check_lock(&self, to: &TieBreak, address: IpAddr) -> Result<(), Problem> {
-        let refuse = |fact: String| Problem::new("tie_break", fact, CURE);
+        let refuse = |fact: Fact| Problem::new("tie_break", fact, CURE);
         ensure(is_unicast(address), || {
-            refuse(format!("{address} cannot be claimed: it is not a unicast address"))
+            refuse(fact!(
+                "claim_not_unicast",
+                "{address} cannot be claimed: it is not a unicast address",
+                address
+            ))
         })?;
         ensure(!to.routers.contains_key(&address), || {
-            refuse(format!("{address} is the address of a router"))
+            refuse(fact!("claim_of_router", "{address} is the address of a router", address))
         })?;
         self.ensure_foreign(address)?;
         let mut routers = to.routers.iter();
         let odd = routers.find(|(_, mac)| SHARED.iter().any(|prefix| mac.starts_with(prefix)));
         odd.map_or(Ok(()), |(router, _)| {
-            Err(refuse(format!(
-                "{router} is an address that several routers share (VRRP, HSRP, GLBP), and each of them would be a separate lock: use one router's own address"
+            Err(refuse(fact!(
+                "router_shared",
+                "{router} is an address that several routers share (VRRP, HSRP, GLBP), and \
+                 each of them would be a separate lock: use one router's own address",
+                router
             )))
         })
     }
@@ -112,18 +140,21 @@ impl ClusterState {
     pub(super) fn ensure_untied(&self, ip: IpAddr) -> Result<(), Problem> {
         let tied = |t: &TieBreak| t.address == Some(ip) || t.routers.contains_key(&ip);
         ensure(!self.tie_break.as_ref().is_some_and(tied), || {
-            let fact = format!(
-                "{ip} belongs to the tie-break: it is the address of a router, or the one that servers claim"
+            let fact = fact!(
+                "address_of_tie_break",
+                "{ip} belongs to the tie-break: it is the address of a router, or the one that servers claim",
+                ip
             );
             Problem::new("address_tied", fact, "farmctl cluster tie-break")
         })
     }
 
     fn ensure_foreign(&self, ip: IpAddr) -> Result<(), Problem> {
-        let refuse = |whose: &str| Problem::new("tie_break", format!("{ip} is {whose}"), CURE);
+        let refuse =
+            |whose: Fact| Problem::new("tie_break", fact!("address_is", "{ip} is {whose}", ip, whose), CURE);
         ensure(!self.nodes.values().flat_map(own_addresses).any(|own| own == ip), || {
-            refuse("an address of a node")
+            refuse(fact!("address_of_node", "an address of a node"))
         })?;
-        ensure(!self.is_vip(ip), || refuse("a virtual IP of this cluster"))
+        ensure(!self.is_vip(ip), || refuse(fact!("address_of_service", "a virtual IP of this cluster")))
     }
 }

@@ -20,6 +20,7 @@ use crate::model::{BucketSet, ModuleName, Pending};
 use crate::reach::Reach;
 use crate::state::ClusterState;
 use crate::time::{BootTime, Span};
+use crate::{Fact, fact};
 use evidence::Reports;
 use presence::Presence;
 use view::View;
@@ -212,16 +213,22 @@ impl Notice {
 
     /// The sentence; `name` is the node's.
     #[must_use]
-    pub fn text(&self, name: &str) -> String {
+    pub fn text(&self, name: &str) -> Fact {
         match self {
-            Self::NodeSilent { .. } => format!("{name} does not respond"),
-            Self::NodeHeard { .. } => format!("{name} responds again"),
-            Self::NodeIdle { .. } => format!("{name} responds, but has no lease and accepts no clients"),
-            Self::NodeLeased { .. } => format!("{name} has a lease again"),
-            Self::NodeUnreached { .. } => {
-                format!("clients cannot reach {name}: no other server gets an answer from it")
+            Self::NodeSilent { .. } => fact!("node_silent", "{name} does not respond", name),
+            Self::NodeHeard { .. } => fact!("node_heard", "{name} responds again", name),
+            Self::NodeIdle { .. } => {
+                fact!("node_idle", "{name} responds, but has no lease and accepts no clients", name)
             }
-            Self::NodeReached { .. } => format!("clients can reach {name} again"),
+            Self::NodeLeased { .. } => fact!("node_leased", "{name} has a lease again", name),
+            Self::NodeUnreached { .. } => {
+                fact!(
+                    "node_unreached",
+                    "clients cannot reach {name}: no other server gets an answer from it",
+                    name
+                )
+            }
+            Self::NodeReached { .. } => fact!("node_reached", "clients can reach {name} again", name),
         }
     }
 }

@@ -12,6 +12,7 @@
 use crate::lease::Timing;
 use crate::lease::timing::{EPSILON, RATE_ERROR_PERCENT};
 use crate::time::{BootTime, Span};
+use crate::{Fact, fact};
 
 /// Renewals within which a claim must start, counted from the last answered one: [`Timing::silence`], one renewal
 /// between that answer and the peer's last message, and one for the node that claims later.
@@ -410,15 +411,21 @@ impl Loss {
 
     /// The reason, for messages.
     #[must_use]
-    pub const fn text(self) -> &'static str {
+    pub fn text(self) -> Fact {
         match self {
-            Self::Unanswered => "no router answered",
+            Self::Unanswered => fact!("contest_unanswered", "no router answered"),
             Self::Interrupted => {
-                "the routers stopped answering, most likely because the other server has claimed the address"
+                fact!(
+                    "contest_interrupted",
+                    "the routers stopped answering, most likely because the other server has \
+                     claimed the address"
+                )
             }
-            Self::Claimed => "another server has claimed the address",
-            Self::Heard => "the other server responds again",
-            Self::Ineligible => "there are other voters, or another node is about to become one",
+            Self::Claimed => fact!("contest_claimed", "another server has claimed the address"),
+            Self::Heard => fact!("contest_heard", "the other server responds again"),
+            Self::Ineligible => {
+                fact!("contest_ineligible", "there are other voters, or another node is about to become one")
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod decide;
 pub mod start_alone;
+pub mod suggest;
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,7 @@ use crate::model::{Membership, Node, Profile, Role};
 use crate::state::ClusterState;
 use crate::tiebreak::decide::Kind;
 use crate::time::{Span, UnixTime};
+use crate::{Fact, fact};
 
 /// A MAC address.
 pub type Mac = [u8; 6];
@@ -86,16 +88,16 @@ impl TieBreak {
     /// Why the tie-break cannot decide between `nodes`; `None` if it can. Two nodes with different locks or timings
     /// could both win, so each uses only settings that a self-test has shown its peer to know.
     #[must_use]
-    pub fn idle(&self, nodes: &BTreeSet<NodeId>, profile: Profile) -> Option<String> {
+    pub fn idle(&self, nodes: &BTreeSet<NodeId>, profile: Profile) -> Option<Fact> {
         match (self.kind, &self.rehearsed) {
             (Kind::Plain, _) => None,
-            (Kind::Exclusive, None) => Some("its self-test has not run yet".into()),
-            (Kind::Exclusive, Some(r)) if !r.failure.is_empty() => Some(r.failure.clone()),
+            (Kind::Exclusive, None) => Some(fact!("self_test_pending", "its self-test has not run yet")),
+            (Kind::Exclusive, Some(r)) if !r.failure.is_empty() => Some(r.failure.as_str().into()),
             (Kind::Exclusive, Some(r)) if !nodes.is_subset(&r.nodes) => {
-                Some("its self-test ran on other servers".into())
+                Some(fact!("self_test_other_servers", "its self-test ran on other servers"))
             }
             (Kind::Exclusive, Some(r)) if r.profile != profile => {
-                Some("its self-test ran with another timing profile".into())
+                Some(fact!("self_test_other_profile", "its self-test ran with another timing profile"))
             }
             (Kind::Exclusive, Some(_)) => None,
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use farm_core::drill::{Target, View, objections};
+use farm_core::drill::{self, Target, View};
 use farm_core::electors::Electors;
 use farm_core::id::NodeId;
 use farm_core::model::{Definition, Maintenance, ModuleKind, ModuleName, Readiness, Weight};
@@ -64,6 +64,10 @@ impl Cluster {
 /// Exactly one objection, which says this.
 fn only(found: &[String], words: &str) {
     assert!(found.len() == 1 && found[0].contains(words), "{words}: {found:?}");
+}
+
+fn objections(target: &Target, view: &View<'_>) -> Vec<String> {
+    drill::objections(target, view).into_iter().map(String::from).collect()
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod keys;
 mod life;
 mod planner;
 mod planted;
+mod preview;
 mod reconcile;
 mod render;
 mod restore;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_consensus::{Cluster, Peers};
+use farm_core::fact;
 use farm_core::notice::{Message, Notices, Open};
 use farm_proto::v1;
 use farm_telemetry::journal::Journal;
@@ -50,7 +51,8 @@ impl Notifier {
         let (node, cluster) = (&self.name, &self.cluster.snapshot().state.name);
         let subject = format!("[farm {cluster}] test message from {node}");
         let body =
-            format!("{node} sends a message like this when something is not green.\nNothing is wrong.\n");
+            format!("{node} sends a message like this when something is not green.\nNothing is wrong.\n")
+                + &self.console_links().await;
         let deliveries = self.config.deliver(&subject, &body).await;
         let way = |(way, result): Delivery| v1::NotifyWay {
             way: way.into(),
@@ -155,20 +157,29 @@ impl Notifier {
         let about = about.map(|open| open.resource.clone()).unwrap_or_default();
         let story = self.health.why(v1::WhyRequest { about, at_ms: 0 }).await.lines;
         let subject = message.subject(&cluster);
-        let body = message.body(&self.name, &story);
+        let body = message.body(&self.name, &story) + &self.console_links().await;
         let deliveries = self.config.deliver(&subject, &body).await;
         let now = farm_lease::now();
         // One successful channel is enough; the others do not get everything twice.
         if deliveries.iter().any(|(_, result)| result.as_ref().err().is_none_or(|missed| !missed.all_failed))
         {
             notices.delivered(now, message);
-            self.journal.note("notify_sent", format!("sent: {subject}"));
+            self.journal.note("notify_sent", fact!("notify_sent", "sent: {subject}", subject));
             // This message lists everything that is still open, so it replaces any pending retry.
             *retry = MailRetry::of(&deliveries, &subject, &body, now);
         } else {
             notices.failed(now);
         }
         self.report(&subject, &deliveries);
+    }
+
+    /// Links to every server that responds, because any of them may have failed when the message is read.
+    async fn console_links(&self) -> String {
+        let nodes = self.health.status().await.nodes.into_iter().filter(|status| !status.console.is_empty());
+        let links: String = nodes
+            .filter_map(|status| Some(format!("  {}: {}\n", status.node?.name, status.console)))
+            .collect();
+        if links.is_empty() { links } else { format!("\nOpen the console:\n{links}") }
     }
 
     /// Records which recipients did not get a message, if that has changed.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use farm_core::fact;
 use farm_core::notice::Open;
 use farm_proto::v1;
 use farm_wire::condition;
@@ -36,7 +37,12 @@ impl Notified {
         if failed.is_empty() {
             return Vec::new();
         }
-        let cause = format!("a notification from {node} did not reach all recipients: {}", failed.join("; "));
+        let cause = fact!(
+            "notify_failed",
+            "a notification from {node} did not reach all recipients: {failures}",
+            node,
+            failures = failed.join("; ")
+        );
         vec![condition("notify_failed", node, cause, "farmctl notify test")]
     }
 

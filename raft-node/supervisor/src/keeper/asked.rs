@@ -1,8 +1,8 @@
 //! Handles requests from operators and scripts.
 
-use farm_core::Problem;
 use farm_core::life::{By, Input, Request};
 use farm_core::time::UnixTime;
+use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use tokio::sync::oneshot;
@@ -41,11 +41,21 @@ impl ActiveKeeper {
             }
             Want::Off(resource, until) => {
                 let known = self.supervision.switch_off(&resource, until);
-                self.record_check_switch(&resource, known, "check_off", "the check was disabled")
+                self.record_check_switch(
+                    &resource,
+                    known,
+                    "check_off",
+                    fact!("check_disabled", "{resource}: the check was disabled", resource),
+                )
             }
             Want::On(resource) => {
                 let known = self.supervision.switch_on(&resource);
-                self.record_check_switch(&resource, known, "check_on", "the check was enabled")
+                self.record_check_switch(
+                    &resource,
+                    known,
+                    "check_on",
+                    fact!("check_enabled", "{resource}: the check was enabled", resource),
+                )
             }
             Want::Kill => self.kill_for_drill(),
         }
@@ -55,15 +65,24 @@ impl ActiveKeeper {
     fn kill_for_drill(&self) -> Result<(), Problem> {
         let name = &self.keeper.name;
         let refused =
-            |fact: String| Problem::new("nothing_to_kill", fact, format!("farmctl module show {name}"));
-        let failed =
-            |error: std::io::Error| refused(format!("the processes of {name} cannot be killed: {error}"));
+            |fact: Fact| Problem::new("nothing_to_kill", fact, format!("farmctl module show {name}"));
+        let failed = |error: std::io::Error| {
+            refused(fact!(
+                "drill_kill_failed",
+                "the processes of {name} cannot be killed: {error}",
+                name,
+                error
+            ))
+        };
         if !self.group.is_populated().map_err(failed)? {
-            return Err(refused(format!(
-                "{name} has no processes in Farm's control group: a container engine or systemd runs them"
+            return Err(refused(fact!(
+                "drill_no_processes",
+                "{name} has no processes in Farm's control group: a container engine or systemd runs them",
+                name
             )));
         }
-        self.keeper.note("drill_began", &format!("drill: the processes of {name} are killed"));
+        self.keeper
+            .note("drill_began", fact!("drill_kills", "drill: the processes of {name} are killed", name));
         self.group.kill().map_err(failed)
     }
 
@@ -72,10 +91,10 @@ impl ActiveKeeper {
         resource: &str,
         known: bool,
         kind: &str,
-        text: &str,
+        text: Fact,
     ) -> Result<(), Problem> {
         if known {
-            self.keeper.note(kind, &format!("{resource}: {text}"));
+            self.keeper.note(kind, text);
             return Ok(());
         }
         let names: Vec<&str> = self.supervision.names().collect();
@@ -90,15 +109,16 @@ impl ActiveKeeper {
             Verb::Log(text) => {
                 self.runner().log_line("farmctl", &text, &self.running.definition);
                 if self.event_limiter.allows(UnixTime(now_ms())) {
-                    self.keeper.note("script_log", &event_text(&text));
+                    self.keeper.note("script_log", event_text(&text));
                 }
             }
             Verb::Error(text) => {
                 self.runner().log_line("farmctl", &text, &self.running.definition);
-                self.keeper.note("script_error", &event_text(&text));
+                self.keeper.note("script_error", event_text(&text));
             }
             Verb::Ask(request) => {
-                self.why = format!("a script of {} asked for it", self.keeper.name);
+                self.why =
+                    fact!("script_asked", "a script of {module} asked for it", module = self.keeper.name);
                 self.handle(Input::Ask(request, By::Automatism));
             }
             Verb::CountLoop => {

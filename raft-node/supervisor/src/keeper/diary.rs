@@ -3,6 +3,7 @@
 
 use farm_core::life::Step;
 use farm_core::time::UnixTime;
+use farm_core::{Fact, fact};
 use farm_telemetry::journal::now_ms;
 use humantime::format_duration;
 
@@ -23,28 +24,34 @@ impl ActiveKeeper {
     }
 
     /// Describes the current step; empty if there is none.
-    pub(super) fn doing(&self) -> String {
-        let Some(step) = self.life.step() else { return String::new() };
+    pub(super) fn doing(&self) -> Fact {
+        let Some(step) = self.life.step() else { return Fact::default() };
         match step {
             Step::Run(run) => {
                 let (key, limit) = limit(&run, &self.running.definition);
                 let limit = format_duration(limit);
-                format!("{} is running, and is killed after {limit} ({key})", run.script.name())
+                fact!(
+                    "step_script",
+                    "{script} is running, and is killed after {limit} ({key})",
+                    script = run.script.name(),
+                    limit,
+                    key
+                )
             }
             Step::Check => match self.supervision.awaited() {
-                Some(what) => format!("waiting for {what}"),
-                None => "its checks pass".into(),
+                Some(what) => fact!("step_check", "waiting for {what}", what),
+                None => fact!("step_checks_pass", "its checks pass"),
             },
             Step::Close { drain: true } => {
                 let limit = format_duration(drain(&self.newest.definition));
-                format!("waiting for open connections to end, {limit} at most")
+                fact!("step_drain", "waiting for open connections to end, {limit} at most", limit)
             }
-            Step::Close { drain: false } => "other nodes take its clients over".into(),
-            Step::Kill => "its processes are being killed".into(),
-            Step::Pause => "it will be started again in a second".into(),
-            Step::Open => "it is about to accept clients".into(),
+            Step::Close { drain: false } => fact!("step_close", "other nodes take its clients over"),
+            Step::Kill => fact!("step_kill", "its processes are being killed"),
+            Step::Pause => fact!("step_pause", "it will be started again in a second"),
+            Step::Open => fact!("step_open", "it is about to accept clients"),
             // `Life` performs these steps internally.
-            Step::Gate | Step::Enter(_) => String::new(),
+            Step::Gate | Step::Enter(_) => Fact::default(),
         }
     }
 

@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chatter::{RateLimiter, event_text};
-use farm_core::Problem;
 use farm_core::life::{By, Cause, Ended, Input, Life, Limit, Place, Request, Run, Script, State, Step};
 use farm_core::model::{Membership, ModuleName, Readiness};
 use farm_core::state::Snapshot;
 use farm_core::time::UnixTime;
+use farm_core::{Fact, Problem, fact};
 use farm_host::applog;
 use farm_host::cgroup::Cgroup;
 use farm_module::Definition;
@@ -49,7 +49,7 @@ const PEER_POLL_MS: u64 = 1_000;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A step in progress. The error is a message for the operator.
-type Work = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+type Work = Pin<Box<dyn Future<Output = Result<(), Fact>> + Send>>;
 
 /// The task that manages one module.
 pub struct Keeper {
@@ -103,7 +103,7 @@ struct ActiveKeeper {
     shown: (State, Option<Cause>),
     since_ms: u64,
     /// Describes the last failure.
-    why: String,
+    why: Fact,
     /// The module was removed, or this node is leaving.
     gone: bool,
     /// The module was supposed to run when the machine began to shut down.
@@ -212,7 +212,7 @@ impl Keeper {
             && me.is_some_and(|node| node.membership != Membership::Leaving)
     }
 
-    fn note(&self, kind: &str, text: &str) {
+    fn note(&self, kind: &str, text: impl Into<Fact>) {
         self.context.journal.note_about(kind, &self.name.0, text, "");
     }
 }
@@ -227,7 +227,7 @@ impl Drop for AbortOnDrop {
 }
 
 /// Waits for the result of the current step. Never returns if there is none.
-async fn finished(work: &mut Option<Work>) -> Result<(), String> {
+async fn finished(work: &mut Option<Work>) -> Result<(), Fact> {
     match work {
         Some(work) => work.await,
         None => pending().await,
@@ -287,7 +287,7 @@ impl ActiveKeeper {
     }
 
     /// Waits for `limit` or, without one, until all checks pass. A new request ends the wait early.
-    fn wait(&self, limit: Option<Duration>) -> impl Future<Output = Result<(), String>> + Send + use<> {
+    fn wait(&self, limit: Option<Duration>) -> impl Future<Output = Result<(), Fact>> + Send + use<> {
         self.wait_over.send_replace(match limit {
             None => self.supervision.checks_pass(),
             Some(_) => false,
@@ -362,12 +362,12 @@ impl ActiveKeeper {
         self.supervision.update_watchers(wanted, self.runs, &context);
     }
 
-    fn on_step_done(&mut self, ended: Result<(), String>) {
+    fn on_step_done(&mut self, ended: Result<(), Fact>) {
         let was = self.life.step();
         let ended = match ended {
             Ok(()) => Ended::Well,
             Err(why) => {
-                self.keeper.note("script_failed", &why);
+                self.keeper.note("script_failed", why.clone());
                 self.log(&why);
                 self.why = why;
                 Ended::Badly
@@ -388,7 +388,7 @@ impl ActiveKeeper {
 
     fn on_observation(&mut self, observation: Observation) {
         if let Some(changed) = self.supervision.on_observation(observation) {
-            self.keeper.note(changed.kind, &changed.text);
+            self.keeper.note(changed.kind, changed.text.clone());
             self.log(&changed.text);
         }
     }
@@ -446,7 +446,7 @@ impl ActiveKeeper {
                 self.since_ms = now_ms();
                 // Retries repeat, so only their success or failure is recorded.
                 if now.1 != Some(Cause::Alone) || now.0 == State::UP {
-                    self.keeper.note("module_state", &self.sentence());
+                    self.keeper.note("module_state", self.sentence());
                 }
             }
             self.shown = now;
@@ -455,8 +455,10 @@ impl ActiveKeeper {
         if memory != self.remembered {
             self.log_failures(&memory);
             if let Err(error) = memory.save(&self.keeper.home.memory()) {
-                self.keeper
-                    .note("module_forgetful", &format!("the state of the module cannot be saved: {error}"));
+                self.keeper.note(
+                    "module_forgetful",
+                    fact!("module_forgetful", "the state of the module cannot be saved: {error}", error),
+                );
             }
             self.remembered = memory;
         }
@@ -469,6 +471,7 @@ impl ActiveKeeper {
 
     fn memory(&self) -> Memory {
         let off = self.supervision.off().iter().map(|(name, until)| (name.clone(), until.map(|t| t.0)));
+        let failure = self.failure();
         let memory = Memory {
             wanted: self.is_wanted(),
             asked: self.asked,
@@ -477,7 +480,8 @@ impl ActiveKeeper {
             waits: self.life.state().place == Place::Wait && self.life.step().is_none(),
             revision: self.running.revision,
             born: self.born,
-            failed: self.failure(),
+            coded_failed: failure.as_ref().and_then(farm_wire::coded),
+            failed: failure.map(String::from),
             off: off.collect(),
             ..Memory::default()
         };

@@ -2,6 +2,7 @@
 
 use farm_core::life::{By, Cause, Input, Life, Limit, Loops, Request};
 use farm_core::time::UnixTime;
+use farm_core::{Fact, fact};
 use farm_module::{Boot, Definition, What};
 use farm_telemetry::journal::now_ms;
 use tokio::sync::{mpsc, watch};
@@ -38,12 +39,12 @@ impl ActiveKeeper {
         let shown = (life.state(), life.cause());
         // A start at boot counts as requested, because the definition asks for it.
         let asked = memory.asked || life.is_wanted();
-        let why = match (&memory.failed, life.cause()) {
-            (Some(failed), _) => failed.clone(),
+        let why = match (memory.failure(), life.cause()) {
+            (Some(failed), _) => failed,
             (None, Some(Cause::Asked(_, By::Automatism) | Cause::TooOften)) => {
-                "it was not up when farmd started".into()
+                fact!("not_up_at_start", "it was not up when farmd started")
             }
-            (None, _) => String::new(),
+            (None, _) => Fact::default(),
         };
         let kept = Self {
             keeper,

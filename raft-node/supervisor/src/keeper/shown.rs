@@ -3,13 +3,17 @@
 use farm_core::id::NodeId;
 use farm_core::life::{By, Cause, Place, Request, State, Status};
 use farm_core::model::ModuleName;
+use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
+use farm_wire::coded;
 
 use super::ActiveKeeper;
 
-/// Appended to the cause if the module has failed and no other node serves it.
-const RETRY_SUFFIX: &str = "; Farm keeps retrying, because no other node serves it";
+/// Extends the cause of a module that has failed while no other node serves it.
+fn retrying(cause: &Fact) -> Fact {
+    fact!("life_retrying", "{cause}; Farm keeps retrying, because no other node serves it", cause)
+}
 
 /// The status of a module that cannot be set up.
 pub(super) fn unusable(name: &ModuleName, me: NodeId, why: &str) -> v1::ModuleLife {
@@ -26,52 +30,64 @@ pub(super) fn unusable(name: &ModuleName, me: NodeId, why: &str) -> v1::ModuleLi
 }
 
 impl ActiveKeeper {
-    pub(super) fn sentence(&self) -> String {
+    pub(super) fn sentence(&self) -> Fact {
         let State { place, status } = self.life.state();
-        let status = match status {
-            Status::NotReady => "not ready",
-            Status::Transient => "on its way",
-            Status::Ready => "ready",
+        let (module, place) = (&self.keeper.name, place.name());
+        let state = match status {
+            Status::NotReady => fact!("life_not_ready", "{module} is in {place} (not ready)", module, place),
+            Status::Transient => {
+                fact!("life_transient", "{module} is in {place} (on its way)", module, place)
+            }
+            Status::Ready => fact!("life_ready", "{module} is in {place} (ready)", module, place),
         };
-        let cause = self.cause();
-        let because = if cause.is_empty() { String::new() } else { format!(": {cause}") };
-        format!("{} is in {} ({status}){because}", self.keeper.name, place.name())
+        let reason = self.cause();
+        if reason.is_empty() { state } else { fact!("with_reason", "{state}: {reason}", state, reason) }
     }
 
-    fn cause(&self) -> String {
+    fn cause(&self) -> Fact {
         let asked = |request: Request| match request {
-            Request::Start => "start",
-            Request::Restart => "restart",
-            Request::Wait => "wait",
-            Request::StopStart => "stopstart",
-            Request::Stop => "stop",
+            Request::Start => fact!("request_start", "start"),
+            Request::Restart => fact!("request_restart", "restart"),
+            Request::Wait => fact!("request_wait", "wait"),
+            Request::StopStart => fact!("request_stopstart", "stopstart"),
+            Request::Stop => fact!("request_stop", "stop"),
         };
         match self.life.cause() {
             // The cause that was saved before the daemon restarted.
             None => self.why.clone(),
-            Some(Cause::Asked(request, By::Hand | By::Haste)) => format!("{} was requested", asked(request)),
-            Some(Cause::Asked(request, By::Automatism)) => format!("{} because {}", asked(request), self.why),
+            Some(Cause::Asked(request, By::Hand | By::Haste)) => {
+                fact!("life_requested", "{request} was requested", request = asked(request))
+            }
+            Some(Cause::Asked(request, By::Automatism)) => {
+                fact!("life_automatic", "{request} because {why}", request = asked(request), why = self.why)
+            }
             Some(Cause::TooOften) => {
                 let max = self.newest.definition.maxloop;
-                let again = if self.retry_at.is_some() { RETRY_SUFFIX } else { "" };
-                format!("it failed again after {max} automatic restarts: {}{again}", self.why)
+                let cause = fact!(
+                    "life_restart_limit",
+                    "it failed again after {max} automatic restarts: {why}",
+                    max,
+                    why = self.why
+                );
+                if self.retry_at.is_some() { retrying(&cause) } else { cause }
             }
-            Some(Cause::Alone) => format!("it failed: {}{RETRY_SUFFIX}", self.why),
+            Some(Cause::Alone) => retrying(&fact!("life_failed", "it failed: {why}", why = self.why)),
             Some(Cause::Failed(_) | Cause::Left) => self.why.clone(),
         }
     }
 
     /// The cause, if the module is stopped because of a failure.
-    pub(super) fn failure(&self) -> Option<String> {
+    pub(super) fn failure(&self) -> Option<Fact> {
         let asked = matches!(self.life.cause(), Some(Cause::Asked(_, By::Hand | By::Haste)));
         match self.life.cause() {
             _ if !self.is_stopped() || asked => None,
-            None => self.remembered.failed.clone(),
+            None => self.remembered.failure(),
             Some(_) => Some(self.cause()),
         }
     }
 
     pub(super) fn status(&self) -> v1::ModuleLife {
+        let (cause, doing) = (self.cause(), self.doing());
         let State { place, status } = self.life.state();
         v1::ModuleLife {
             module: self.keeper.name.0.clone(),
@@ -89,14 +105,16 @@ impl ActiveKeeper {
             }
             .into(),
             since_ms: self.since_ms,
-            cause: self.cause(),
+            coded_cause: coded(&cause),
+            cause: cause.text,
             loops: self.life.loops().noted().1,
             resources: self.supervision.resources(),
             wanted: self.is_wanted(),
             revision: self.running.revision,
             failed: self.failure().is_some(),
             busy: self.life.step().is_some() || self.life.is_asked(),
-            doing: self.doing(),
+            coded_doing: coded(&doing),
+            doing: doing.text,
             never_started: self.is_stopped() && !self.asked,
         }
     }

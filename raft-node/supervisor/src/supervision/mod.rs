@@ -10,12 +10,14 @@ use farm_core::life::{Gate, Request};
 use farm_core::resource::{Change, Damping, Health, Resource, Verdict};
 use farm_core::rule::{Healths, Rules};
 use farm_core::time::UnixTime;
+use farm_core::{Fact, fact};
 use farm_module::{Action, Check, Definition, Probe, Process, When};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 pub use watcher::verdict;
+pub(crate) use watcher::{body_pattern, check_network};
 
 use super::Modules;
 use crate::Network;
@@ -90,7 +92,7 @@ pub struct TriggeredRule {
     /// The rule's action.
     pub request: Option<Request>,
     /// The cause, for the operator.
-    pub why: String,
+    pub why: Fact,
 }
 
 /// A change in the health of a process or check.
@@ -98,7 +100,7 @@ pub struct HealthEvent {
     /// Kind of the event.
     pub kind: &'static str,
     /// Text of the event.
-    pub text: String,
+    pub text: Fact,
 }
 
 impl Monitor {
@@ -208,11 +210,13 @@ impl Supervision {
         let why = watched.resource.why();
         let process = matches!(watched.monitor, Monitor::Process(_));
         let (kind, text) = match watched.resource.health() {
-            Health::Down if process => ("process_down", why.to_owned()),
-            Health::Down => ("check_down", format!("{name} is down: {why}")),
-            Health::Unknown => ("check_unknown", format!("{name} cannot be checked: {why}")),
+            Health::Down if process => ("process_down", why.into()),
+            Health::Down => ("check_down", fact!("check_down", "{name} is down: {why}", name, why)),
+            Health::Unknown => {
+                ("check_unknown", fact!("check_unknown", "{name} cannot be checked: {why}", name, why))
+            }
             Health::Up if before == Health::Init => return None,
-            Health::Up => ("check_up", format!("{name} is up again")),
+            Health::Up => ("check_up", fact!("check_up", "{name} is up again", name)),
             Health::Init => return None,
         };
         changed.then_some(HealthEvent { kind, text })
@@ -225,9 +229,11 @@ impl Supervision {
             let rule = &self.rules.all()[*at];
             let watched = self.watched.get(&rule.name);
             let why = match watched {
-                Some(Watched { monitor: Monitor::Process(_), resource, .. }) => resource.why().to_owned(),
-                Some(Watched { resource, .. }) => format!("{} is down: {}", rule.name, resource.why()),
-                None => format!("rule {} holds", rule.name),
+                Some(Watched { monitor: Monitor::Process(_), resource, .. }) => resource.why().into(),
+                Some(Watched { resource, .. }) => {
+                    fact!("check_down", "{name} is down: {why}", name = rule.name, why = resource.why())
+                }
+                None => fact!("rule_holds", "rule {rule} holds", rule = rule.name),
             };
             TriggeredRule { request: rule.request, why }
         });

@@ -113,25 +113,19 @@ struct Checker {
 
 impl Checker {
     fn new(check: Check, context: WatchContext) -> Self {
-        let compile = |body: &String| {
-            regex::bytes::Regex::new(body).expect("it was compiled when the definition was checked")
-        };
-        let body =
-            if let Probe::Http { body, .. } = &check.probe { body.as_ref().map(compile) } else { None };
-        Self { check, body, context }
+        Self { body: body_pattern(&check), check, context }
     }
 
     async fn run(&self) -> Verdict {
         let limit = self.check.timeout;
         verdict(match &self.check.probe {
-            Probe::Tcp(at) => check::tcp(&target(at), limit).await,
-            Probe::Http { at, path, status: (first, last), body: _ } => {
-                let page = Page { host: "", path, status: *first..=*last, body: self.body.as_ref() };
-                check::http(&target(at), &page, limit).await
+            probe @ (Probe::Tcp(_)
+            | Probe::Http { .. }
+            | Probe::Ping(_)
+            | Probe::Interface(_)
+            | Probe::Address(_)) => {
+                check_network(probe, self.body.as_ref(), limit).await.expect("a check of the network")
             }
-            Probe::Ping(ip) => check::ping(*ip, limit).await,
-            Probe::Interface(name) => check::interface(name, None, limit).await,
-            Probe::Address(ip) => check::address(*ip, Some(&AskOn::ItsLink), limit).await,
             Probe::Program(name) => check::program(&self.program(name), limit).await,
             Probe::Module(name) => self.module(name),
             Probe::Lease if self.context.network.has_lease() => Finding::Good,
@@ -159,6 +153,30 @@ impl Checker {
             cgroup: context.checks.join(&self.check.name),
         }
     }
+}
+
+/// The pattern that the response to an HTTP check must contain.
+pub(crate) fn body_pattern(check: &Check) -> Option<regex::bytes::Regex> {
+    let Probe::Http { body: Some(body), .. } = &check.probe else { return None };
+    Some(regex::bytes::Regex::new(body).expect("it was compiled when the definition was checked"))
+}
+
+/// Runs a check that needs only the network; `None` for other checks.
+pub(crate) async fn check_network(
+    probe: &Probe,
+    body: Option<&regex::bytes::Regex>,
+    limit: Duration,
+) -> Option<Finding> {
+    Some(match probe {
+        Probe::Tcp(at) => check::tcp(&target(at), limit).await,
+        Probe::Http { at, path, status: (first, last), body: _ } => {
+            check::http(&target(at), &Page { host: "", path, status: *first..=*last, body }, limit).await
+        }
+        Probe::Ping(ip) => check::ping(*ip, limit).await,
+        Probe::Interface(name) => check::interface(name, None, limit).await,
+        Probe::Address(ip) => check::address(*ip, Some(&AskOn::ItsLink), limit).await,
+        Probe::Program(_) | Probe::Module(_) | Probe::Lease => return None,
+    })
 }
 
 fn target(at: &farm_module::Target) -> check::Target {

@@ -13,6 +13,7 @@ mod unnamed;
 mod words;
 
 pub use reports::Redact;
+pub(crate) use reports::redact_fact;
 pub use text::{LogRedactor, excerpt, redact, redact_file};
 
 /// The replacement for a secret.

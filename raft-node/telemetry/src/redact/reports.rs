@@ -11,6 +11,13 @@ pub trait Redact {
     fn redacted(self) -> Self;
 }
 
+/// Redacts a sentence. If it had a secret, its values are dropped, because the secret may not be recognizable in one value alone.
+pub(crate) fn redact_fact(text: &str, coded: Option<v1::Fact>) -> (String, Option<v1::Fact>) {
+    let redacted = redact(text);
+    let coded = coded.filter(|_| redacted == text);
+    (redacted, coded)
+}
+
 impl<T: Redact> Redact for Vec<T> {
     fn redacted(self) -> Self {
         self.into_iter().map(T::redacted).collect()
@@ -19,13 +26,15 @@ impl<T: Redact> Redact for Vec<T> {
 
 impl Redact for v1::Event {
     fn redacted(self) -> Self {
-        Self { text: redact(&self.text), ..self }
+        let (text, coded_text) = redact_fact(&self.text, self.coded_text);
+        Self { text, coded_text, ..self }
     }
 }
 
 impl Redact for v1::Condition {
     fn redacted(self) -> Self {
-        Self { cause: redact(&self.cause), ..self }
+        let (cause, coded_cause) = redact_fact(&self.cause, self.coded_cause);
+        Self { cause, coded_cause, ..self }
     }
 }
 
@@ -43,8 +52,9 @@ impl Redact for v1::Resource {
 
 impl Redact for v1::ModuleLife {
     fn redacted(self) -> Self {
-        let (cause, doing) = (redact(&self.cause), redact(&self.doing));
-        Self { cause, doing, resources: self.resources.redacted(), ..self }
+        let (cause, coded_cause) = redact_fact(&self.cause, self.coded_cause);
+        let (doing, coded_doing) = redact_fact(&self.doing, self.coded_doing);
+        Self { cause, coded_cause, doing, coded_doing, resources: self.resources.redacted(), ..self }
     }
 }
 

@@ -96,11 +96,7 @@ object! {
 
 pub(super) async fn apply(call: Call, upload: Upload) -> Result<Json<v1::ModuleApplyResponse>> {
     let Upload { module, files, dry_run } = upload;
-    let mut paths = BTreeSet::new();
-    if let Some(file) = files.iter().find(|file| !paths.insert(&file.path)) {
-        return Err(Problem::bad_request(format!("the file {:?} is listed twice", file.path)));
-    }
-    let files = files.into_iter().map(File::decode).collect::<Result<_>>()?;
+    let files = decode_all(files)?;
     let expected_revision = expected_revision(&call.headers)?;
     if expected_revision.is_none() {
         modules::find(&call.client, &module).await?;
@@ -110,6 +106,54 @@ pub(super) async fn apply(call: Call, upload: Upload) -> Result<Json<v1::ModuleA
         rpc!(call.client, module_apply, request)
             .map_err(|problem| explain_conflict(problem, &call.headers))?,
     )
+}
+
+fn decode_all(files: Vec<File>) -> Result<Vec<v1::ModuleFile>> {
+    let mut paths = BTreeSet::new();
+    if let Some(file) = files.iter().find(|file| !paths.insert(&file.path)) {
+        return Err(Problem::bad_request(format!("the file {:?} is listed twice", file.path)));
+    }
+    files.into_iter().map(File::decode).collect()
+}
+
+pub(super) async fn probe(
+    call: Call,
+    Upload { module, files, .. }: Upload,
+) -> Result<Json<v1::ModuleProbeResponse>> {
+    let response =
+        rpc!(call.client, module_probe, v1::ModuleProbeRequest { module, files: decode_all(files)? })?;
+    ensure_valid(&response.findings).map(|()| Json::new(response))
+}
+
+object! {
+    SafeKitUpload: Deserialize {
+        /// The name of the new module.
+        module: String = Shape::Text,
+        /// A .safe file, or only its userconfig.xml.
+        base64: String = Shape::Text,
+    }
+}
+
+object! {
+    /// A draft for PUT /modules/{module}, and what became of each part of the SafeKit module.
+    Imported: Serialize {
+        files: Vec<File> = FILES,
+        notes: Vec<v1::ImportNote> = Shape::List(&Shape::Object(v1::ImportNote::OBJECT)),
+    }
+}
+
+pub(super) async fn import(
+    call: Call,
+    SafeKitUpload { module, base64 }: SafeKitUpload,
+) -> Result<Json<Imported>> {
+    let archive =
+        File { path: format!("{module}.safe"), base64: Some(base64), ..File::default() }.decode()?.content;
+    let response = rpc!(call.client, module_import, v1::ModuleImportRequest { module, archive })?;
+    ensure_valid(&response.findings)?;
+    Ok(Json::new(Imported {
+        files: response.files.into_iter().map(File::from).collect(),
+        notes: response.notes,
+    }))
 }
 
 pub(super) async fn rollback(
@@ -145,12 +189,15 @@ fn explain_conflict(mut problem: Problem, headers: &HeaderMap) -> Problem {
 }
 
 fn applied(response: v1::ModuleApplyResponse) -> Result<Json<v1::ModuleApplyResponse>> {
-    let Some(first) = response.findings.first() else {
-        return Ok(Json { headers: etag(response.revision), body: response });
-    };
+    ensure_valid(&response.findings)?;
+    Ok(Json { headers: etag(response.revision), body: response })
+}
+
+fn ensure_valid(findings: &[v1::Finding]) -> Result<()> {
+    let Some(first) = findings.first() else { return Ok(()) };
     let mut problem =
         Problem::new("module_invalid", format!("{}: {}", first.file, first.fact), &first.remedy);
-    problem.details.findings = response.findings;
+    problem.details.findings = findings.into();
     Err(problem.with_status(StatusCode::UNPROCESSABLE_ENTITY))
 }
 

@@ -8,6 +8,7 @@ mod login;
 mod modules;
 mod openapi;
 pub(crate) mod output;
+mod previews;
 mod route;
 mod streams;
 mod table;

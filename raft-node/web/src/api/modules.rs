@@ -32,18 +32,6 @@ pub(super) async fn status(call: Call, path: ModulePath) -> Result<Json<v1::Modu
     find(&call.client, &path.module).await.map(Json::new)
 }
 
-object! {
-    /// The stored revisions, oldest first.
-    RevisionList: Serialize {
-        revisions: Vec<v1::Revision> = Shape::List(&Shape::Object(v1::Revision::OBJECT)),
-    }
-}
-
-pub(super) async fn versions(call: Call, path: ModulePath) -> Result<Json<RevisionList>> {
-    let definition = find(&call.client, &path.module).await?.module.and_then(|module| module.definition);
-    Ok(Json::new(RevisionList { revisions: definition.unwrap_or_default().revisions }))
-}
-
 pub(super) async fn find(client: &Client, name: &str) -> Result<v1::ModuleStatus> {
     let mut modules = member_status(client).await?.modules.into_iter();
     modules.find(|status| status.module.as_ref().is_some_and(|module| module.name == name)).ok_or_else(|| {

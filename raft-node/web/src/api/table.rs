@@ -5,7 +5,7 @@ use farm_proto::v1::ModuleAction;
 
 use super::output::Json;
 use super::route::{Call, Label, Route};
-use super::{definitions, downloads, farm, login, modules, openapi, streams};
+use super::{definitions, downloads, farm, login, modules, openapi, previews, streams};
 use crate::client::rpc;
 
 /// Defines `routes()` from rows of the form `METHOD PATH ID: CALLS [=> HANDLER] [, OPTION]…;`. The options are methods of
@@ -81,6 +81,10 @@ routes! {
     DELETE "/farm/tie-break" remove_tie_break: tie_break_set, without(&["kind", "routers", "address", "start_alone_ms"]);
     /// Runs the self-test of the tie-break.
     POST "/farm/tie-break/rehearsal" test_tie_break: tie_break_rehearse;
+    /// Suggests a router and an unused address for the tie-break.
+    GET "/farm/tie-break/suggestion" suggest_tie_break: tie_break_suggest;
+    /// Tries the ports between all nodes, and shows the commands that open them.
+    GET "/farm/firewall" check_firewalls: firewall_check;
     /// Downloads a backup for `farmctl restore`. It contains the secrets of the modules.
     GET "/farm/backup" download_backup: backup => downloads::backup;
     /// Downloads the archive for support, as tar.gz.
@@ -95,13 +99,16 @@ routes! {
     /// Changes the addresses or the room of a node.
     PATCH "/servers/{node}" set_server: node_set, dry_run();
     /// Removes a node from the farm for good.
-    DELETE "/servers/{node}" remove_server: leave, accepted();
+    DELETE "/servers/{node}" remove_server: leave + preview => previews::leave, dry_run(), accepted();
     /// Moves the clients of a server to the other servers.
-    PUT "/servers/{node}/maintenance" begin_maintenance: maintenance_on, dry_run();
+    PUT "/servers/{node}/maintenance" begin_maintenance: maintenance_on + preview => previews::maintenance,
+        dry_run();
     /// Ends the maintenance.
     DELETE "/servers/{node}/maintenance" end_maintenance: maintenance_off, dry_run();
     /// Restarts the daemon of a node, which keeps its clients.
     POST "/servers/{node}/restart" restart_server: node_restart, dry_run(), accepted();
+    /// Opens the ports of Farm, or the services of a module, in firewalld or ufw.
+    POST "/servers/{node}/firewall" open_firewall: firewall_open;
     /// Returns the packet counters. Send the request to that node.
     GET "/servers/{node}/counters" show_counters: counters => farm::counters;
 
@@ -117,14 +124,20 @@ routes! {
     /// Creates a module, or replaces all its files.
     PUT "/modules/{module}" apply_module: module_apply => definitions::apply,
         require(&["files"]), dry_run(), conditional(), body_limit(definitions::BODY_BYTES);
+    /// Runs the health checks of a draft once on every server, and looks whether its ports are free.
+    POST "/modules/{module}/probe" probe_module: module_probe => definitions::probe,
+        require(&["files"]), body_limit(definitions::BODY_BYTES);
+    /// Converts a SafeKit module into the files of a module. Nothing is applied.
+    POST "/imports/safekit" import_module: module_import => definitions::import,
+        require(&["module"]), body_limit(definitions::BODY_BYTES);
     /// Sets the drain timeout.
     PATCH "/modules/{module}" set_module: module_set, require(&["drain_ms"]), dry_run();
     /// Removes a stopped module.
     DELETE "/modules/{module}" remove_module: module_remove;
     /// Returns the shares of a module, and the state of its application on each server.
     GET "/modules/{module}/status" show_module: status => modules::status;
-    /// Lists the stored revisions.
-    GET "/modules/{module}/versions" list_versions: status => modules::versions;
+    /// Lists the stored revisions with their authors.
+    GET "/modules/{module}/versions" list_versions: module_history;
     /// Returns the files of a revision.
     GET "/modules/{module}/versions/{revision}" export_version: module_export => definitions::export;
     /// Applies an earlier revision again.
@@ -133,18 +146,19 @@ routes! {
     POST "/modules/{module}/start" start_module: module_control => modules::control,
         fix("action", ModuleAction::Start), without(CHECK_FIELDS), without(&["no_drain"]), accepted();
     /// Stops the application.
-    POST "/modules/{module}/stop" stop_module: module_control => modules::control,
-        fix("action", ModuleAction::Stop), without(CHECK_FIELDS), accepted();
+    POST "/modules/{module}/stop" stop_module: module_control + preview => previews::stop,
+        fix("action", ModuleAction::Stop), without(CHECK_FIELDS), dry_run(), accepted();
     /// Restarts the application.
-    POST "/modules/{module}/restart" restart_module: module_control => modules::control,
-        fix("action", ModuleAction::Restart), without(CHECK_FIELDS), accepted();
+    POST "/modules/{module}/restart" restart_module: module_control + preview => previews::stop,
+        fix("action", ModuleAction::Restart), without(CHECK_FIELDS), dry_run(), accepted();
     /// Stops the module completely, and starts it again.
-    POST "/modules/{module}/stopstart" stop_and_start_module: module_control => modules::control,
-        fix("action", ModuleAction::Stopstart), without(CHECK_FIELDS), accepted();
+    POST "/modules/{module}/stopstart" stop_and_start_module: module_control + preview => previews::stop,
+        fix("action", ModuleAction::Stopstart), without(CHECK_FIELDS), dry_run(), accepted();
     /// Disables or enables a health check.
     PATCH "/modules/{module}/checks/{check}" set_check: module_control => modules::set_check, require(&["off"]);
     /// Sets the weight of one server.
-    PUT "/modules/{module}/weights" set_weight: module_weight, require(&["node", "weight"]), dry_run();
+    PUT "/modules/{module}/weights" set_weight: module_weight + preview => previews::weight,
+        require(&["node", "weight"]), dry_run();
     /// Adds a service to a module without files, and creates the module if necessary.
     POST "/modules/{module}/services" add_service: service_add => modules::add_service,
         require(&["vip", "port"]), dry_run();
@@ -166,6 +180,8 @@ routes! {
     GET "/incidents/latest" explain_incident: why;
     /// Runs the checks of `farmctl doctor`. Takes a few seconds.
     POST "/examinations" examine: doctor;
+    /// Reports what an action would do to clients, and changes nothing.
+    POST "/previews" preview: preview, require(&["action"]);
     /// Causes a failure on purpose, if the farm would survive it now.
     POST "/drills" start_drill: drill => farm::drill, dry_run(), accepted();
     /// Sends a test notification through every channel of the answering node.

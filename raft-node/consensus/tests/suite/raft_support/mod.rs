@@ -146,6 +146,26 @@ impl PeerHandler for JoinHandler {
     async fn examine(&self, _: Caller) -> Result<v1::ExamineResponse, Status> {
         Err(Status::unimplemented("examine"))
     }
+
+    async fn connections(
+        &self,
+        _: Caller,
+        _: v1::ConnectionsRequest,
+    ) -> Result<v1::ConnectionsResponse, Status> {
+        Err(Status::unimplemented("connections"))
+    }
+
+    async fn probe_draft(&self, _: Caller, _: v1::ProbeDraftRequest) -> Result<v1::ProbedServer, Status> {
+        Err(Status::unimplemented("probe_draft"))
+    }
+
+    async fn firewall(
+        &self,
+        _: Caller,
+        _: v1::PeerFirewallRequest,
+    ) -> Result<v1::PeerFirewallResponse, Status> {
+        Err(Status::unimplemented("firewall"))
+    }
 }
 
 /// A member with its data and its address, running or not.

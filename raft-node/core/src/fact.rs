@@ -1,0 +1,152 @@
+//! Sentences for people that keep their code and values, so that the console can write them in another language.
+
+use std::fmt;
+use std::ops::Deref;
+
+/// Builds a [`Fact`] like `format!`, from a code, a sentence, and all values that the sentence names.
+///
+/// ```
+/// let (node, cause) = ("node2", farm_core::fact!("script_killed", "{script} was killed", script = "prestart"));
+/// let fact = farm_core::fact!("stopped_on", "stopped on {node}: {cause}", node, cause);
+/// assert_eq!(fact, "stopped on node2: prestart was killed");
+/// ```
+///
+/// A code stands for one sentence. A value is a name, a number, foreign text, or another fact. It is never a piece of English,
+/// because that could not be translated. `tests/tests/suite/facts.rs` collects all sentences in `proto/facts.txt`.
+#[macro_export]
+macro_rules! fact {
+    (@value $name:ident) => { $name };
+    (@value $name:ident $value:expr) => { $value };
+    ($code:literal, $sentence:literal $(, $name:ident $(= $value:expr)?)* $(,)?) => {{
+        #[allow(unused_imports, reason = "a value that is a fact has its own method")]
+        use $crate::fact::Verbatim as _;
+        let ($($name,)*) = ($($crate::fact!(@value $name $($value)?).to_fact(),)*);
+        // `concat!` keeps the sentence from capturing a variable that is not among the values.
+        let text = ::std::fmt::format(format_args!(concat!($sentence) $(, $name = $name)*));
+        $crate::Fact { text, code: $code.into(), values: Vec::new() }$(.with(stringify!($name), $name))*
+    }};
+}
+
+/// An English sentence, or a part of one. It can be used like its text.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Fact {
+    /// The sentence.
+    pub text: String,
+    /// Identifies the sentence. It is empty for text that has no translation, such as the message of another program.
+    pub code: String,
+    /// The values, each followed by its own values.
+    pub values: Vec<FactValue>,
+}
+
+/// A value in a sentence.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct FactValue {
+    /// Its name in the sentence. `cause.script` is the value `script` of the value `cause`.
+    pub name: String,
+    /// The value as it appears in the sentence.
+    pub text: String,
+    /// Its code, if it is a fact.
+    pub code: String,
+}
+
+impl Fact {
+    /// Adds a value, for [`fact!`].
+    #[must_use]
+    pub fn with(mut self, name: &str, Self { text, code, values }: Self) -> Self {
+        self.values.push(FactValue { name: name.into(), text, code });
+        let nested = |value: FactValue| FactValue { name: format!("{name}.{}", value.name), ..value };
+        self.values.extend(values.into_iter().map(nested));
+        self
+    }
+
+    /// Takes precedence over [`Verbatim::to_fact`] in [`fact!`], so that a fact keeps its code inside another one.
+    #[must_use]
+    pub fn to_fact(&self) -> Self {
+        self.clone()
+    }
+
+    /// Joins names with "and".
+    pub fn all_of(names: impl IntoIterator<Item = impl Into<Self>>) -> Self {
+        let join = |first: Self, second: Self| fact!("list_and", "{first} and {second}", first, second);
+        names.into_iter().map(Into::into).reduce(join).unwrap_or_default()
+    }
+
+    /// Joins names with "or".
+    pub fn one_of(names: impl IntoIterator<Item = impl Into<Self>>) -> Self {
+        let join = |first: Self, second: Self| fact!("list_or", "{first} or {second}", first, second);
+        names.into_iter().map(Into::into).reduce(join).unwrap_or_default()
+    }
+
+    /// Joins the sentences that are not empty with semicolons.
+    pub fn sequence(sentences: impl IntoIterator<Item = Self>) -> Self {
+        let join = |first: Self, second: Self| fact!("sequence", "{first}; {second}", first, second);
+        sentences.into_iter().filter(|sentence| !sentence.is_empty()).reduce(join).unwrap_or_default()
+    }
+}
+
+/// A value that is the same in every language.
+pub trait Verbatim: fmt::Display {
+    /// Its text, without a code.
+    fn to_fact(&self) -> Fact {
+        self.to_string().into()
+    }
+}
+
+impl<T: fmt::Display + ?Sized> Verbatim for T {}
+
+impl From<String> for Fact {
+    fn from(text: String) -> Self {
+        Self { text, ..Self::default() }
+    }
+}
+
+impl From<&String> for Fact {
+    fn from(text: &String) -> Self {
+        text.clone().into()
+    }
+}
+
+impl From<&str> for Fact {
+    fn from(text: &str) -> Self {
+        text.to_owned().into()
+    }
+}
+
+impl From<Fact> for String {
+    fn from(fact: Fact) -> Self {
+        fact.text
+    }
+}
+
+impl Deref for Fact {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.text
+    }
+}
+
+impl fmt::Display for Fact {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.text)
+    }
+}
+
+impl PartialEq<&str> for Fact {
+    fn eq(&self, text: &&str) -> bool {
+        self.text == *text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_fact_inside_another_keeps_its_code_and_values() {
+        let cause = &fact!("killed", "{script} was killed", script = "{node}");
+        let fact = fact!("stopped", "stopped on {node}: {cause}", node = 2, cause);
+        assert_eq!(fact, "stopped on 2: {node} was killed");
+        let values: Vec<_> = fact.values.iter().map(|v| [&*v.name, &*v.text, &*v.code]).collect();
+        let cause = ["cause", "{node} was killed", "killed"];
+        assert_eq!(values, [["node", "2", ""], cause, ["cause.script", "{node}", ""]]);
+    }
+}

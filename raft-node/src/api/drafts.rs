@@ -1,0 +1,92 @@
+//! Calls for module files that are not applied yet: the import from SafeKit, and a probe on every server.
+
+use farm_core::fact;
+use farm_core::id::NodeId;
+use farm_core::model::Role;
+use farm_module::safekit::{self, Imported, Note, Outcome};
+use farm_module::{Definition, File, Files};
+use farm_proto::v1;
+use futures::future::join_all;
+use tonic::Status;
+
+use super::modules::findings;
+use super::refuse::invalid;
+use super::{files, zip};
+use crate::handles::Handles;
+
+/// The configuration in a SafeKit module.
+const USERCONFIG: &str = "conf/userconfig.xml";
+
+pub(super) async fn probe(handles: &Handles, request: v1::ModuleProbeRequest) -> v1::ModuleProbeResponse {
+    let draft = match Definition::parse(&request.module, files::from_wire(request.files).as_saved_on_unix()) {
+        Ok(draft) => draft,
+        Err(found) => {
+            return v1::ModuleProbeResponse { servers: Vec::new(), findings: findings(found).findings };
+        }
+    };
+    let request = &v1::ProbeDraftRequest { module: request.module, files: draft.files.pack().into() };
+    let snapshot = handles.cluster.snapshot();
+    let state = &snapshot.state;
+    let ask = |id: NodeId| async move {
+        let answer = handles.peers.probe_draft(id, request.clone()).await;
+        let answer =
+            answer.unwrap_or_else(|problem| v1::ProbedServer { failed: problem.fact, ..Default::default() });
+        v1::ProbedServer { node: state.name_of(id), ..answer }
+    };
+    let servers: Vec<NodeId> = state
+        .nodes
+        .values()
+        .filter(|node| node.role == Role::Server && !state.has_returned(node))
+        .map(|node| node.id)
+        .collect();
+    v1::ModuleProbeResponse { servers: join_all(servers.into_iter().map(ask)).await, findings: Vec::new() }
+}
+
+pub(super) fn import(request: &v1::ModuleImportRequest) -> Result<v1::ModuleImportResponse, Status> {
+    Ok(match safekit::convert(&request.module, &unpack(&request.archive)?) {
+        Ok(Imported { files, notes }) => v1::ModuleImportResponse {
+            files: files::to_wire(&files),
+            notes: notes.into_iter().map(note).collect(),
+            findings: Vec::new(),
+        },
+        Err(found) => v1::ModuleImportResponse { findings: findings(found).findings, ..Default::default() },
+    })
+}
+
+/// Accepts a .safe file, a zip file of the module's directory, or the configuration alone.
+fn unpack(upload: &[u8]) -> Result<Files, Status> {
+    let unusable = |fact| invalid("bad_archive", fact, "farmctl help bad_archive");
+    let foreign = || {
+        unusable(fact!(
+            "not_safekit",
+            "this is neither a .safe file with conf/userconfig.xml nor that file itself"
+        ))
+    };
+    if !upload.starts_with(b"PK") {
+        let is_xml = farm_module::text(upload).trim_start().starts_with('<');
+        return is_xml
+            .then(|| Files([(USERCONFIG.into(), File { bytes: upload.into(), executable: false })].into()))
+            .ok_or_else(foreign);
+    }
+    let Files(all) = zip::extract(upload).map_err(unusable)?;
+    let roots = all.keys().filter_map(|path| path.strip_suffix(USERCONFIG));
+    let root = roots.min_by_key(|root| root.len()).ok_or_else(foreign)?.to_owned();
+    Ok(Files(
+        all.into_iter().filter_map(|(path, file)| Some((path.strip_prefix(&root)?.into(), file))).collect(),
+    ))
+}
+
+fn note(Note { file, line, outcome, text }: Note) -> v1::ImportNote {
+    let outcome = match outcome {
+        Outcome::Taken => v1::ImportOutcome::Taken,
+        Outcome::Adapted => v1::ImportOutcome::Adapted,
+        Outcome::LeftOut => v1::ImportOutcome::LeftOut,
+    };
+    v1::ImportNote {
+        file,
+        line,
+        outcome: outcome.into(),
+        coded_text: farm_wire::coded(&text),
+        text: text.into(),
+    }
+}

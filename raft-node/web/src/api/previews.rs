@@ -1,0 +1,84 @@
+//! The changes whose dry run reports the consequences for clients.
+
+use farm_proto::schema::Shape;
+use farm_proto::v1::{self, PreviewAction};
+
+use super::modules;
+use super::output::Json;
+use super::route::{Call, object};
+use crate::client::{Client, rpc};
+use crate::problem::Result;
+
+object! {
+    /// `epoch` and `index` are those of Done.
+    Changed: Serialize {
+        epoch: u64 = Shape::Unsigned(u64::MAX),
+        index: u64 = Shape::Unsigned(u64::MAX),
+        /// Only after a dry run.
+        consequences: Option<v1::Consequences> = Shape::Nullable(&Shape::Object(v1::Consequences::OBJECT)),
+    }
+}
+
+object! {
+    Controlled: Serialize {
+        /// Empty after a dry run.
+        nodes: Vec<v1::ModuleControlled> = Shape::List(&Shape::Object(v1::ModuleControlled::OBJECT)),
+        /// Only after a dry run.
+        consequences: Option<v1::Consequences> = Shape::Nullable(&Shape::Object(v1::Consequences::OBJECT)),
+    }
+}
+
+/// Stops or restarts an application.
+pub(super) async fn stop(call: Call, request: v1::ModuleControlRequest) -> Result<Json<Controlled>> {
+    let action =
+        if request.action() == v1::ModuleAction::Stop { PreviewAction::Stop } else { PreviewAction::Restart };
+    let planned = v1::PreviewRequest {
+        module: request.module.clone(),
+        no_drain: request.no_drain,
+        ..on(&request.node, action)
+    };
+    let consequences = preview(&call.client, planned).await?;
+    let nodes =
+        if call.client.dry_run { Vec::new() } else { modules::control(call, request).await?.body.nodes };
+    Ok(Json::new(Controlled { nodes, consequences }))
+}
+
+pub(super) async fn weight(call: Call, request: v1::ModuleWeightRequest) -> Result<Json<Changed>> {
+    let v1::ModuleWeightRequest { module, node, weight } = request.clone();
+    let planned = v1::PreviewRequest {
+        module,
+        weights: vec![v1::ServerWeight { node, weight }],
+        ..on("", PreviewAction::Weights)
+    };
+    let done = rpc!(call.client, module_weight, request)?;
+    changed(&call.client, done, planned).await
+}
+
+pub(super) async fn maintenance(call: Call, request: v1::MaintenanceOnRequest) -> Result<Json<Changed>> {
+    let planned = on(&request.node, PreviewAction::Maintenance);
+    let done = rpc!(call.client, maintenance_on, request)?;
+    changed(&call.client, done, planned).await
+}
+
+pub(super) async fn leave(call: Call, request: v1::LeaveRequest) -> Result<Json<Changed>> {
+    let planned = v1::PreviewRequest { no_drain: request.now, ..on(&request.node, PreviewAction::Leave) };
+    let done = rpc!(call.client, leave, request)?;
+    changed(&call.client, done, planned).await
+}
+
+fn on(node: &str, action: PreviewAction) -> v1::PreviewRequest {
+    v1::PreviewRequest { action: action.into(), node: node.into(), ..Default::default() }
+}
+
+async fn changed(client: &Client, done: v1::Done, planned: v1::PreviewRequest) -> Result<Json<Changed>> {
+    Ok(Json::new(Changed {
+        epoch: done.epoch,
+        index: done.index,
+        consequences: preview(client, planned).await?,
+    }))
+}
+
+/// The consequences, if the request is a dry run.
+async fn preview(client: &Client, planned: v1::PreviewRequest) -> Result<Option<v1::Consequences>> {
+    if client.dry_run { rpc!(client, preview, planned).map(Some) } else { Ok(None) }
+}
