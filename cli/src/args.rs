@@ -44,7 +44,7 @@ pub struct Global {
     /// Print JSON. Field names are those of farm/v1/*.proto; `schema` is the version of the format
     #[arg(long, global = true)]
     pub json: bool,
-    /// Time to wait for an answer [default: 10s; 60s for cluster init, cluster secure, node join, node leave and doctor]
+    /// Time to wait for an answer [default: 10s; 60s for cluster init, cluster secure, node join, node leave, firewall and doctor]
     #[arg(long, global = true, value_parser = limit, value_name = "TIME")]
     pub timeout: Option<Duration>,
 }
@@ -86,6 +86,14 @@ pub enum Command {
     /// Commands for the scripts of modules: log, error, stop, restart, incloop, checkloop
     #[command(subcommand)]
     Script(cmd::script::Script),
+    /// Show what an action would do to clients: stop, restart, weight, maintenance, leave
+    ///
+    /// Nothing is changed. The exit code is 8 if a module would no longer be served.
+    #[command(subcommand)]
+    Preview(cmd::preview::Preview),
+    /// Find blocked ports between the nodes, and open ports in firewalld or ufw
+    #[command(subcommand)]
+    Firewall(cmd::firewall::Firewall),
     /// Show which node serves a client, and why
     ///
     /// The node that answers compares the decision of its loaded filter with that of farmd.

@@ -10,6 +10,7 @@ mod drain;
 pub mod drill;
 pub mod events;
 pub mod explain;
+pub mod firewall;
 pub mod help;
 pub mod lab;
 pub mod man;
@@ -17,6 +18,7 @@ mod membership;
 pub mod module;
 pub mod node;
 pub mod notify;
+pub mod preview;
 pub mod recover;
 mod restart;
 pub mod script;
@@ -58,6 +60,8 @@ pub async fn run(cli: Cli, out: &mut Output<'_>) -> Result<Exit, Error> {
         Command::Access(command) => access::run(command, global, out).await,
         Command::Checker(command) => checker::run(command, global, out).await,
         Command::Script(command) => script::run(command, global, out).await,
+        Command::Preview(command) => preview::run(command, global, out).await,
+        Command::Firewall(command) => firewall::run(command, global, out).await,
         Command::Explain(command) => explain::run(command, global, out).await,
         Command::Drill(command) => drill::run(command, global, out).await,
         Command::Snapshot(command) => snapshot::run(command, global, out).await,

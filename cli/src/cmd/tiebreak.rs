@@ -48,6 +48,8 @@ enum To {
     None,
     /// Run the self-test now: every server claims the address in turn. Clients do not notice
     Rehearse,
+    /// Suggest a router and an unused address, and print the command that sets them
+    Suggest,
 }
 
 pub(super) async fn run(command: TieBreak, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
@@ -65,6 +67,7 @@ pub(super) async fn run(command: TieBreak, global: &Global, out: &mut Output<'_>
             v1::TieBreakRequest { kind: v1::TieBreakKind::Plain.into(), routers: named(routers), ..none }
         }
         To::None => none,
+        To::Suggest => return suggest(global, out).await,
         To::Rehearse => return rehearse(global, out).await,
     };
     let daemon = Daemon::connect(global).await?;
@@ -77,6 +80,14 @@ async fn rehearse(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> 
     let request = v1::TieBreakRehearseRequest {};
     let answer = daemon.call(LONG, async |mut c| c.tie_break_rehearse(request).await).await?;
     show_result(&answer, out)
+}
+
+async fn suggest(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+    let daemon = Daemon::connect(global).await?;
+    let answer =
+        daemon.call(LONG, async |mut c| c.tie_break_suggest(v1::TieBreakSuggestRequest {}).await).await?;
+    out.show(&answer, || render::suggestion(&answer))?;
+    Ok(if answer.address.is_empty() { Exit::Failed } else { Exit::Done })
 }
 
 fn show_result(answer: &v1::TieBreakResponse, out: &mut Output<'_>) -> Result<Exit, Error> {

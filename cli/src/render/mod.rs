@@ -4,11 +4,14 @@
 mod access;
 mod changes;
 mod counters;
+mod draft;
 mod explain;
+mod firewall;
 pub mod live;
 mod losses;
 mod membership;
 mod module;
+mod preview;
 mod reach;
 mod screen;
 mod state;
@@ -24,14 +27,17 @@ use farm_proto::v1;
 pub use access::{access, setup_link, token_created, tokens, user_role, users};
 pub use changes::changes;
 pub use counters::counters;
+pub use draft::{history, imported, probed};
 pub use explain::explain;
+pub use firewall::{firewall_opened, firewalls};
 pub use losses::losses;
 pub use membership::{init, join, secured, shut_out};
 pub use module::{applied, controlled, life, module, module_list};
+pub use preview::consequences;
 pub use reach::{reached, servers};
 pub use screen::screen;
 pub use status::{node_list, recommendations, status};
-pub use tiebreak::tie_break;
+pub use tiebreak::{suggestion, tie_break};
 
 use crate::view::{self, BUCKETS};
 

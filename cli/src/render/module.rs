@@ -21,8 +21,8 @@ pub fn applied(module: &str, answer: &ModuleApplyResponse, dry_run: bool) -> Str
     }
 }
 
-fn finding(finding: &v1::Finding) -> String {
-    let v1::Finding { file, line, fact, remedy } = finding;
+pub(super) fn finding(finding: &v1::Finding) -> String {
+    let v1::Finding { file, line, fact, remedy, .. } = finding;
     let line = line.map(|line| format!(":{line}")).unwrap_or_default();
     format!("{file}{line}: {fact}; {remedy}\n")
 }

@@ -46,3 +46,18 @@ fn rehearsed(last: Option<&v1::Rehearsal>) -> String {
         Some(r) => format!("{}: failed, the tie-break is disabled: {}", super::time(r.at_ms), r.failure),
     }
 }
+
+/// `farmctl cluster tie-break suggest`.
+#[must_use]
+pub fn suggestion(suggestion: &v1::TieBreakSuggestion) -> String {
+    let set = "farmctl cluster tie-break exclusive --address";
+    match (&*suggestion.router, &*suggestion.address) {
+        ("", _) => format!(
+            "this node has no gateway in a subnet of all servers; choose a router:\n  {set} IP ROUTER\n"
+        ),
+        (router, "") => format!("no unused address was found; choose one:\n  {set} IP {router}\n"),
+        (router, address) => format!(
+            "no host answers for {address}; keep it out of DHCP, then run:\n  {set} {address} {router}\n"
+        ),
+    }
+}

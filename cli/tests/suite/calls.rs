@@ -143,6 +143,13 @@ impl Farm for Fake {
         invite(InviteRequest) -> InviteResponse;
         cluster_secure(ClusterSecureRequest) -> Done;
         module_templates(ModuleTemplatesRequest) -> ModuleTemplatesResponse;
+        module_probe(ModuleProbeRequest) -> ModuleProbeResponse;
+        module_history(ModuleHistoryRequest) -> ModuleHistoryResponse;
+        module_import(ModuleImportRequest) -> ModuleImportResponse;
+        preview(PreviewRequest) -> Consequences;
+        tie_break_suggest(TieBreakSuggestRequest) -> TieBreakSuggestion;
+        firewall_check(FirewallCheckRequest) -> FirewallCheckResponse;
+        firewall_open(FirewallOpenRequest) -> NodeFirewall;
         login(LoginRequest) -> LoginResponse;
         login_renew(LoginRenewRequest) -> LoginResponse;
         logout(LogoutRequest) -> Done;
@@ -218,12 +225,14 @@ impl Farm for Fake {
         let change = v1::ModuleChange {
             text: "drain: as usual → 1m".into(),
             effect: v1::ChangeEffect::AtOnce.into(),
+            ..Default::default()
         };
         let wrong = v1::Finding {
             file: "module.toml".into(),
             line: Some(2),
             fact: "unknown field `kolor`".into(),
             remedy: "take it out".into(),
+            ..Default::default()
         };
         let said = r.get_ref().files.iter().any(|f| f.content.windows(5).any(|w| w == b"kolor"));
         let answer = match said {
@@ -261,6 +270,7 @@ impl Farm for Fake {
             node,
             name: name.into(),
             failed: failed.into(),
+            ..Default::default()
         };
         let nodes = vec![node(1, "node1", ""), node(2, "node2", "it does not answer")];
         self.answer(r, v1::ModuleControlResponse { nodes }).await
@@ -375,10 +385,15 @@ impl Farm for Fake {
             reasons: Some(reason.to_owned()).filter(|r| !r.is_empty()).into_iter().collect(),
             cure: cure.into(),
             gone: false,
+            ..Default::default()
         };
         let dark = loss("", "east", "without room east 1 of 3 voters is left", "farmctl doctor");
         let losses = vec![loss("node1", "", "", ""), dark];
-        self.answer(r, v1::ClusterCheckResponse { losses, notes: vec!["ask again".into()] }).await
+        self.answer(
+            r,
+            v1::ClusterCheckResponse { losses, notes: vec!["ask again".into()], ..Default::default() },
+        )
+        .await
     }
 
     async fn doctor(&self, r: Request<v1::DoctorRequest>) -> Result<Response<v1::DoctorResponse>, Status> {

@@ -146,7 +146,8 @@ fn the_largest_farm_fits_a_terminal_and_the_worst_comes_first() {
 #[test]
 fn a_recommendation_is_shown_but_problems_come_first() {
     let (text, next) = ("everyone can read".into(), "farmctl access close".into());
-    let recommendations = vec![v1::Recommendation { code: "access_open".into(), text, next }];
+    let recommendations =
+        vec![v1::Recommendation { code: "access_open".into(), text, next, ..Default::default() }];
     let [green, red] =
         [green(), red()].map(|s| v1::StatusResponse { recommendations: recommendations.clone(), ..s });
     let screen = render::screen(&green, false);

@@ -1,4 +1,4 @@
-//! `farmctl module apply | rollback | new | export`.
+//! `farmctl module apply | rollback | history | new | export`.
 
 use std::path::Path;
 
@@ -20,14 +20,7 @@ pub(super) async fn apply(
     global: &Global,
     out: &mut Output<'_>,
 ) -> Result<Exit, Error> {
-    // The path of module.toml stands for its directory.
-    let file = at.canonicalize().ok().filter(|at| at.is_file() && at.ends_with("module.toml"));
-    let at = file.as_deref().and_then(Path::parent).unwrap_or(at);
-    let directory::Content { files, ignored, .. } = directory::read(at)?;
-    let module = match name {
-        Some(name) => name,
-        None => named_like(at)?,
-    };
+    let (module, directory::Content { files, ignored, .. }) = read_named(at, name)?;
     let daemon = Daemon::connect(global).await?;
     let request = v1::ModuleApplyRequest { module: module.clone(), files, dry_run, expected_revision: None };
     let answer = daemon.call(ORDINARY, async |mut c| c.module_apply(request).await).await?;
@@ -36,6 +29,19 @@ pub(super) async fn apply(
         ignored => format!("ignored: {}\n", ignored.join(", ")),
     };
     applied(&module, &answer, dry_run, &note, out)
+}
+
+/// The name and the files of the module in a directory.
+pub(super) fn read_named(at: &Path, name: Option<String>) -> Result<(String, directory::Content), Problem> {
+    // The path of module.toml stands for its directory.
+    let file = at.canonicalize().ok().filter(|at| at.is_file() && at.ends_with("module.toml"));
+    let at = file.as_deref().and_then(Path::parent).unwrap_or(at);
+    let content = directory::read(at)?;
+    let module = match name {
+        Some(name) => name,
+        None => named_like(at)?,
+    };
+    Ok((module, content))
 }
 
 /// The module name of a directory. If its name is not valid for a module, `--name` is needed.
@@ -58,6 +64,13 @@ pub(super) async fn rollback(
     let request = v1::ModuleRollbackRequest { module: module.clone(), revision, dry_run };
     let answer = daemon.call(ORDINARY, async |mut c| c.module_rollback(request).await).await?;
     applied(&module, &answer, dry_run, "", out)
+}
+
+pub(super) async fn history(module: String, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+    let (daemon, request) = (Daemon::connect(global).await?, v1::ModuleHistoryRequest { module });
+    let answer = daemon.call(ORDINARY, async |mut c| c.module_history(request).await).await?;
+    out.show(&answer, || render::history(&answer))?;
+    Ok(Exit::Done)
 }
 
 fn applied(

@@ -3,6 +3,7 @@
 mod apply;
 mod control;
 mod directory;
+mod draft;
 mod log;
 mod show;
 
@@ -34,6 +35,31 @@ pub enum Module {
         /// Dry run: show the changes, but make none
         #[arg(long)]
         dry_run: bool,
+    },
+    /// Run the health checks of a directory once on every server, and look whether its ports are free
+    ///
+    /// Nothing is applied, and no program of the module is run. The exit code is 8 if another program has a port.
+    Probe {
+        /// The directory
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        /// Name of the module [default: name of the directory]
+        #[arg(long, value_parser = module_name)]
+        name: Option<String>,
+    },
+    /// Create the directory of a new module from a SafeKit module, and report what was taken, adapted and left out
+    Import {
+        /// A .safe file, or only its userconfig.xml
+        file: PathBuf,
+        /// Name of the module, and of the directory [default: from the name of the file]
+        #[arg(long, value_parser = module_name)]
+        name: Option<String>,
+    },
+    /// List the stored revisions of a module, with their authors
+    History {
+        /// The module
+        #[arg(value_parser = module_name)]
+        module: String,
     },
     /// Return to an earlier revision of a module
     Rollback {
@@ -132,6 +158,9 @@ pub(super) async fn run(command: Module, global: &Global, out: &mut Output<'_>) 
         Module::Export { module, directory, revision } => {
             apply::export(module, &directory, revision, global, out).await
         }
+        Module::Probe { directory, name } => draft::probe(&directory, name, global, out).await,
+        Module::Import { file, name } => draft::import(&file, name, global, out).await,
+        Module::History { module } => apply::history(module, global, out).await,
         Module::List => show::list(global, out).await,
         Module::Show { module } => show::show(&module, global, out).await,
         Module::Remove { module } => remove(module, global, out).await,

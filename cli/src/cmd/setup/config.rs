@@ -2,9 +2,9 @@
 
 use std::net::Ipv4Addr;
 
+use farm_view::firewall::Ports;
 use toml_edit::{Array, DocumentMut, TomlError, value};
 
-use super::firewall::Ports;
 use super::layout::{SERVER, WITNESS};
 
 /// Settings that `farmctl setup` chooses.

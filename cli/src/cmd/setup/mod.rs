@@ -4,7 +4,6 @@
 //! skipped, so it can be run again after an error.
 
 mod config;
-mod firewall;
 mod layout;
 mod machine;
 mod ssh;
@@ -16,6 +15,7 @@ use std::time::Duration;
 
 use clap::Args;
 use farm_proto::v1;
+use farm_view::firewall::{Manager, Ports};
 use serde::Serialize;
 
 use super::membership::{ask_to_join, resolve};
@@ -28,7 +28,6 @@ use crate::input;
 use crate::output::Output;
 use crate::values::{HostPort, NodeRole, name};
 use config::Settings;
-use firewall::{Manager, Ports};
 use layout::Layout;
 use machine::Place;
 
@@ -259,7 +258,12 @@ fn prepare(
     let ports = config::ports(before.unwrap_or_default());
     let others = places.iter().filter(|other| addresses.iter().skip(1).any(|&ip| ip == other.ip));
     let used: Vec<&Place> = [&place].into_iter().chain(others).collect();
-    let rules = used.iter().map(|place| firewall::by_hand(place, ports)).collect::<Vec<_>>().join("; ");
+    let rules = used
+        .iter()
+        .flat_map(|place| ports.rules(&place.network()))
+        .map(|rule| rule.nft())
+        .collect::<Vec<_>>()
+        .join("; ");
     let written = system::configure(layout, before, &settings, manager.is_none().then_some(&rules))?;
     if written {
         let name = settings.name.as_deref().unwrap_or("this server");
@@ -290,7 +294,7 @@ fn warn(place: &Place, steps: &mut Steps<'_, '_>) -> Result<(), Error> {
 
 fn open(manager: Manager, place: &Place, ports: Ports, steps: &mut Steps<'_, '_>) -> Result<(), Error> {
     let zone = if manager == Manager::Firewalld { system::zone(&place.interface) } else { None };
-    for command in manager.commands(place, ports, zone.as_deref()) {
+    for command in manager.commands(&ports.rules(&place.network()), zone.as_deref()) {
         system::run(&command, "farmctl doctor")?;
     }
     let (name, network, example) = (manager.name(), place.network(), manager.example(zone.as_deref()));

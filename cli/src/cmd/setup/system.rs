@@ -6,10 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use farm_view::firewall::Manager;
 use serde::Deserialize;
 
 use super::config::{self, Settings};
-use super::firewall::Manager;
 use super::layout::Layout;
 use super::machine::{self, Place};
 use crate::cmd::recover::FARMD;

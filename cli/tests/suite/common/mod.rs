@@ -41,6 +41,7 @@ pub fn node(id: u64, name: &str) -> v1::NodeStatus {
         run: vec![1; 16].into(),
         silent_routers: Vec::new(),
         restarting: false,
+        ..Default::default()
     }
 }
 
@@ -124,6 +125,7 @@ pub fn red() -> v1::StatusResponse {
         next: "farmctl events".into(),
         passing: false,
         chosen: false,
+        ..Default::default()
     }];
     status
 }
