@@ -1,47 +1,159 @@
 //! What the daemon reports, in the reader's language.
+//!
+//! The daemon sends an English sentence, usually with a code and values. English pages show that sentence, and French pages write
+//! their own from the code. Without a known code they show the English one, below the meaning of the problem if there is one.
 
+mod conditions;
+#[cfg(test)]
+mod facts_test;
+mod french;
+
+pub(crate) use conditions::{condition, headline, node_state};
 use farm_proto::v1;
-use farm_view::{Open, State};
 
 use crate::language::Language;
 use crate::problem::Problem;
 
-/// What was observed, and what to do about it. The remedy may be empty.
+/// The programs that the daemon suggests as a next step.
+const PROGRAMS: [&str; 18] = [
+    "bpftool",
+    "chmod",
+    "df",
+    "dmesg",
+    "ethtool",
+    "farmctl",
+    "farmd",
+    "free",
+    "ip",
+    "journalctl",
+    "mkdir",
+    "mv",
+    "nft",
+    "ping",
+    "scp",
+    "ss",
+    "sysctl",
+    "systemctl",
+];
+/// A sentence without a code may begin with a name, so only these first words get a capital.
+const OPENINGS: [&str; 11] =
+    ["a", "an", "cannot", "it", "no", "only", "the", "there", "this", "without", "you"];
+
+/// What was observed, and what to do about it.
+#[derive(Default, Debug)]
 pub(crate) struct Fact {
     pub(crate) text: String,
+    /// A command or an instruction. It may be empty.
     pub(crate) remedy: String,
+    /// The lines that have no translation. It is empty on English pages.
+    pub(crate) english: String,
 }
 
-/// A heading for something that is not green.
-pub(crate) fn headline(_: Language, open: &Open) -> String {
-    format!("{}: {}", open.resource, open.label)
+impl Fact {
+    /// `meaning` is the French text that is shown if the sentence has no translation.
+    fn new(language: Language, text: &str, coded: Option<&v1::Fact>, meaning: &str) -> Self {
+        let (text, english) = match translate(language, text, coded) {
+            Some(sentence) => (capitalize(&sentence, coded), String::new()),
+            None => (uppercase_first(&language.fill(meaning, &[])), with_full_stop(capitalize(text, coded))),
+        };
+        Self { text: with_full_stop(text), english, ..Self::default() }
+    }
+
+    fn with_remedy(mut self, language: Language, remedy: &str, coded: Option<&v1::Fact>) -> Self {
+        match translate(language, remedy, coded) {
+            Some(translated) => self.remedy = translated,
+            None if remedy.is_empty() || is_command(remedy) => self.remedy = remedy.into(),
+            None => self.english = format!("{}\nNext step: {remedy}", self.english).trim_start().into(),
+        }
+        self
+    }
 }
 
-pub(crate) fn condition(_: Language, open: &Open) -> Fact {
-    Fact { text: open.cause.clone(), remedy: open.next.clone() }
+pub(crate) fn problem(language: Language, problem: &Problem) -> Fact {
+    let meaning = french::PROBLEMS.get(&*problem.code).unwrap_or(&"la demande a échoué");
+    Fact::new(language, &problem.fact, problem.details.coded_fact.as_ref(), meaning).with_remedy(
+        language,
+        &problem.remedy,
+        None,
+    )
 }
 
-pub(crate) fn problem(_: Language, problem: &Problem) -> Fact {
-    Fact { text: problem.fact.clone(), remedy: problem.remedy.clone() }
+/// An error in a file of a module. It has no code if it comes from the TOML parser or from a shell.
+pub(crate) fn finding(language: Language, finding: &v1::Finding) -> Fact {
+    Fact::new(language, &finding.fact, finding.coded_fact.as_ref(), "le fichier contient une erreur")
+        .with_remedy(language, &finding.remedy, finding.coded_remedy.as_ref())
 }
 
-pub(crate) fn finding(_: Language, finding: &v1::Finding) -> Fact {
-    Fact { text: finding.fact.clone(), remedy: finding.remedy.clone() }
+/// The French text names what was examined, because one check has several outcomes.
+pub(crate) fn doctor(language: Language, finding: &v1::DoctorFinding) -> Fact {
+    let subject = french::DOCTOR.get(&*finding.check).unwrap_or(&"autre vérification");
+    Fact::new(language, &finding.fact, None, subject).with_remedy(language, &finding.remedy, None)
 }
 
-pub(crate) fn recommendation(_: Language, recommendation: &v1::Recommendation) -> Fact {
-    Fact { text: recommendation.text.clone(), remedy: recommendation.next.clone() }
+pub(crate) fn recommendation(language: Language, recommendation: &v1::Recommendation) -> Fact {
+    Fact::new(
+        language,
+        &recommendation.text,
+        recommendation.coded_text.as_ref(),
+        "une modification est recommandée",
+    )
+    .with_remedy(language, &recommendation.next, None)
 }
 
-pub(crate) fn event(_: Language, event: &v1::Event) -> String {
-    event.text.clone()
+pub(crate) fn event(language: Language, event: &v1::Event) -> String {
+    say(language, &event.text, event.coded_text.as_ref())
 }
 
-/// A sentence without a code, such as the cause of a module's state, or the result of a health check.
-pub(crate) fn cause(_: Language, sentence: &str) -> String {
-    sentence.to_owned()
+/// A sentence that stands alone in a list or a table, without a full stop.
+pub(crate) fn say(language: Language, text: &str, coded: Option<&v1::Fact>) -> String {
+    capitalize(&clause(language, text, coded), coded)
 }
 
-pub(crate) fn node_state(_: Language, state: State) -> String {
-    state.label().to_owned()
+/// A sentence for use inside another one.
+pub(crate) fn clause(language: Language, text: &str, coded: Option<&v1::Fact>) -> String {
+    translate(language, text, coded).unwrap_or_else(|| text.into())
+}
+
+/// Whether a remedy is a command line, and not an instruction.
+pub(crate) fn is_command(remedy: &str) -> bool {
+    PROGRAMS.contains(&first_word(remedy)) && !remedy.contains(", ")
+}
+
+fn translate(language: Language, text: &str, coded: Option<&v1::Fact>) -> Option<String> {
+    match language {
+        Language::English => Some(text.into()),
+        Language::French => french::sentence(coded?),
+    }
+}
+
+fn first_word(text: &str) -> &str {
+    text.split([' ', '\u{a0}', ':', ',', ';']).next().unwrap_or_default()
+}
+
+/// Names, paths and commands keep their spelling.
+fn capitalize(sentence: &str, coded: Option<&v1::Fact>) -> String {
+    let word = first_word(sentence);
+    let is_verbatim = |value: &v1::FactValue| value.code.is_empty() && first_word(&value.text) == word;
+    let is_prose = coded.map_or(OPENINGS.contains(&word), |fact| {
+        !word.contains(['/', '_', '.']) && !PROGRAMS.contains(&word) && !fact.values.iter().any(is_verbatim)
+    });
+    if is_prose { uppercase_first(sentence) } else { sentence.into() }
+}
+
+fn uppercase_first(text: &str) -> String {
+    let mut rest = text.chars();
+    rest.next().into_iter().flat_map(char::to_uppercase).chain(rest).collect()
+}
+
+/// Adds none after a command or the output of a program, where it would be taken for a part of them.
+fn with_full_stop(mut sentence: String) -> String {
+    let last_clause = sentence.rsplit([';', ')']).next().unwrap_or_default();
+    let has_command = ["farmctl ", "systemctl ", "farmd --"].iter().any(|start| last_clause.contains(start));
+    if !has_command
+        && !sentence.contains('\n')
+        && sentence.ends_with(|c: char| c.is_alphanumeric() || ")\"»".contains(c))
+    {
+        sentence.push('.');
+    }
+    sentence
 }

@@ -1,0 +1,125 @@
+use farm_proto::v1;
+use farm_view::Open;
+
+use super::{clause, condition, headline, problem, say};
+use crate::language::Language::{English, French};
+use crate::problem::Problem;
+use crate::ui;
+
+/// Each value has a name, a text and a code.
+fn coded(code: &str, values: &[[&str; 3]]) -> v1::Fact {
+    let value = |&[name, text, code]: &[&str; 3]| v1::FactValue {
+        name: name.into(),
+        text: text.into(),
+        code: code.into(),
+    };
+    v1::Fact { code: code.into(), values: values.iter().map(value).collect() }
+}
+
+/// Shows no-break spaces as `~`.
+fn french(code: &str, values: &[[&str; 3]]) -> String {
+    say(French, "in English", Some(&coded(code, values))).replace('\u{a0}', "~")
+}
+
+#[test]
+fn nested_facts_are_translated_and_the_text_of_users_is_not_changed() {
+    let values = [
+        ["state", "", "until"],
+        ["state.state", "", "maintenance_on"],
+        ["state.state.name", "alpha", ""],
+        ["state.until", "2026-07-14T09:30:00Z", ""],
+        ["reason", "l'admin : {state} 5m ?", ""],
+    ];
+    assert_eq!(
+        french("with_reason", &values),
+        "alpha passe en maintenance (fin prévue~: 14/07/2026 à 09:30:00~UTC)~: l'admin : {state} 5m ?"
+    );
+}
+
+#[test]
+fn plurals_durations_numbers_roles_and_channels_are_french() {
+    for (code, values, expected) in [
+        ("router_count", [["count", "0", ""], ["max", "3", ""]], "0 routeur indiqué~;"),
+        ("router_count", [["count", "4", ""], ["max", "3", ""]], "4 routeurs indiqués~;"),
+        ("drain_set", [["module", "web", ""], ["limit", "1day 5m 20ms", ""]], "1~jour 5~min 20~ms"),
+        ("drill_began", [["name", "a.b", ""], ["seconds", "2.5", ""]], "a.b est suspendu pendant 2,5 s"),
+        (
+            "user_added",
+            [["name", "admin", ""], ["role", "admin", ""]],
+            "admin a été ajouté avec le rôle Administrateur",
+        ),
+        (
+            "audit_done",
+            [["subject", "root (Unix socket)", ""], ["action", "", "did_log_in"]],
+            "root (socket Unix) a ouvert",
+        ),
+    ] {
+        let written = french(code, &values);
+        assert!(written.contains(expected), "{written}");
+    }
+}
+
+#[test]
+fn facts_of_other_versions_stay_english() {
+    assert_eq!(french("from_the_future", &[]), "In English");
+    assert_eq!(french("node_silent", &[["renamed", "node2", ""]]), "In English");
+    assert_eq!(
+        french("not_served", &[["name", "web", ""], ["why", "it sleeps", "from_the_future"]]),
+        "Aucun nœud ne sert web~: it sleeps"
+    );
+}
+
+#[test]
+fn names_paths_and_programs_get_no_capital() {
+    let fact = coded("failed_on", &[["nodes", "alpha, beta", ""]]);
+    assert_eq!(say(French, "", Some(&fact)), "Échec sur alpha, beta");
+    assert_eq!(clause(French, "", Some(&fact)), "échec sur alpha, beta");
+    for text in ["alpha, beta failed", "bin/ is removed", "nft did not report", ""] {
+        assert_eq!(say(English, text, Some(&fact)), text);
+        assert_eq!(say(English, text, None), text);
+    }
+}
+
+#[test]
+fn a_problem_without_a_coded_fact_shows_its_meaning_above_the_english_sentence() {
+    let mut refusal = Problem::new("unknown_module", "there is no module <b>", "reload the page");
+    let html = ui::problem(French, Some(&refusal)).into_string();
+    let (meaning, original) = html.split_once("lang=\"en\"").expect(&html);
+    assert!(meaning.contains("Ce module n’existe pas."), "{html}");
+    assert!(original.contains("There is no module &lt;b&gt;\nNext step: reload the page"), "{html}");
+    assert_eq!(problem(English, &refusal).english, "");
+
+    refusal.details.coded_fact = Some(coded("unknown_module", &[["name", "web", ""]]));
+    refusal.remedy = "farmctl module list".into();
+    let fact = problem(French, &refusal);
+    assert_eq!(
+        [fact.text, fact.remedy, fact.english],
+        ["Le module web n’existe pas.", "farmctl module list", ""]
+    );
+}
+
+#[test]
+fn a_command_gets_no_full_stop() {
+    let text = |sentence: &str| problem(English, &Problem::new("bad_request", sentence, "")).text;
+    assert_eq!(text("it waits: farmctl watch"), "It waits: farmctl watch");
+    assert_eq!(text("it waits (farmctl watch)"), "It waits (farmctl watch).");
+}
+
+#[test]
+fn each_condition_gets_its_own_cause_and_a_node_without_one_is_explained() {
+    let on = |node: &str| v1::Condition {
+        code: "application_not_started".into(),
+        resource: "web".into(),
+        cause: format!("web was never started on {node}"),
+        coded_cause: Some(coded("application_not_started_on", &[["name", "web", ""], ["node", node, ""]])),
+        ..Default::default()
+    };
+    let node = v1::Node { name: "gamma".into(), phase: v1::NodePhase::Away.into(), ..Default::default() };
+    let nodes = vec![v1::NodeStatus { node: Some(node), ..Default::default() }];
+    let status =
+        v1::StatusResponse { conditions: vec![on("alpha"), on("beta")], nodes, ..Default::default() };
+    let shown = |open: &Open| [headline(French, &status, open), condition(French, &status, open).text];
+    let open = Open::all(&status);
+    assert_eq!(shown(&open[1]), ["web n’a pas été démarré partout", "web n’a jamais été démarré sur beta."]);
+    assert_eq!(shown(&open[2]), ["gamma\u{a0}: arrêté", "Un opérateur l’a arrêté."]);
+}
