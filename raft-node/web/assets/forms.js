@@ -9,6 +9,8 @@ const TYPING_MS = 250;
 const GIVE_UP_MS = 2000;
 
 const valuesOf = (form) => new URLSearchParams(new FormData(form));
+// The server computes the fields of such a form from each other, so an answer replaces all of them or none.
+const isDerived = (form) => "derived" in form.dataset;
 // Counts inputs and submissions, because an answer to an earlier state of a form must not overwrite a later one.
 let version = 0;
 let typing = null;
@@ -76,7 +78,7 @@ function leave(form, next) {
 function showAnswer(form, page, ok, overwrite) {
   const failure = page.getElementById("failure");
   if (failure) byId("content").prepend(failure);
-  else merge(page, "main", overwrite);
+  else if (overwrite || !isDerived(form)) merge(page, "main", overwrite);
   if (form.isConnected && (!ok || form.dataset.check)) saveDraft(form);
   else if (!form.dataset.check) dropDraft(form);
   const target = document.querySelector(ok ? "main [autofocus]" : "main .problem");
@@ -89,7 +91,7 @@ export function startForms() {
     version++;
     if (!form?.dataset.check) return;
     clearTimeout(typing);
-    typing = setTimeout(() => check(form, valuesOf(form), "[data-checked]", false), TYPING_MS);
+    typing = setTimeout(() => check(form, valuesOf(form), "[data-checked]", isDerived(form)), TYPING_MS);
   });
   document.addEventListener("submit", async (event) => {
     const { target: form, submitter } = event;

@@ -28,6 +28,9 @@ const LEVELS: &[(&str, Level)] = &[
     ("module_apply", Level::Admin),
     ("module_export", Level::Admin),
     ("tie_break_set", Level::Admin),
+    ("node_set", Level::Admin),
+    ("firewall_open", Level::Admin),
+    ("cluster_finalize", Level::Admin),
     ("user_list", Level::Admin),
 ];
 

@@ -121,7 +121,9 @@ async fn log_in_again(client: &mut Client, visit: &mut Visit) -> Result<()> {
 }
 
 fn refuse(route: &Route, visit: &Visit, head: &Parts, problem: Problem) -> Reply {
-    let needs_login = route.kind != Kind::Public && visit.identity.kind() == v1::CallerKind::Anonymous;
+    let needs_login = problem.code != "not_a_member"
+        && route.kind != Kind::Public
+        && visit.identity.kind() == v1::CallerKind::Anonymous;
     if needs_login && head.headers.contains_key(FROM_SCRIPT) {
         return Reply::Other(problem.with_status(StatusCode::UNAUTHORIZED).into_response());
     }

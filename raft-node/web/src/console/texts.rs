@@ -7,7 +7,7 @@ crate::language::texts! {
     overview = "Overview", "Accueil";
     servers = "Servers", "Serveurs";
     logs = "Logs", "Journaux";
-    access = "Settings", "Réglages";
+    access = "Settings", "Paramètres";
     live(node) = "Live, from {node}", "En direct, depuis {node}";
     log_in = "Log in", "Se connecter";
     log_out = "Log out", "Se déconnecter";

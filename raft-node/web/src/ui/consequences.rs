@@ -9,7 +9,7 @@ use crate::language::texts;
 
 texts! {
     unaffected = "No client of a virtual IP is affected.", "Aucun client d’une adresse IP virtuelle n’est concerné.";
-    at_once = "At once", "Tout de suite";
+    at_once = "Immediately", "Immédiatement";
     during(time) = "For {time}", "Pendant {time}";
     risk = "Risk", "Risque";
     moved(percent, module, nodes) = "New connections from {percent} % of the clients of {module} go to {nodes}.",
@@ -18,15 +18,15 @@ texts! {
     none_open = "No open connection is affected at the moment.", "Aucune connexion ouverte n’est concernée pour le moment.";
     draining[count] = "One open connection can finish. After that, it is cut."
         | "{count} open connections can finish. Those that remain are then cut.",
-        "Une connexion ouverte peut se terminer. Elle est ensuite coupée."
+        "Une connexion ouverte peut se terminer. Passé ce délai, elle est coupée."
         | "{count} connexions ouvertes peuvent se terminer. Celles qui restent sont ensuite coupées.";
     all_draining = "Open connections can finish. Those that remain are then cut.",
         "Les connexions ouvertes peuvent se terminer. Celles qui restent sont ensuite coupées.";
     cut[count] = "One open connection is cut." | "{count} open connections are cut.",
         "Une connexion ouverte est coupée." | "{count} connexions ouvertes sont coupées.";
     all_cut = "Open connections are cut.", "Les connexions ouvertes sont coupées.";
-    last_server(node, module) = "Only {node} serves {module} then. If it fails, no other server takes over.",
-        "Seul {node} sert alors {module}. S’il tombe en panne, aucun autre serveur ne prend le relais.";
+    last_server(node, module) = "Only {node} will serve {module}. If it fails, no other server takes over.",
+        "Seul {node} servira {module}. S’il tombe en panne, aucun autre serveur ne prend le relais.";
 }
 
 /// Whether the action leaves a module without a server, which the user has to confirm.

@@ -62,12 +62,11 @@ pub(crate) fn problem(language: Language, problem: Option<&Problem>) -> Markup {
 
 /// A fact with its next step.
 pub(crate) fn fact(language: Language, fact: &Fact) -> Markup {
-    let is_command =
-        ["farmctl ", "systemctl ", "journalctl "].iter().any(|name| fact.remedy.starts_with(name));
     html! {
         p.lines { (fact.text) }
+        @if !fact.english.is_empty() { p.lines.small.soft lang="en" { (fact.english) } }
         @if !fact.remedy.is_empty() {
-            p { b { (Texts(language).next_step()) } " " @if is_command { code { (fact.remedy) } } @else { (with_code(&fact.remedy)) } }
+            p { b { (Texts(language).next_step()) } " " @if facts::is_command(&fact.remedy) { code { (fact.remedy) } } @else { (with_code(&fact.remedy)) } }
         }
     }
 }

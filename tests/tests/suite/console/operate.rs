@@ -97,7 +97,7 @@ fn weights_logs_and_downloads_meet_their_goals() -> Result<()> {
     browser.click("Back up the farm")?;
     ensure!(String::from_utf8_lossy(&browser.download("Download a backup")?).contains("small1"));
     browser.click("Overview")?;
-    browser.await_text("Last download of a backup")?;
+    browser.await_text("Last backup downloaded")?;
     browser.await_no_text("None recently")
 }
 

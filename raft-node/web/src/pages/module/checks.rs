@@ -47,7 +47,7 @@ fn row(t: Texts, check: &v1::Resource, may_switch: bool) -> Markup {
             td {
                 (ui::badge(tone, word))
                 @if check.off && check.off_until_ms > 0 { p.small.soft { (t.until()) " " (ui::time(check.off_until_ms)) } }
-                @if !check.detail.is_empty() { p.small.soft { (facts::say(t.0, &check.detail, None)) } }
+                @if !check.detail.is_empty() { p.small.soft { (facts::say(t.0, &check.detail, check.coded_detail.as_ref())) } }
             }
             @if may_switch {
                 td.end { button.button name="do" value={ (verb) " " (check.name) } aria-label={ (name) " " (check.name) } { (name) } }

@@ -77,7 +77,7 @@ pub(super) async fn act(client: Client, visit: Visit) -> Answer {
         return Ok(redirect(&next));
     }
     let causes = html! {
-        @for node in refused { p { (t.refused_by(node.name, facts::say(t.0, &node.failed, node.coded_failed.as_ref()))) } }
+        @for node in refused { p { (t.refused_by(node.name, facts::clause(t.0, &node.failed, node.coded_failed.as_ref()))) } }
     };
     Ok(Page::failure(&visit, &ui::error(causes)).with_status(StatusCode::CONFLICT).into())
 }

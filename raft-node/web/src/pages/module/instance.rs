@@ -11,7 +11,7 @@ use crate::ui::{self, Tone};
 
 pub(in crate::pages) struct Instance<'a> {
     visit: &'a Visit,
-    pub(super) module: &'a v1::Module,
+    pub(in crate::pages) module: &'a v1::Module,
     pub(in crate::pages) node: &'a v1::Node,
     server: &'a v1::NodeStatus,
     /// `None` if the module has no application, or the server did not report.

@@ -105,7 +105,14 @@ fn page(visit: &Visit, background: &Background, outcome: &weights::Outcome) -> R
                     @if let Some(owner) = background.owner { (t.your_server(visit.node_name(owner))) }
                 }
             }
-            section.card { h2 { (t.servers()) } (servers(t, &instances)) }
+            (super::editor::applied(visit, module, status))
+            section.card {
+                h2 { (t.servers()) }
+                (servers(t, &instances))
+                @if visit.may("firewall_check") && !module.services.is_empty() {
+                    p.foot.small { a href=(url(&["firewall"], &[("module", &module.name)])) { (t.firewalls()) } }
+                }
+            }
             (draining(t, status))
             @if let Some((node, lines)) = &background.failure { (output(t, &t.failed_on(node), &module.name, node, lines)) }
         }

@@ -6,19 +6,20 @@ crate::language::texts! {
     serving = "Serving", "En service";
     idle = "No clients", "Aucun client";
     never_started = "Not started yet", "Pas encore démarré";
-    since = "Since", "Depuis :";
+    since = "Since", "Depuis";
     runs_on[count](servers) = "Runs on {count} of {servers} servers." | "Runs on {count} of {servers} servers.",
-        "Actif sur {count} serveur sur {servers}." | "Actif sur {count} serveurs sur {servers}.";
+        "Serveur actif : {count} sur {servers}." | "Serveurs actifs : {count} sur {servers}.";
     address = "Address for clients:", "Adresse pour les clients :";
     your_server(node) = "Your computer is served by {node}.", "Votre poste est servi par {node}.";
     no_application = "This module has no scripts, so Farm does not start or stop its application.",
-        "Ce module n’a pas de scripts : Farm ne démarre ni n’arrête son application.";
+        "Ce module n’a pas de scripts : Farm ne gère ni le démarrage ni l’arrêt de son application.";
     draining[count] = "One connection is still open on its previous server." | "{count} connections are still open on their previous server.",
         "Une connexion est encore ouverte sur son ancien serveur." | "{count} connexions sont encore ouvertes sur leur ancien serveur.";
     servers = "Servers", "Serveurs";
     server = "Server", "Serveur";
     state = "State", "État";
     share = "Share of the clients", "Part des clients";
+    firewalls = "Clients cannot connect? Check the firewalls", "Les clients n’arrivent pas à se connecter ? Vérifier les pare-feu";
     edit = "Edit", "Modifier";
     log = "Show the log", "Voir le journal";
     last_lines = "Latest output", "Dernières lignes de sortie";
@@ -37,7 +38,7 @@ crate::language::texts! {
         "Rien n’a été modifié, car des clients pourraient rester sans serveur. Cochez la case pour confirmer.";
     refused_by(node, cause) = "{node} did not accept the request: {cause}", "{node} n’a pas accepté la demande : {cause}";
     checks = "Health checks", "Contrôles de santé";
-    passing = "Passing", "Réussi";
+    passing = "Passing", "OK";
     failing = "Failing", "En échec";
     no_result = "No result", "Aucun résultat";
     disabled = "Disabled", "Désactivé";

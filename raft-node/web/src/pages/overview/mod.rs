@@ -117,7 +117,9 @@ fn modules(visit: &Visit) -> Markup {
         @if visit.status.modules.is_empty() {
             div.foot.stack {
                 p { (t.no_modules()) }
-                @if visit.may("module_apply") { div.buttons { a.button.first href="/new-module" { (t.add_module()) } } }
+                @if visit.may("module_apply") {
+                    div.buttons { a.button.first href="/new-module" { (t.add_module()) } a.button href="/welcome" { (t.welcome()) } }
+                }
             }
         } @else {
             div.scrolls { table.list.grid {
@@ -175,6 +177,7 @@ fn tasks(visit: &Visit) -> Markup {
         ("module_apply", "/new-module", t.add_module(), t.add_module_about()),
         ("maintenance_on", "/servers", t.maintenance(), t.maintenance_about()),
         ("drill", "/drills", t.drill(), t.drill_about()),
+        ("doctor", "/doctor", t.doctor(), t.doctor_about()),
         ("backup", "/backup", t.backup(), t.backup_about()),
         ("collect", "/support", t.support(), t.support_about()),
     ];

@@ -21,7 +21,9 @@ pub(super) fn summary(visit: &Visit) -> Markup {
     // A failed server comes before the conditions that follow from it.
     open.sort_by_key(|open| (open.chosen, Reverse(open.level), visit.node(&open.resource).is_err()));
     let (tone, headline, content) = match open.first() {
-        Some(first) => (first.level.into(), facts::headline(t.0, first), explain(visit, first, true)),
+        Some(first) => {
+            (first.level.into(), facts::headline(t.0, &visit.status, first), explain(visit, first, true))
+        }
         None if visit.status.member => {
             (Tone::Up, t.all_well(), html! { p.soft { (t.servers_work(visit.servers().count())) } })
         }
@@ -36,7 +38,7 @@ pub(super) fn summary(visit: &Visit) -> Markup {
                     ul.rows {
                         @for open in &open[1..] {
                             li.stack data-key={ (open.word) " " (open.resource) } {
-                                h2.marked { (ui::icon(open.level.into())) (facts::headline(t.0, open)) }
+                                h2.marked { (ui::icon(open.level.into())) (facts::headline(t.0, &visit.status, open)) }
                                 (explain(visit, open, false))
                             }
                         }
@@ -69,7 +71,7 @@ fn explain(visit: &Visit, open: &Open, is_first: bool) -> Markup {
         (Some(_), None) => Some(url(&["modules", name], &[])),
         (None, _) => visit.node(name).is_ok().then(|| url(&["servers", name], &[])),
     };
-    let mut fact = facts::condition(t.0, open);
+    let mut fact = facts::condition(t.0, &visit.status, open);
     if can_start {
         fact.remedy.clear();
     }
@@ -86,6 +88,8 @@ fn explain(visit: &Visit, open: &Open, is_first: bool) -> Markup {
         form.buttons method="post" action=[can_start.then(|| control_url(name, node))] {
             @if can_start {
                 button.button.first[is_first] name="do" value="start" { (node.map_or_else(|| t.start(name), |node| t.start_on(name, node))) }
+            } @else if open.word.starts_with("tie_break") || open.word == "router_silent" {
+                a.button.first[is_first] href="/tie-break" { (t.show_tie_break()) }
             } @else if let Some(details) = details {
                 a.button.first[is_first] href=(details) { (t.show(name)) }
             }

@@ -3,7 +3,7 @@
 crate::language::texts! {
     title = "Overview", "Accueil";
     all_well = "All is well", "Tout va bien";
-    servers_work[count] = "The server works normally." | "All {count} servers work normally.",
+    servers_work[count] = "The server is working normally." | "All servers are working normally.",
         "Le serveur fonctionne normalement." | "Les {count} serveurs fonctionnent normalement.";
     no_member = "This server belongs to no farm", "Ce serveur n’appartient à aucune ferme";
     set_up = "To create a farm, run `farmctl setup` as root. To join one, use “Add a server” in its console.",
@@ -21,11 +21,11 @@ crate::language::texts! {
     no_quorum = "Unknown without a quorum", "État inconnu sans quorum";
     partly_served = "Some may not be served", "Certains ne sont peut-être pas servis";
     no_module_yet = "No module yet", "Aucun module pour l’instant";
-    next_failure = "If a server fails now", "Si un serveur tombe maintenant";
+    next_failure = "If a server fails now", "Si un serveur tombe en panne";
     survives = "Another server takes over", "Un autre serveur prend le relais";
     needs(nodes) = "The service depends on {nodes}", "Le service dépend de {nodes}";
     unknown = "Unknown", "Inconnu";
-    last_backup = "Last download of a backup", "Dernière sauvegarde téléchargée";
+    last_backup = "Last backup downloaded", "Dernière sauvegarde téléchargée";
     no_backup = "None recently", "Aucune récemment";
     modules = "Modules", "Modules";
     no_modules = "A module runs an application on the servers, behind one address.",
@@ -40,8 +40,12 @@ crate::language::texts! {
     maintenance_about = "Move its clients to the other servers first", "Déplacer d’abord ses clients vers les autres serveurs";
     drill = "Run a drill", "Lancer un exercice";
     drill_about = "Cause a failure on purpose, and watch the failover", "Provoquer une panne et observer le basculement";
+    doctor = "Doctor and notifications", "Diagnostic et notifications";
+    doctor_about = "Look for problems, and send a test message", "Rechercher des problèmes et envoyer un message de test";
+    welcome = "Set up your farm", "Configurer votre ferme";
+    show_tie_break = "Show the tie-break", "Voir l’arbitrage";
     backup = "Back up the farm", "Sauvegarder la ferme";
     backup_about = "A copy of the configuration to keep elsewhere", "Une copie de la configuration à conserver ailleurs";
     support = "Get help", "Obtenir de l’aide";
-    support_about = "One file from all servers for your support team", "Un seul fichier de tous les serveurs pour votre support";
+    support_about = "One file from all servers for your support team", "Un seul fichier pour tous les serveurs, à transmettre au support";
 }
