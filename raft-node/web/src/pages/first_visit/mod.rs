@@ -1,66 +1,108 @@
-//! The first visit: creating the first administrator.
+//! The first visit: `setup` creates the first administrator, and this page leads from there to a running application.
+//! Each step is derived from the state of the farm, so it can be left for later, or continued on another server.
+
+mod setup;
 
 use axum::Router;
-use axum::routing::MethodFilter;
 use farm_proto::v1;
-use maud::html;
+use maud::{Markup, html};
 
-use crate::client::{Client, rpc};
-use crate::console::{Answer, Page, Section, Visit, assets, public, redirect, redirect_with};
-use crate::cookie;
+use super::servers::{self, invitation, tie_break};
+use crate::client::Client;
+use crate::console::{Answer, Page, Section, Visit, live, submit, url};
 use crate::language::texts;
-use crate::problem::Problem;
-use crate::ui::{self, Field};
+use crate::ui::{self, Tone};
 
 texts! {
-    title = "Create the first administrator", "Créer le premier administrateur";
-    code = "Set-up code", "Code d’installation";
-    code_hint = "To get it, run this as root on a server: `farmctl access setup-link`",
-        "Pour l’obtenir, exécutez ceci en tant que root sur un serveur : `farmctl access setup-link`";
-    user_name = "User name", "Nom d’utilisateur";
-    password = "Password", "Mot de passe";
-    password_hint = "At least 10 characters.", "Au moins 10 caractères.";
-    repeated = "Repeat the password", "Répétez le mot de passe";
-    create = "Create and log in", "Créer et se connecter";
+    title = "Set up your farm", "Configurer votre ferme";
+    about(farm) = "The farm {farm} is running. You can leave each of these steps for later.",
+        "La ferme {farm} fonctionne. Chacune de ces étapes peut être remise à plus tard.";
+    done = "Done", "Terminé";
+    servers = "1. Servers", "1. Serveurs";
+    one_server = "A farm needs a second server to survive a failure. Install Farm there, then add it here.",
+        "Pour résister à une panne, une ferme a besoin d’un deuxième serveur. Installez-y Farm, puis ajoutez-le ici.";
+    failover = "2. Failover", "2. Basculement";
+    application = "3. Application", "3. Application";
+    module_about = "A module starts your application on every server, watches it, and gives it one address for all clients.",
+        "Un module démarre votre application sur chaque serveur, la surveille et lui donne une adresse unique pour tous les clients.";
+    add_module = "Add a module", "Ajouter un module";
+    drill = "Run a drill", "Lancer un exercice";
 }
 
 pub(super) fn routes() -> Router {
-    assets!("setup.js")
-        .route("/setup", public(MethodFilter::GET, show).merge(public(MethodFilter::POST, create)))
+    let show = |_, visit| async move { Ok(page(&visit, None).into()) };
+    setup::routes().route("/welcome", live(show).merge(submit(invite)))
 }
 
-async fn show(_: Client, visit: Visit) -> Answer {
-    Ok(if visit.identity.needs_setup { page(&visit, None).into() } else { redirect("/login") })
+async fn invite(client: Client, visit: Visit) -> Answer {
+    let invited = invitation::create(&client, v1::NodeRole::Server).await?;
+    Ok(page(&visit, Some(&invited)).into())
 }
 
-async fn create(client: Client, visit: Visit) -> Answer {
-    let form = &visit.form;
-    let (code, name, password) = (form.trimmed("code"), form.trimmed("name"), form.value("password"));
-    let created = if password == form.value("repeated") {
-        rpc!(client, first_user, v1::FirstUserRequest { code, name, password })
-    } else {
-        Err(Problem::new("bad_password", "the two passwords differ", ""))
-    };
-    Ok(match created {
-        Ok(login) => redirect_with(cookie::set(&login), "/"),
-        Err(problem) => page(&visit, Some(&problem)).into(),
-    })
-}
-
-fn page(visit: &Visit, problem: Option<&Problem>) -> Page {
+fn page(visit: &Visit, invited: Option<&v1::InviteResponse>) -> Page {
     let t = Texts(visit.language);
-    let field = |name, label| Field::new(&visit.form, name, label).required();
-    let form = html! {
-        form.stack method="post" action="/setup" {
-            (ui::problem(visit.language, problem))
-            (field("code", t.code()).hint(ui::with_code(&t.code_hint())).text())
-            (field("name", t.user_name()).or("admin").text())
-            (field("password", t.password()).hint(t.password_hint()).password("new-password"))
-            (field("repeated", t.repeated()).password("new-password"))
-            button.button.first { (t.create()) }
+    let has_servers = visit.servers().count() > 1;
+    let has_failover = has_servers && tie_break::is_decided(visit);
+    let content = html! {
+        div.narrow.sections {
+            div { (ui::title(t.0, t.title(), "")) p.soft { (t.about(&visit.status.name)) } }
+            section.card {
+                div #servers data-live {
+                    div.pad { (heading(t, &t.servers(), has_servers)) }
+                    (servers::table(visit))
+                }
+                div.foot.stack {
+                    (invitation::progress(visit, invited))
+                    form #add .stack method="post" data-live {
+                        @if !has_servers { p { (t.one_server()) } }
+                        div.buttons { (invitation::button(visit, !has_servers)) }
+                    }
+                }
+            }
+            section #failover .card.pad.stack data-live {
+                (heading(t, &t.failover(), has_failover))
+                (tie_break::summary(visit))
+            }
+            (application(visit, has_failover))
         }
     };
-    Page::new(Section::Entrance, t.title(), ui::dialog(t.title(), form))
-        .with_asset("setup.js")
-        .with_problem(problem)
+    Page::new(Section::Overview, t.title(), content).with_asset("copy.js")
+}
+
+fn heading(t: Texts, name: &str, is_done: bool) -> Markup {
+    html! { div.buttons { h2 { (name) } @if is_done { (ui::badge(Tone::Up, t.done())) } } }
+}
+
+fn application(visit: &Visit, is_next: bool) -> Markup {
+    let (t, is_done) = (Texts(visit.language), !visit.status.modules.is_empty());
+    html! {
+        section #application .card.pad.stack data-live {
+            (heading(t, &t.application(), is_done))
+            p { (t.module_about()) }
+            div.buttons {
+                @if visit.may("module_apply") { a.button.first[is_next && !is_done] href="/new-module" { (t.add_module()) } }
+                @if is_done && visit.may("drill") { a.button.first[is_next] href="/drills" { (t.drill()) } }
+                @for (module, _) in visit.modules() { a href=(url(&["modules", &module.name], &[])) { (module.name) } }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::console::fake;
+    use crate::language::Language;
+
+    #[test]
+    fn only_the_next_step_is_emphasized() {
+        for (servers, next) in [(1, "Add a server"), (2, "Choose what decides"), (3, "Add a module")] {
+            let mut visit = fake::visit(Language::English, v1::UserRole::Admin);
+            fake::status(&mut visit).nodes = (1..=servers).map(fake::node).collect();
+            fake::status(&mut visit).modules.clear();
+            let html = fake::render(&visit, &page(&visit, None));
+            let buttons = html.split_once("<main").unwrap().1.split("\"button first\"").skip(1);
+            assert_eq!(buttons.filter_map(|rest| rest.split(['>', '<']).nth(1)).collect::<Vec<_>>(), [next]);
+        }
+    }
 }
