@@ -155,8 +155,9 @@ pub(crate) fn login_fields(language: Language, prefix: &str, name: &str) -> Mark
 pub(super) fn login_again(visit: &Visit, problem: &Problem) -> Page {
     let t = Texts(visit.language);
     let user = visit.form.value(&format!("{LOGIN_PREFIX}name"));
-    let kept =
-        visit.form.pairs().filter(|(name, _)| !name.starts_with(LOGIN_PREFIX) && !name.contains("password"));
+    // Names with a colon come from the editor, and contain names that users have chosen, such as `passwords.txt`.
+    let is_password = |name: &str| name.contains("password") && !name.contains(':');
+    let kept = visit.form.pairs().filter(|(name, _)| !name.starts_with(LOGIN_PREFIX) && !is_password(name));
     let form = html! {
         p { (t.input_kept()) }
         (ui::problem(visit.language, Some(problem).filter(|_| !user.is_empty())))

@@ -35,11 +35,6 @@ impl<'a> Field<'a> {
         self
     }
 
-    /// Needed if several forms of a page have a field with this name.
-    pub(crate) fn id(self, id: impl Into<String>) -> Self {
-        Self { id: id.into(), ..self }
-    }
-
     pub(crate) fn hint(self, hint: impl Render) -> Self {
         Self { hint: Some(hint.render()), ..self }
     }
