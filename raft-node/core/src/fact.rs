@@ -1,6 +1,8 @@
 //! Sentences for people that keep their code and values, so that the console can write them in another language.
 
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 
 /// Builds a [`Fact`] like `format!`, from a code, a sentence, and all values that the sentence names.
@@ -27,8 +29,8 @@ macro_rules! fact {
     }};
 }
 
-/// An English sentence, or a part of one. It can be used like its text.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+/// An English sentence, or a part of one. It can be used like its text, and is compared by its text.
+#[derive(Clone, Default, Eq, Debug)]
 pub struct Fact {
     /// The sentence.
     pub text: String,
@@ -63,6 +65,13 @@ impl Fact {
     #[must_use]
     pub fn to_fact(&self) -> Self {
         self.clone()
+    }
+
+    /// Appends `reason` after a colon, unless it is empty.
+    #[must_use]
+    pub fn because(self, reason: impl Into<Self>) -> Self {
+        let reason: Self = reason.into();
+        if reason.is_empty() { self } else { fact!("with_reason", "{state}: {reason}", state = self, reason) }
     }
 
     /// Joins names with "and".
@@ -129,6 +138,30 @@ impl Deref for Fact {
 impl fmt::Display for Fact {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&self.text)
+    }
+}
+
+impl PartialEq for Fact {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Ord for Fact {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.text.cmp(&other.text)
+    }
+}
+
+impl PartialOrd for Fact {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Hash for Fact {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.text.hash(state);
     }
 }
 

@@ -11,6 +11,7 @@
 
 use std::collections::VecDeque;
 
+use crate::Fact;
 use crate::time::UnixTime;
 
 /// Changes that are remembered: what a person reads of one thing on a terminal.
@@ -52,9 +53,9 @@ pub enum Verdict {
     /// As it should be.
     Good,
     /// Not; why.
-    Bad(String),
+    Bad(Fact),
     /// There was no finding out; why.
-    Unknown(String),
+    Unknown(Fact),
 }
 
 /// How many verdicts in a row count.
@@ -87,7 +88,7 @@ pub struct Change {
 pub struct Resource {
     health: Health,
     since: UnixTime,
-    why: String,
+    why: Fact,
     /// Verdicts in a row that say something else than `health`, and what.
     against: (Health, u32),
     /// The last changes, the newest at the end.
@@ -99,7 +100,7 @@ impl Resource {
     #[must_use]
     pub fn new(now: UnixTime) -> Self {
         let against = (Health::Init, 0);
-        Self { health: Health::Init, since: now, why: String::new(), against, history: VecDeque::new() }
+        Self { health: Health::Init, since: now, why: Fact::default(), against, history: VecDeque::new() }
     }
 
     /// How it is.
@@ -116,7 +117,7 @@ impl Resource {
 
     /// Why; empty where there is nothing to say.
     #[must_use]
-    pub fn why(&self) -> &str {
+    pub fn why(&self) -> &Fact {
         &self.why
     }
 
@@ -128,7 +129,7 @@ impl Resource {
     /// Takes a verdict; whether that changed how it is.
     pub fn judge(&mut self, verdict: Verdict, damping: Damping, now: UnixTime) -> bool {
         let (health, why) = match verdict {
-            Verdict::Good => (Health::Up, String::new()),
+            Verdict::Good => (Health::Up, Fact::default()),
             Verdict::Bad(why) => (Health::Down, why),
             Verdict::Unknown(why) => (Health::Unknown, why),
         };
@@ -153,7 +154,7 @@ impl Resource {
     }
 
     /// What is to be said while nothing is known yet.
-    pub fn excuse(&mut self, why: String) {
+    pub fn excuse(&mut self, why: Fact) {
         if self.health == Health::Init {
             self.why = why;
         }
@@ -162,17 +163,17 @@ impl Resource {
     /// Discards stale results when watching stops or starts again.
     pub fn forget(&mut self, now: UnixTime) {
         self.against = (Health::Init, 0);
-        self.why = String::new();
+        self.why = Fact::default();
         if self.health != Health::Init {
-            self.become_(Health::Init, String::new(), now);
+            self.become_(Health::Init, Fact::default(), now);
         }
     }
 
-    fn become_(&mut self, health: Health, why: String, now: UnixTime) {
+    fn become_(&mut self, health: Health, why: Fact, now: UnixTime) {
         if self.history.len() == HISTORY {
             self.history.pop_front();
         }
-        self.history.push_back(Change { at: now, to: health, why: why.clone() });
+        self.history.push_back(Change { at: now, to: health, why: why.to_string() });
         (self.health, self.why, self.since, self.against) = (health, why, now, (health, 0));
     }
 }
@@ -222,7 +223,7 @@ mod tests {
     #[test]
     fn it_knows_since_when_and_what_was_before() {
         let mut resource = after("gbbbb");
-        assert_eq!((resource.since(), resource.why()), (UnixTime(4), "refused"));
+        assert_eq!((resource.since(), &**resource.why()), (UnixTime(4), "refused"));
         resource.forget(UnixTime(9));
         let history: Vec<_> = resource.history().map(|c| (c.at.0, c.to)).collect();
         assert_eq!(history, [(1, Health::Up), (4, Health::Down), (9, Health::Init)]);

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use farm_core::{Fact, fact};
 use futures::future::select_all;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use regex::Regex;
@@ -68,7 +69,7 @@ pub enum Verdict {
     /// As many as there should be.
     Up,
     /// Too few or too many; in words.
-    Down(String),
+    Down(Fact),
 }
 
 /// Watches the processes of one [`Spec`].
@@ -174,7 +175,7 @@ impl Watch {
                 self.unit.take_if(|unit| !unit.has_processes());
                 // The processes that are known still run, although systemd, which is being replaced, cannot name others.
                 if self.count() == 0 {
-                    return Verdict::Down(error.to_string());
+                    return Verdict::Down(error.to_string().into());
                 }
             }
         }
@@ -184,7 +185,7 @@ impl Watch {
     /// What to write where another manager has started the application, and only what the module has started is watched. Looks
     /// at all processes.
     #[must_use]
-    pub fn stranger(&self) -> Option<String> {
+    pub fn stranger(&self) -> Option<Fact> {
         let Scope::Cgroup(own) = &self.spec.scope else { return None };
         let of_modules: BTreeSet<u32> = fs::read_dir(own.parent()?)
             .into_iter()
@@ -201,8 +202,11 @@ impl Watch {
         };
         let pid = host_processes().ok()?.into_iter().find(is_meant)?;
         let key = unit(pid).map_or("scope = \"host\"".to_owned(), |unit| format!("unit = {unit:?}"));
-        Some(format!(
-            "a process that its scripts have not started is running (pid {pid}): to watch that one, write {key}"
+        Some(fact!(
+            "process_foreign",
+            "a process that its scripts have not started is running (pid {pid}): to watch that one, write {key}",
+            pid,
+            key
         ))
     }
 
@@ -239,22 +243,32 @@ impl Watch {
 fn judge(spec: &Spec, count: usize) -> Verdict {
     let (count, what) = (u32::try_from(count).unwrap_or(u32::MAX), describe(&spec.what));
     match spec.at_most {
-        _ if count < spec.at_least && count == 0 => Verdict::Down(format!("no process {what} runs")),
-        _ if count < spec.at_least => {
-            Verdict::Down(format!("{count} processes {what} run, but at least {} must", spec.at_least))
+        _ if count < spec.at_least && count == 0 => {
+            Verdict::Down(fact!("processes_none", "no process {what} runs", what))
         }
-        Some(most) if count > most => {
-            Verdict::Down(format!("{count} processes {what} run, but at most {most} may"))
-        }
+        _ if count < spec.at_least => Verdict::Down(fact!(
+            "processes_too_few",
+            "{count} processes {what} run, but at least {least} must",
+            count,
+            what,
+            least = spec.at_least
+        )),
+        Some(most) if count > most => Verdict::Down(fact!(
+            "processes_too_many",
+            "{count} processes {what} run, but at most {most} may",
+            count,
+            what,
+            most
+        )),
         Some(_) | None => Verdict::Up,
     }
 }
 
-fn describe(what: &What) -> String {
+fn describe(what: &What) -> Fact {
     match what {
-        What::Command(command) => command.clone(),
-        What::CommandLine(regex) => format!("like {regex}"),
-        What::Unit(unit) => format!("of {unit}"),
+        What::Command(command) => command.into(),
+        What::CommandLine(regex) => fact!("processes_like", "like {regex}", regex),
+        What::Unit(unit) => fact!("processes_of", "of {unit}", unit),
     }
 }
 
@@ -570,7 +584,7 @@ mod tests {
         assert_eq!(watch.doubted, None, "the new one was not seen");
         workers[0].end();
         let missing = format!("1 processes like ^sleep {own}$ run, but at least 2 must");
-        assert_eq!(watch.changed().await, Verdict::Down(missing));
+        assert_eq!(watch.changed().await, Verdict::Down(missing.into()));
     }
 
     #[tokio::test]

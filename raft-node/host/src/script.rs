@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use farm_core::{Fact, fact};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
@@ -54,7 +55,7 @@ pub enum Outcome {
     /// It took too long and was ended, with all of its process group.
     TimedOut,
     /// It, or a program that it calls, is missing or cannot be executed; the shell's exit code 126 or 127.
-    NotRun(String),
+    NotRun(Fact),
     /// This host could not start it, for lack of memory or descriptors: that says nothing about the script.
     NotStarted(String),
 }
@@ -98,8 +99,10 @@ impl Script {
 
 fn outcome(status: ExitStatus) -> Outcome {
     match (status.code(), status.signal()) {
-        (Some(code), _) if NOT_ENTERED.contains(&code) => Outcome::NotRun(format!(
-            "it, its interpreter or a program that it calls is missing or not executable (exit code {code})"
+        (Some(code), _) if NOT_ENTERED.contains(&code) => Outcome::NotRun(fact!(
+            "program_missing",
+            "it, its interpreter or a program that it calls is missing or not executable (exit code {code})",
+            code
         )),
         (Some(code), _) => Outcome::Exited(code),
         (None, signal) => Outcome::Signalled(signal.unwrap_or_default()),

@@ -121,6 +121,10 @@ fn progress(life: &v1::ModuleLife) -> Fact {
     Fact::sequence([cause_of(life), fact_from_wire(&life.doing, life.coded_doing.as_ref())])
 }
 
+fn detail_of(resource: &v1::Resource) -> Fact {
+    fact_from_wire(&resource.detail, resource.coded_detail.as_ref())
+}
+
 fn cause_of(life: &v1::ModuleLife) -> Fact {
     fact_from_wire(&life.cause, life.coded_cause.as_ref())
 }
@@ -168,7 +172,8 @@ fn on_node(life: &v1::ModuleLife, node: &str) -> Vec<v1::Condition> {
 
 fn check(life: &v1::ModuleLife, resource: &v1::Resource, node: &str) -> Option<v1::Condition> {
     let module = &life.module;
-    let v1::Resource { name, detail, since_ms, .. } = resource;
+    let v1::Resource { name, since_ms, .. } = resource;
+    let detail = detail_of(resource);
     let show = || format!("farmctl module show {module}");
     Some(match resource.state() {
         _ if resource.off => {
@@ -221,7 +226,7 @@ fn waits_for(life: &v1::ModuleLife) -> Option<Fact> {
     life.resources
         .iter()
         .find(down)
-        .map(|r| fact!("check_down", "{name} is down: {why}", name = r.name, why = r.detail))
+        .map(|r| fact!("check_down", "{name} is down: {why}", name = r.name, why = detail_of(r)))
 }
 
 /// A port or page of the application that fails on every node where it is up: without an action, clients are still sent
@@ -244,7 +249,7 @@ fn fails_everywhere(name: &ModuleName, lives: &[Instance<'_>]) -> Option<v1::Con
         "{check} fails on every node where {name} is up: {detail}",
         check = check.name,
         name,
-        detail = check.detail
+        detail = detail_of(check)
     );
     let next = format!("farmctl module applog {name} --node {node}");
     Some(condition("not_healthy", &name.0, check.since_ms, fact, next))

@@ -11,6 +11,7 @@ use std::io;
 use std::time::Duration;
 
 use farm_core::command::Body;
+use farm_core::fact;
 use farm_core::restart::Restart;
 use farm_core::time::{BootTime, Span};
 use tokio::sync::{mpsc, oneshot};
@@ -73,10 +74,15 @@ impl Restarts {
         // A node that does not request the longer lease in time accepts no clients while this elector is away. That
         // does not prevent the restart.
         if restart.everybody && timeout(LEASE_WAIT, self.wait_for_peer_leases(restart.lease)).await.is_err() {
-            self.presence.journal.note("restart_hasty", "not every node has a longer lease yet");
+            self.presence
+                .journal
+                .note("restart_hasty", fact!("restart_hasty", "not every node has a longer lease yet"));
         }
         self.presence.wait_for_other_leader().await;
-        self.presence.journal.note("restarting", format!("becomes {}", self.program.path().display()));
+        self.presence.journal.note(
+            "restarting",
+            fact!("daemon_replaced", "becomes {program}", program = self.program.path().display()),
+        );
         let (failed, told) = oneshot::channel();
         self.main.send(failed).await.map_err(|_| "the daemon is stopping".to_owned())?;
         let error = told.await.map_err(|_| "the daemon is stopping".to_owned())?;

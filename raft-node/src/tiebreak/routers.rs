@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use farm_core::fact;
 use farm_core::model::Role;
 use farm_core::resource::{Damping, Health, Resource, Verdict};
 use farm_core::state::ClusterState;
 use farm_core::time::UnixTime;
+use farm_core::{Fact, fact};
 use farm_host::check;
 use farm_proto::v1;
 use farm_supervisor::verdict;
@@ -52,14 +52,14 @@ impl Routers {
 
     /// Records the result of a ping. Returns `Err` with the reason if `router` has just become unreachable, and `Ok` if
     /// it answers again.
-    pub fn judge(&self, router: IpAddr, verdict: Verdict) -> Option<Result<(), String>> {
+    pub fn judge(&self, router: IpAddr, verdict: Verdict) -> Option<Result<(), Fact>> {
         let now = UnixTime(now_ms());
         let mut all = self.lock();
         let found = all.entry(router).or_insert_with(|| Resource::new(now));
         let was_silent = found.health() == Health::Down;
         let changed = found.judge(verdict, DAMPING, now);
         match found.health() {
-            Health::Down if changed => Some(Err(found.why().to_owned())),
+            Health::Down if changed => Some(Err(found.why().clone())),
             Health::Up if was_silent => Some(Ok(())),
             Health::Init | Health::Up | Health::Down | Health::Unknown => None,
         }

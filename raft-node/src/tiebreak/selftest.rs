@@ -77,9 +77,13 @@ async fn mac_of(router: IpAddr) -> Result<Mac, Problem> {
 }
 
 /// The error for an address that several routers share: each of them would be a separate lock.
-fn shared_address_error(router: IpAddr, macs: &BTreeSet<Mac>) -> String {
-    let macs: Vec<String> = macs.iter().map(format_mac).collect();
-    format!("{} all answer for {router}: use an address that only one router has", macs.join(" and "))
+fn shared_address_error(router: IpAddr, macs: &BTreeSet<Mac>) -> Fact {
+    fact!(
+        "router_ambiguous",
+        "{macs} all answer for {router}: use an address that only one router has",
+        macs = Fact::all_of(macs.iter().map(format_mac)),
+        router
+    )
 }
 
 /// Returns the reason if a host other than the pinned one answers for `router`.
@@ -88,7 +92,7 @@ async fn mac_mismatch(router: IpAddr, pinned: Mac) -> Option<String> {
     let found = who_has(router, RESOLVE_AGAIN_WITHIN).await.ok()?;
     (found.len() > 1 || found.first().is_some_and(|mac| *mac != pinned)).then(|| {
         if found.len() > 1 {
-            return shared_address_error(router, &found);
+            return shared_address_error(router, &found).text;
         }
         let now = found.first().map(format_mac).unwrap_or_default();
         format!(

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use farm_core::Fact;
 use farm_core::model::{Module, Protocol, Service};
 use farm_core::resource::Verdict;
 use farm_host::cgroup::Cgroup;
@@ -70,12 +71,17 @@ async fn try_check(check: &Check) -> v1::ProbedCheck {
     let found =
         check_network(&check.probe, body_pattern(check).as_ref(), check.timeout.min(CHECK_TIMEOUT)).await;
     let (result, detail) = match found.map(verdict) {
-        Some(Verdict::Good) => (ProbeResult::Passing, String::new()),
+        Some(Verdict::Good) => (ProbeResult::Passing, Fact::default()),
         Some(Verdict::Bad(why)) => (ProbeResult::Failing, why),
         Some(Verdict::Unknown(why)) => (ProbeResult::Unknown, why),
-        None => (ProbeResult::Skipped, String::new()),
+        None => (ProbeResult::Skipped, Fact::default()),
     };
-    v1::ProbedCheck { name: check.resource(), result: result.into(), detail }
+    v1::ProbedCheck {
+        name: check.resource(),
+        result: result.into(),
+        coded_detail: farm_wire::coded(&detail),
+        detail: detail.text,
+    }
 }
 
 /// Whether a socket would already receive the clients of `service`.

@@ -139,8 +139,7 @@ impl ScriptRunner {
                 fact!("script_not_started", "{name} cannot be started: {why}", name, why)
             }
         };
-        Err(taken
-            .map_or_else(|| why.clone(), |holder| Fact::sequence([why.clone(), holder.to_string().into()])))
+        Err(taken.map_or_else(|| why.clone(), |holder| Fact::sequence([why.clone(), holder.fact()])))
     }
 
     /// Returns the write end of a pipe into the log. The reader is a separate process, so that the application can keep

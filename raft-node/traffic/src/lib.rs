@@ -187,9 +187,11 @@ impl Follower {
         let (me, refused) = (state.name_of(self.me), self.host.view().unattached());
         let (able, (kind, text), cause) = match (self.refused.take(), refused) {
             (None, Some(why)) => (false, ("no_filter", no_filter(&me, &why.cause)), String::new()),
-            (Some(cause), None) => {
-                (true, ("filter_attached", format!("{me} can serve clients again")), cause)
-            }
+            (Some(cause), None) => (
+                true,
+                ("filter_attached", fact!("filter_attached", "{me} can serve clients again", me)),
+                cause,
+            ),
             (before, _) => {
                 self.refused = before;
                 return;
@@ -330,8 +332,8 @@ impl Follower {
 
     fn report_guard_error(&self, former: Option<String>) {
         let (kind, text) = match (former, self.host.view().guard_trouble()) {
-            (None, Some(last_error)) => ("guard_unknown", last_error),
-            (Some(_), None) => ("guard_known", "nft answers again".into()),
+            (None, Some(last_error)) => ("guard_unknown", last_error.into()),
+            (Some(_), None) => ("guard_known", fact!("guard_known", "nft answers again")),
             (None, None) | (Some(_), Some(_)) => return,
         };
         self.journal.note_about(kind, "filter", text, "");

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use farm_common::layout;
 use farm_core::model::VirtualIp;
+use farm_core::{Fact, fact};
 use farm_dataplane::attach::{Filter, Port, PortConfig};
 use farm_dataplane::explain::Explained;
 use farm_host::links::LinkInfo;
@@ -130,20 +131,21 @@ impl HostView {
     ///
     /// # Errors
     /// If the kernel cannot be queried, or the probe cannot be sent.
-    pub async fn holder_of(
-        &self,
-        vip: VirtualIp,
-        wait: Duration,
-    ) -> Result<Option<String>, farm_host::Error> {
+    pub async fn holder_of(&self, vip: VirtualIp, wait: Duration) -> Result<Option<Fact>, farm_host::Error> {
         if let Some(device) = address::held_elsewhere(&self.netlink, vip.ip).await? {
-            return Ok(Some(format!("configured on {device} of this node")));
+            return Ok(Some(fact!("vip_held_here", "configured on {device} of this node", device)));
         }
         let all = self.service_links().await?.into_iter().zip(&self.config);
         let there: Vec<_> = all.filter(|(_, config)| config.vlan == vip.vlan).map(|(link, _)| link).collect();
         let Some(link) = links::covering(&there, vip.ip) else { return Ok(None) };
         let holder = probe::address_in_use(link.ifindex, link.mac, vip.ip, wait).await?;
         Ok(holder.map(|mac| {
-            format!("{} answers for it on {}", farm_dataplane::guard::format_mac(&mac), link.name)
+            fact!(
+                "vip_held_by",
+                "{mac} answers for it on {link}",
+                mac = farm_dataplane::guard::format_mac(&mac),
+                link = link.name
+            )
         }))
     }
 

@@ -1,8 +1,8 @@
 //! Whether a caller may make a call.
 
 use super::UserRole;
-use crate::Problem;
 use crate::time::UnixTime;
+use crate::{Problem, fact};
 
 /// What a call needs. Each level includes the previous one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -160,8 +160,12 @@ impl Denial {
                 Problem::new("tls_required", fact, "farmctl access certificate")
             }
             Self::Forbidden { role, needed } => {
-                let fact =
-                    format!("this needs the role {}, but the caller has the role {role}", needed.name());
+                let fact = fact!(
+                    "role_too_low",
+                    "this needs the role {needed}, but the caller has the role {role}",
+                    needed = needed.name(),
+                    role
+                );
                 Problem::new("forbidden", fact, new_token(needed))
             }
             Self::LocalOnly => Problem::new("local_only", "only root on the node itself can do this", socket),

@@ -45,8 +45,8 @@ pub async fn port_open(ip: IpAddr, port: u16) -> Looked<Result<(), String>> {
     let to = Target { host: Host::Address(ip), port };
     match check::tcp(&to, CONNECT).await {
         Finding::Good => Ok(Ok(())),
-        Finding::Bad(why) => Ok(Err(why)),
-        Finding::Unknown(why) => Err(why),
+        Finding::Bad(why) => Ok(Err(why.text)),
+        Finding::Unknown(why) => Err(why.text),
     }
 }
 
@@ -75,7 +75,7 @@ async fn comes(to: IpAddr, size: u16) -> Looked<bool> {
         match check::carries(to, size, PING).await {
             Finding::Good => return Ok(true),
             Finding::Bad(_) => {}
-            Finding::Unknown(why) => return Err(why),
+            Finding::Unknown(why) => return Err(why.text),
         }
     }
     Ok(false)

@@ -6,6 +6,8 @@ use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use farm_core::{Fact, fact};
+
 use crate::cgroup::Cgroup;
 use crate::processes::unit;
 
@@ -25,15 +27,27 @@ pub struct Holder {
     pub unit: String,
 }
 
+impl Holder {
+    /// Says which program uses the port.
+    #[must_use]
+    pub fn fact(&self) -> Fact {
+        let Self { at, name, pid, unit } = self;
+        let program = if unit.is_empty() {
+            format!("{name} (pid {pid})")
+        } else {
+            format!("{name} (pid {pid}, {unit})")
+        };
+        if at.ip().is_unspecified() {
+            fact!("port_held", "port {port} is in use by {program}", port = at.port(), program)
+        } else {
+            fact!("port_held_at", "{at} is in use by {program}", at, program)
+        }
+    }
+}
+
 impl Display for Holder {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Self { at, name, pid, unit } = self;
-        if at.ip().is_unspecified() {
-            write!(f, "port {} is in use by {name} (pid {pid}", at.port())?;
-        } else {
-            write!(f, "{at} is in use by {name} (pid {pid}")?;
-        }
-        if unit.is_empty() { f.write_str(")") } else { write!(f, ", {unit})") }
+        self.fact().fmt(f)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use farm_core::{Fact, fact};
 use futures::future::{Either, select};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
@@ -35,8 +36,9 @@ pub struct Page<'a> {
 
 pub(super) async fn check(to: &Target, wanted: &Page<'_>, limit: Limit) -> Found {
     let asked = format!("GET http://{to}{}", wanted.path);
-    let request = request(to, wanted)
-        .or_else(|error| unknown(format!("{asked}: the request cannot be sent: {error}")))?;
+    let request = request(to, wanted).or_else(|error| {
+        unknown(fact!("page_not_requested", "{asked}: the request cannot be sent: {error}", asked, error))
+    })?;
     let stream = tcp::connect(to, limit).await?;
     let exchange = async {
         let mut client = Builder::new();
@@ -52,7 +54,9 @@ pub(super) async fn check(to: &Target, wanted: &Page<'_>, limit: Limit) -> Found
             Either::Right((_, exchange)) => exchange.await,
         }
     };
-    limit.of(exchange, || format!("{asked}: no complete answer within {limit}")).await
+    limit
+        .of(exchange, || fact!("page_timed_out", "{asked}: no complete answer within {limit}", asked, limit))
+        .await
 }
 
 fn request(to: &Target, wanted: &Page<'_>) -> Result<Request<Empty<Bytes>>, hyper::http::Error> {
@@ -71,7 +75,13 @@ async fn converse(
     let response = sender.send_request(request).await.or_else(|error| bad(broken(asked, &error)))?;
     let status = response.status();
     if !wanted.status.contains(&status.as_u16()) {
-        return bad(format!("{asked}: {}, expected {}", named(status), range(&wanted.status)));
+        return bad(fact!(
+            "page_status",
+            "{asked}: {status}, expected {expected}",
+            asked,
+            status = named(status),
+            expected = range(&wanted.status)
+        ));
     }
     match wanted.body {
         Some(pattern) => body(response, pattern, asked).await,
@@ -94,8 +104,19 @@ async fn body(mut response: Response<Incoming>, pattern: &Regex, asked: &str) ->
     if pattern.is_match(&body) {
         return Ok(());
     }
-    let part = if body.len() < BODY_BYTES { "the body" } else { "the first MiB of the body" };
-    bad(format!("{asked}: {part} ({} bytes) does not match {pattern}", body.len()))
+    let part = if body.len() < BODY_BYTES {
+        fact!("page_body", "the body")
+    } else {
+        fact!("page_body_start", "the first MiB of the body")
+    };
+    bad(fact!(
+        "page_mismatch",
+        "{asked}: {part} ({bytes} bytes) does not match {pattern}",
+        asked,
+        part,
+        bytes = body.len(),
+        pattern
+    ))
 }
 
 fn named(status: StatusCode) -> String {
@@ -113,12 +134,16 @@ fn range(status: &RangeInclusive<u16>) -> String {
 }
 
 /// What was wrong with the answer.
-fn broken(asked: &str, error: &hyper::Error) -> String {
+fn broken(asked: &str, error: &hyper::Error) -> Fact {
     if error.is_parse() {
         let most = HEAD_BYTES >> 10;
-        return format!(
-            "{asked}: the answer is not valid HTTP/1.1, or has a header of more than {most} KiB: {error}"
+        return fact!(
+            "page_malformed",
+            "{asked}: the answer is not valid HTTP/1.1, or has a header of more than {most} KiB: {error}",
+            asked,
+            most,
+            error
         );
     }
-    format!("{asked}: the connection was closed before the answer was complete")
+    fact!("page_incomplete", "{asked}: the connection was closed before the answer was complete", asked)
 }

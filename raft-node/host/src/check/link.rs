@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use farm_core::{Fact, fact};
+
 use super::{Found, Limit, bad, unknown};
 use crate::links::{self, Configured, LinkInfo, Usability};
 use crate::probe::address_in_use;
@@ -37,13 +39,17 @@ impl Host {
         match tokio::time::timeout_at(limit.ends, look).await {
             Ok(Ok(host)) => Ok(host),
             Ok(Err(error)) => unknown(error.to_string()),
-            Err(_) => unknown(format!("the kernel did not list the interfaces within {limit}")),
+            Err(_) => unknown(fact!(
+                "interfaces_not_listed",
+                "the kernel did not list the interfaces within {limit}",
+                limit
+            )),
         }
     }
 
     fn link(&self, name: &str) -> Found<&LinkInfo> {
         let found = self.links.iter().find(|link| link.name == name);
-        found.map_or_else(|| bad(format!("there is no interface {name}")), Ok)
+        found.map_or_else(|| bad(fact!("interface_missing", "there is no interface {name}", name)), Ok)
     }
 
     fn name(&self, ifindex: u32) -> String {
@@ -60,8 +66,15 @@ impl Host {
         }
         match (held.first(), only) {
             (Some(held), _) => bad(useless(held, &self.name(held.ifindex))),
-            (None, Some(link)) => bad(format!("interface {} does not have the address {ip}", link.name)),
-            (None, None) => bad(format!("no interface of this host has the address {ip}")),
+            (None, Some(link)) => bad(fact!(
+                "interface_lacks_address",
+                "interface {name} does not have the address {ip}",
+                name = link.name,
+                ip
+            )),
+            (None, None) => {
+                bad(fact!("address_absent", "no interface of this host has the address {ip}", ip))
+            }
         }
     }
 
@@ -75,8 +88,10 @@ impl Host {
                 let link = own.or_else(|| links::covering(&self.links, ip));
                 link.map_or_else(
                     || {
-                        unknown(format!(
-                            "no interface has {ip} in its subnet, so other hosts cannot be checked for it"
+                        unknown(fact!(
+                            "address_in_no_subnet",
+                            "no interface has {ip} in its subnet, so other hosts cannot be checked for it",
+                            ip
                         ))
                     },
                     Ok,
@@ -86,18 +101,24 @@ impl Host {
     }
 }
 
-fn useless(held: &Configured, name: &str) -> String {
+fn useless(held: &Configured, name: &str) -> Fact {
     let ip = held.ip;
     match held.usability {
-        Usability::Ready => format!("the address {ip} on interface {name} is ready"),
+        Usability::Ready => fact!("address_ready", "the address {ip} on interface {name} is ready", ip, name),
         Usability::Tentative => {
-            format!(
-                "the address {ip} on interface {name} is not ready: the kernel is still checking that it is unique"
+            fact!(
+                "address_tentative",
+                "the address {ip} on interface {name} is not ready: the kernel is still checking that it is unique",
+                ip,
+                name
             )
         }
         Usability::Duplicate => {
-            format!(
-                "the address {ip} on interface {name} cannot be used: the kernel found another host that has it"
+            fact!(
+                "address_disabled",
+                "the address {ip} on interface {name} cannot be used: the kernel found another host that has it",
+                ip,
+                name
             )
         }
     }
@@ -115,8 +136,10 @@ pub(super) async fn interface(name: &str, address: Option<IpAddr>, limit: Limit)
 
 fn carries(link: &LinkInfo) -> Found {
     match (link.up, link.carrier) {
-        (false, _) => bad(format!("interface {} is down", link.name)),
-        (true, false) => bad(format!("interface {} has no carrier", link.name)),
+        (false, _) => bad(fact!("interface_down", "interface {name} is down", name = link.name)),
+        (true, false) => {
+            bad(fact!("interface_no_carrier", "interface {name} has no carrier", name = link.name))
+        }
         (true, true) => Ok(()),
     }
 }
@@ -127,13 +150,24 @@ pub(super) async fn address(ip: IpAddr, unique: Option<&AskOn>, limit: Limit) ->
     let Some(on) = unique else { return Ok(()) };
     let link = host.asked(held, on)?;
     carries(link).or_else(|_| {
-        unknown(format!("other hosts cannot be checked for {ip}: interface {} is down", link.name))
+        unknown(fact!(
+            "address_not_probed",
+            "other hosts cannot be checked for {ip}: interface {name} is down",
+            ip,
+            name = link.name
+        ))
     })?;
     match address_in_use(link.ifindex, link.mac, ip, PROBE.min(limit.left())).await {
         Ok(None) => Ok(()),
         Ok(Some([a, b, c, d, e, f])) => {
             let who = format!("{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}:{f:02x}");
-            bad(format!("the address {ip} is in use by another host too: {who} on interface {}", link.name))
+            bad(fact!(
+                "address_duplicate",
+                "the address {ip} is in use by another host too: {who} on interface {name}",
+                ip,
+                who,
+                name = link.name
+            ))
         }
         Err(error) => unknown(error.to_string()),
     }

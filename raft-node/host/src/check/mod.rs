@@ -17,6 +17,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use farm_core::{Fact, fact};
 use nix::errno::Errno;
 use tokio::time::{Instant, timeout_at};
 
@@ -31,9 +32,9 @@ pub enum Finding {
     /// The check passed.
     Good,
     /// The check failed.
-    Bad(String),
+    Bad(Fact),
     /// The check could not run, for example for lack of descriptors or permissions. This says nothing about its target.
-    Unknown(String),
+    Unknown(Fact),
 }
 
 /// Where to connect to.
@@ -114,11 +115,11 @@ fn finding(found: Found) -> Finding {
 /// `Err` is never [`Finding::Good`].
 type Found<T = ()> = Result<T, Finding>;
 
-fn bad<T>(text: impl Into<String>) -> Found<T> {
+fn bad<T>(text: impl Into<Fact>) -> Found<T> {
     Err(Finding::Bad(text.into()))
 }
 
-fn unknown<T>(text: impl Into<String>) -> Found<T> {
+fn unknown<T>(text: impl Into<Fact>) -> Found<T> {
     Err(Finding::Unknown(text.into()))
 }
 
@@ -154,7 +155,7 @@ impl Limit {
     }
 
     /// The result of `work`, or `late` if it times out.
-    async fn of<T>(&self, work: impl Future<Output = Found<T>>, late: impl FnOnce() -> String) -> Found<T> {
+    async fn of<T>(&self, work: impl Future<Output = Found<T>>, late: impl FnOnce() -> Fact) -> Found<T> {
         match timeout_at(self.ends, work).await {
             Ok(found) => found,
             Err(_) => bad(late()),
@@ -173,9 +174,11 @@ impl Display for Limit {
 fn unreachable(peer: impl Display, error: &io::Error) -> Finding {
     let why = words(error);
     match errno(error) {
-        Some(Errno::ECONNREFUSED) => Finding::Bad(format!("{peer} refused the connection")),
+        Some(Errno::ECONNREFUSED) => {
+            Finding::Bad(fact!("target_refused", "{peer} refused the connection", peer))
+        }
         Some(Errno::ECONNRESET | Errno::EPIPE | Errno::ECONNABORTED) => {
-            Finding::Bad(format!("{peer} reset the connection"))
+            Finding::Bad(fact!("target_reset", "{peer} reset the connection", peer))
         }
         // As the kernel passes on ICMP errors (`icmp_err_convert`, `tab_unreach` of IPv6), and says itself of routes.
         Some(
@@ -188,8 +191,8 @@ fn unreachable(peer: impl Display, error: &io::Error) -> Finding {
             | Errno::EPROTO
             | Errno::EACCES
             | Errno::ETIMEDOUT,
-        ) => Finding::Bad(format!("{peer} cannot be reached: {why}")),
-        _ => Finding::Unknown(format!("{peer} cannot be checked: {why}")),
+        ) => Finding::Bad(fact!("target_unreachable", "{peer} cannot be reached: {why}", peer, why)),
+        _ => Finding::Unknown(fact!("target_not_checked", "{peer} cannot be checked: {why}", peer, why)),
     }
 }
 

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::process::{Output, Stdio};
 
+use farm_core::fact;
 use tokio::process::Command;
 
 use super::{Found, Limit, bad, unknown, words};
@@ -24,10 +25,22 @@ pub(super) async fn lookup(name: &str, limit: Limit) -> Found<Vec<IpAddr>> {
 async fn lookup_by(mut command: Command, name: &str, limit: Limit) -> Found<Vec<IpAddr>> {
     command.args(LOOKUP).arg(name).stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
     let asked = async {
-        let failed = |error| format!("{name} cannot be looked up: {PROGRAM}: {}", words(&error));
+        let failed = |error| {
+            fact!(
+                "lookup_not_run",
+                "{name} cannot be looked up: {program}: {error}",
+                name,
+                program = PROGRAM,
+                error = words(&error)
+            )
+        };
         command.output().await.or_else(|error| unknown(failed(error)))
     };
-    let output = limit.of(asked, || format!("the name {name} was not resolved within {limit}")).await?;
+    let output = limit
+        .of(asked, || {
+            fact!("lookup_timed_out", "the name {name} was not resolved within {limit}", name, limit)
+        })
+        .await?;
     read(name, &output)
 }
 
@@ -44,8 +57,16 @@ fn read(name: &str, output: &Output) -> Found<Vec<IpAddr>> {
     addresses.truncate(ADDRESSES);
     match (output.status.code(), addresses.is_empty()) {
         (Some(0), false) => Ok(addresses),
-        (Some(0 | NONE), _) => bad(format!("the name {name} has no address, or no name server responds")),
-        _ => unknown(format!("{name} cannot be looked up: {PROGRAM} ended with {}", output.status)),
+        (Some(0 | NONE), _) => {
+            bad(fact!("lookup_empty", "the name {name} has no address, or no name server responds", name))
+        }
+        _ => unknown(fact!(
+            "lookup_failed",
+            "{name} cannot be looked up: {program} ended with {status}",
+            name,
+            program = PROGRAM,
+            status = output.status
+        )),
     }
 }
 

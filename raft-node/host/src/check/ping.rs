@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr};
 
+use farm_core::fact;
 use nix::errno::Errno;
 use nix::sys::socket::{setsockopt, sockopt};
 use rustix::net::sockopt::{
@@ -26,17 +27,20 @@ const BUFFER: usize = 1500;
 const SEQUENCE: u16 = 1;
 
 pub(super) async fn check(to: IpAddr, limit: Limit) -> Found {
-    let echo =
-        Echo::open(to).or_else(|error| unknown(format!("{to} cannot be pinged: {}", words(&error))))?;
+    let echo = Echo::open(to).or_else(|error| {
+        unknown(fact!("ping_not_sent", "{to} cannot be pinged: {error}", to, error = words(&error)))
+    })?;
     let exchange = async {
         match echo.exchange().await {
             Ok(()) => Ok(()),
             // The error is that of a broken TCP connection, although there is no connection.
-            Err(error) if errno(&error) == Some(Errno::ECONNREFUSED) => bad(format!("{to} refuses pings")),
+            Err(error) if errno(&error) == Some(Errno::ECONNREFUSED) => {
+                bad(fact!("ping_refused", "{to} refuses pings", to))
+            }
             Err(error) => Err(unreachable(to, &error)),
         }
     };
-    limit.of(exchange, || format!("no answer from {to} within {limit}")).await
+    limit.of(exchange, || fact!("target_timed_out", "no answer from {to} within {limit}", to, limit)).await
 }
 
 /// Bytes of the header of an IP packet without options.
@@ -50,11 +54,12 @@ const fn ip_header(to: IpAddr) -> u16 {
 /// Whether an IP packet of `size` bytes comes to `to` in one piece, and the answer back. One that is longer than what
 /// this host's own interface carries does not.
 pub(super) async fn carries(to: IpAddr, size: u16, limit: Limit) -> Found {
-    let mut echo =
-        Echo::open(to).or_else(|error| unknown(format!("{to} cannot be pinged: {}", words(&error))))?;
+    let mut echo = Echo::open(to).or_else(|error| {
+        unknown(fact!("ping_not_sent", "{to} cannot be pinged: {error}", to, error = words(&error)))
+    })?;
     let smallest = usize::from(ip_header(to)) + HEADER + echo.nonce.len();
     echo.padding = usize::from(size).saturating_sub(smallest);
-    let lost = || format!("a packet of {size} bytes does not reach {to} and return");
+    let lost = || fact!("packet_lost", "a packet of {size} bytes does not reach {to} and return", size, to);
     let exchange = async {
         let came = async {
             echo.unfragmented()?;
@@ -62,9 +67,12 @@ pub(super) async fn carries(to: IpAddr, size: u16, limit: Limit) -> Found {
         };
         match came.await {
             Ok(()) => Ok(()),
-            Err(error) if errno(&error) == Some(Errno::EMSGSIZE) => {
-                bad(format!("a packet of {size} bytes does not fit on the way to {to}"))
-            }
+            Err(error) if errno(&error) == Some(Errno::EMSGSIZE) => bad(fact!(
+                "packet_too_large",
+                "a packet of {size} bytes does not fit on the way to {to}",
+                size,
+                to
+            )),
             // A veth pair returns this if its other end has a smaller MTU.
             Err(error) if errno(&error) == Some(Errno::ENOBUFS) => bad(lost()),
             Err(error) => Err(unreachable(to, &error)),

@@ -7,6 +7,7 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use farm_core::fact;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::time::timeout;
@@ -47,8 +48,9 @@ impl Program {
     pub(super) async fn check(&self, limit: Limit) -> Found {
         self.sweep(limit).await?;
         let group = Emptied(self.group());
-        let (input, receiver) =
-            outputs().or_else(|error| unknown(format!("{self} cannot be run: {}", words(&error))))?;
+        let (input, receiver) = outputs().or_else(|error| {
+            unknown(fact!("script_not_run", "{name} cannot be run: {why}", name = self, why = words(&error)))
+        })?;
         let mut output = Output::new(receiver);
         let script = self.script(input, limit);
         let outcome = tokio::select! {
@@ -75,9 +77,25 @@ impl Program {
             group.kill()?;
             group.emptied().await
         };
-        let swept =
-            async { swept.await.or_else(|e| unknown(format!("{self} has no control group: {}", words(&e)))) };
-        limit.of(swept, || format!("{self} still hangs from an earlier run, and cannot be killed")).await
+        let swept = async {
+            swept.await.or_else(|e| {
+                unknown(fact!(
+                    "program_without_cgroup",
+                    "{name} has no control group: {error}",
+                    name = self,
+                    error = words(&e)
+                ))
+            })
+        };
+        limit
+            .of(swept, || {
+                fact!(
+                    "program_hangs",
+                    "{name} still hangs from an earlier run, and cannot be killed",
+                    name = self
+                )
+            })
+            .await
     }
 
     fn script(&self, output: OwnedFd, limit: Limit) -> Script {
@@ -94,16 +112,30 @@ impl Program {
     }
 
     fn judge(&self, outcome: Outcome, line: &str, limit: Limit) -> Found {
-        let said = if line.is_empty() { String::new() } else { format!(": {line}") };
         match outcome {
             Outcome::Exited(0) => Ok(()),
             Outcome::Exited(1) if !line.is_empty() => bad(line),
-            Outcome::Exited(code) => bad(format!("{self} ended with exit code {code}{said}")),
-            Outcome::Signalled(signal) => bad(format!("{self} was killed by signal {signal}{said}")),
-            Outcome::TimedOut => bad(format!("{self} did not end within {limit}{said}")),
-            Outcome::NotRun(why) if line.is_empty() => bad(format!("{self} cannot be run: {why}")),
-            Outcome::NotRun(_) => bad(format!("{self} cannot be run{said}")),
-            Outcome::NotStarted(why) => unknown(format!("{self} cannot be started: {why}")),
+            Outcome::Exited(code) => {
+                bad(fact!("program_exited", "{name} ended with exit code {code}", name = self, code)
+                    .because(line))
+            }
+            Outcome::Signalled(signal) => {
+                bad(fact!("script_signalled", "{name} was killed by signal {signal}", name = self, signal)
+                    .because(line))
+            }
+            Outcome::TimedOut => {
+                bad(fact!("program_timed_out", "{name} did not end within {limit}", name = self, limit)
+                    .because(line))
+            }
+            Outcome::NotRun(why) if line.is_empty() => {
+                bad(fact!("script_not_run", "{name} cannot be run: {why}", name = self, why))
+            }
+            Outcome::NotRun(_) => {
+                bad(fact!("script_not_run", "{name} cannot be run: {why}", name = self, why = line))
+            }
+            Outcome::NotStarted(why) => {
+                unknown(fact!("script_not_started", "{name} cannot be started: {why}", name = self, why))
+            }
         }
     }
 }

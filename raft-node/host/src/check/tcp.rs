@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use farm_core::{Fact, fact};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -37,12 +38,13 @@ pub(super) async fn connect(to: &Target, limit: Limit) -> Found<TcpStream> {
 async fn connect_to(ip: IpAddr, port: u16, limit: Limit) -> Found<TcpStream> {
     let to = SocketAddr::new(ip, port);
     let open = async { TcpStream::connect(to).await.map_err(|error| unreachable(to, &error)) };
-    let stream = limit.of(open, || format!("no answer from {to} within {limit}")).await?;
+    let stream =
+        limit.of(open, || fact!("target_timed_out", "no answer from {to} within {limit}", to, limit)).await?;
     if is_own(&stream) {
         // Closed in order, it would hold the port for a minute (TIME-WAIT) and keep the service from starting. This ends it
         // at once, even where a process that is just being forked has the descriptor too (connect(2), `AF_UNSPEC`).
         let _ = rustix::net::connect_unspec(&stream);
-        return bad(format!("no program listens on {to}: the connection reached itself"));
+        return bad(fact!("target_is_self", "no program listens on {to}: the connection reached itself", to));
     }
     Ok(stream)
 }
@@ -70,13 +72,13 @@ fn together(to: &Target, mut failures: Vec<Finding>) -> Finding {
         return failures.remove(0);
     }
     let tried = !failures.iter().any(|failure| matches!(failure, Finding::Unknown(_)));
-    let texts: Vec<&str> = failures
-        .iter()
+    let texts: Vec<Fact> = failures
+        .into_iter()
         .filter_map(|failure| match failure {
-            Finding::Bad(text) | Finding::Unknown(text) => Some(text.as_str()),
+            Finding::Bad(text) | Finding::Unknown(text) => Some(text),
             Finding::Good => None,
         })
         .collect();
-    let text = format!("{to}: {}", texts.join("; "));
+    let text = Fact::from(to.to_string()).because(Fact::sequence(texts));
     if tried { Finding::Bad(text) } else { Finding::Unknown(text) }
 }

@@ -21,7 +21,7 @@ const LONG: Duration = Duration::from_secs(60);
 /// For what is to stay without an answer.
 const SHORT: Duration = Duration::from_millis(300);
 
-fn bad(text: impl Into<String>) -> Finding {
+fn bad(text: impl Into<farm_core::Fact>) -> Finding {
     Finding::Bad(text.into())
 }
 

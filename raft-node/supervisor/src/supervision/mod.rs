@@ -210,7 +210,7 @@ impl Supervision {
         let why = watched.resource.why();
         let process = matches!(watched.monitor, Monitor::Process(_));
         let (kind, text) = match watched.resource.health() {
-            Health::Down if process => ("process_down", why.into()),
+            Health::Down if process => ("process_down", why.clone()),
             Health::Down => ("check_down", fact!("check_down", "{name} is down: {why}", name, why)),
             Health::Unknown => {
                 ("check_unknown", fact!("check_unknown", "{name} cannot be checked: {why}", name, why))
@@ -229,7 +229,7 @@ impl Supervision {
             let rule = &self.rules.all()[*at];
             let watched = self.watched.get(&rule.name);
             let why = match watched {
-                Some(Watched { monitor: Monitor::Process(_), resource, .. }) => resource.why().into(),
+                Some(Watched { monitor: Monitor::Process(_), resource, .. }) => resource.why().clone(),
                 Some(Watched { resource, .. }) => {
                     fact!("check_down", "{name} is down: {why}", name = rule.name, why = resource.why())
                 }
@@ -252,11 +252,10 @@ impl Supervision {
     }
 
     /// The process or check that blocks the start, with the reason if one is known.
-    pub fn awaited(&self) -> Option<String> {
+    pub fn awaited(&self) -> Option<Fact> {
         let (name, watched) =
             self.obstacles().max_by_key(|(_, watched)| !watched.resource.why().is_empty())?;
-        let why = watched.resource.why();
-        Some(if why.is_empty() { name.clone() } else { format!("{name}: {why}") })
+        Some(Fact::from(name).because(watched.resource.why().clone()))
     }
 
     fn obstacles(&self) -> impl Iterator<Item = (&String, &Watched)> {
@@ -318,7 +317,8 @@ impl Supervision {
             name: name.to_owned(),
             state: state(resource.health()).into(),
             since_ms: resource.since().0,
-            detail: resource.why().to_owned(),
+            detail: resource.why().to_string(),
+            coded_detail: farm_wire::coded(resource.why()),
             action: watched.monitor.action().name().to_owned(),
             off: self.off.contains_key(name),
             off_until_ms: self.off.get(name).copied().flatten().map_or(0, |until| until.0),

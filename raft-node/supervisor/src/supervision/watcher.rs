@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use farm_core::model::ModuleName;
 use farm_core::resource::Verdict;
+use farm_core::{Fact, fact};
 use farm_host::check::{self, AskOn, Finding, Page, Program};
 use farm_host::processes::{self, Scope, Spec, Watch};
 use farm_module::{Check, Probe, Process, What, When};
@@ -53,7 +54,7 @@ impl Reporter {
 
 async fn watch_process(new_watch: &(dyn Fn() -> Watch + Sync), context: &WatchContext, reporter: Reporter) {
     let mut watch = new_watch();
-    let mut verdict = processes::Verdict::Down("it has not started".into());
+    let mut verdict = processes::Verdict::Down(fact!("process_not_started", "it has not started"));
     let appears = async {
         loop {
             verdict = watch.changed().await;
@@ -69,8 +70,8 @@ async fn watch_process(new_watch: &(dyn Fn() -> Watch + Sync), context: &WatchCo
     let _ = timeout(APPEARS_WITHIN, appears).await;
     if let processes::Verdict::Down(why) = &mut verdict {
         let holder = taken_port(&context.definition, context.group.clone()).await;
-        let reasons = watch.stranger().into_iter().chain(holder.map(|holder| holder.to_string()));
-        reasons.for_each(|reason| why.push_str(&format!("; {reason}")));
+        let reasons = watch.stranger().into_iter().chain(holder.map(|holder| holder.fact()));
+        *why = Fact::sequence([why.clone()].into_iter().chain(reasons));
     }
     loop {
         let result = match verdict {
@@ -129,17 +130,20 @@ impl Checker {
             Probe::Program(name) => check::program(&self.program(name), limit).await,
             Probe::Module(name) => self.module(name),
             Probe::Lease if self.context.network.has_lease() => Finding::Good,
-            Probe::Lease => {
-                Finding::Bad("this node has no lease: it is not in contact with a majority".into())
-            }
+            Probe::Lease => Finding::Bad(fact!(
+                "check_no_lease",
+                "this node has no lease: it is not in contact with a majority"
+            )),
         })
     }
 
     fn module(&self, name: &ModuleName) -> Finding {
         match self.context.modules.place(name) {
             Some(("UP", true)) => Finding::Good,
-            Some((place, _)) => Finding::Bad(format!("{name} is in {place} on this node")),
-            None => Finding::Bad(format!("{name} is not on this node")),
+            Some((place, _)) => {
+                Finding::Bad(fact!("check_module_not_up", "{name} is in {place} on this node", name, place))
+            }
+            None => Finding::Bad(fact!("check_module_absent", "{name} is not on this node", name)),
         }
     }
 
@@ -190,9 +194,15 @@ const DETAIL_BYTES: usize = 400;
 pub fn verdict(found: Finding) -> Verdict {
     match found {
         Finding::Good => Verdict::Good,
-        Finding::Bad(why) => Verdict::Bad(excerpt(&why, DETAIL_BYTES)),
-        Finding::Unknown(why) => Verdict::Unknown(excerpt(&why, DETAIL_BYTES)),
+        Finding::Bad(why) => Verdict::Bad(detail(why)),
+        Finding::Unknown(why) => Verdict::Unknown(detail(why)),
     }
+}
+
+/// A fact that is shortened or redacted loses its values, because they still have the whole text.
+fn detail(why: Fact) -> Fact {
+    let shown = excerpt(&why, DETAIL_BYTES);
+    if shown == why.text { why } else { shown.into() }
 }
 
 fn spec(process: &Process, group: &Path) -> Spec {
@@ -209,4 +219,18 @@ fn spec(process: &Process, group: &Path) -> Spec {
         What::Unit(unit) => (processes::What::Unit(unit.clone()), Scope::Host),
     };
     Spec { what, scope, at_least: process.at_least, at_most: process.at_most }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_detail_keeps_its_values_unless_they_have_a_secret_or_are_too_long() {
+        let values = |output: &str| detail(Fact::from("probe").because(output)).values.len();
+        assert_eq!(
+            [values("no answer"), values("password=hunter2secret"), values(&"a ".repeat(DETAIL_BYTES))],
+            [2, 0, 0]
+        );
+    }
 }

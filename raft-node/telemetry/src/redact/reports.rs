@@ -46,7 +46,8 @@ impl Redact for v1::ResourceChange {
 
 impl Redact for v1::Resource {
     fn redacted(self) -> Self {
-        Self { detail: redact(&self.detail), history: self.history.redacted(), ..self }
+        let (detail, coded_detail) = redact_fact(&self.detail, self.coded_detail);
+        Self { detail, coded_detail, history: self.history.redacted(), ..self }
     }
 }
 

@@ -42,7 +42,7 @@ fn plurals_durations_numbers_roles_and_channels_are_french() {
         ("router_count", [["count", "0", ""], ["max", "3", ""]], "0 routeur indiqué~;"),
         ("router_count", [["count", "4", ""], ["max", "3", ""]], "4 routeurs indiqués~;"),
         ("drain_set", [["module", "web", ""], ["limit", "1day 5m 20ms", ""]], "1~jour 5~min 20~ms"),
-        ("drill_began", [["name", "a.b", ""], ["seconds", "2.5", ""]], "a.b est suspendu pendant 2,5 s"),
+        ("drill_began", [["name", "a.b", ""], ["seconds", "2.5", ""]], "a.b est figé pendant 2,5 s"),
         (
             "user_added",
             [["name", "admin", ""], ["role", "admin", ""]],

@@ -79,8 +79,9 @@ fn an_address_that_somebody_else_has_too_is_bad() {
         let nobody = address(NODE_IP, Some(AskOn::Link("eth7".into()))).await;
         assert_eq!(nobody, bad("there is no interface eth7"));
         lab.node.ip(&format!("link set {CABLE} down"));
-        let down =
-            Finding::Unknown(format!("other hosts cannot be checked for {VIP}: interface cable is down"));
+        let down = Finding::Unknown(
+            format!("other hosts cannot be checked for {VIP}: interface cable is down").into(),
+        );
         assert_eq!(address(VIP, Some(AskOn::Link(CABLE.into()))).await, down);
     });
 }
@@ -104,7 +105,7 @@ fn an_address_that_the_kernel_does_not_use_is_bad() {
         let mut seen = Vec::new();
         while seen.last().is_none_or(|last: &String| last.contains("still checking")) {
             match interface(CABLE, Some(VIP6.into())).await {
-                Finding::Bad(why) => seen.push(why),
+                Finding::Bad(why) => seen.push(why.text),
                 other => panic!("{other:?} after {seen:?}"),
             }
             if seen.last().is_some_and(|last| last.contains("still checking")) {
