@@ -10,10 +10,11 @@ cd "$(dirname "$0")/.."
 BUILD=(gcc libc6-dev)
 PACKAGES=("${BUILD[@]}" xz-utils)
 DEMO=("${BUILD[@]}" iproute2 nftables nginx-light)
-# The fuzzer's library is C++; crashes of disks need file systems; stock kernels boot in QEMU; small applications of modules.
-TEST=("${DEMO[@]}" g++ ethtool e2fsprogs curl openssl iputils-ping bpftool busybox-static apache2-bin qemu-system-x86 cpio kmod)
-# The page in a browser, applications in containers and in Java, a load balancer in front of a farm, a server with systemd.
-TEST_ALL=("${TEST[@]}" media-types chromium chromium-driver podman runc haproxy tomcat10 debootstrap openssh-client rpm xz-utils)
+# The fuzzer's library is C++; crashes of disks need file systems; stock kernels boot in QEMU; small applications of modules; a browser.
+TEST=("${DEMO[@]}" g++ ethtool e2fsprogs curl openssl iputils-ping bpftool busybox-static apache2-bin qemu-system-x86 cpio kmod
+    chromium chromium-driver)
+# Applications in containers and in Java, a load balancer in front of a farm, a server with systemd.
+TEST_ALL=("${TEST[@]}" media-types podman runc haproxy tomcat10 debootstrap openssh-client rpm xz-utils zip)
 # What Farm is compared with.
 BENCH=("${DEMO[@]}" ethtool bpftool iptables keepalived haproxy wrk)
 # A Rust compiler whose `core` can be built for BPF, and the LLVM that bpf-linker links.

@@ -104,6 +104,7 @@ fn node(
     (id, look): (NodeId, Option<&v1::LookResponse>),
     reach: Option<&Reachability>,
 ) -> v1::NodeStatus {
+    let is_server = state.nodes.get(&id).is_some_and(|node| node.role == Role::Server);
     let heard = health.cluster.heard(id);
     let silent = heard.map(|h| farm_lease::now().since(h.at));
     let buckets = || state.modules.values().flat_map(|m| &m.assignment);
@@ -126,7 +127,8 @@ fn node(
         restarting: state.restarting(id).is_some(),
         silent_routers: look.iter().flat_map(|l| &l.silent_routers).map(|r| r.router.clone()).collect(),
         reachability: reach::to_wire(reach).into(),
-        console: look.map(|l| l.console.clone()).unwrap_or_default(),
+        // Users log in there, so a witness must not choose the address.
+        console: look.filter(|_| is_server).map(|l| l.console.clone()).unwrap_or_default(),
     }
 }
 

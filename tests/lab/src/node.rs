@@ -155,6 +155,10 @@ impl Lab {
         let config = self.directory(node)?.join("farmd.toml");
         let config = if config.exists() { config } else { self.configure(node)? };
         let mut command = self.daemon(node)?;
+        // A test puts stand-ins for the programs of the node into its directory `bin`.
+        let mut path = self.directory(node)?.join("bin:").into_os_string();
+        path.push(binaries::search_path());
+        command.env("PATH", path);
         // Logs are read as text by errors and by people.
         command.arg("--config").arg(config).env("NO_COLOR", "1");
         self.spawn(node, Role::Farmd, &mut command, &self.log(node)?)

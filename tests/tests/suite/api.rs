@@ -1,9 +1,12 @@
 //! `/api/v1` and the login pages, called with curl from another machine.
 
 mod description;
+mod drafts;
+mod first_visit;
 mod input;
 mod login;
 mod modules;
+mod previews;
 mod servers;
 
 use anyhow::Result;

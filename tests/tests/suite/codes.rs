@@ -22,13 +22,13 @@ const CHOICES: [&str; 5] = [
     "raft-node/store/src/error.rs",
 ];
 
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     own.parent().expect("this crate is a folder of the project").to_path_buf()
 }
 
 /// The sources below `directory` without their tests, by path from the root.
-fn sources(directory: &str) -> Result<BTreeMap<String, String>> {
+pub(crate) fn sources(directory: &str) -> Result<BTreeMap<String, String>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(root().join(directory)).with_context(|| directory.to_owned())? {
         let name = entry?.file_name().to_string_lossy().into_owned();

@@ -15,6 +15,7 @@ mod doctor;
 mod documents;
 mod drain;
 mod drill;
+mod facts;
 mod failure;
 mod flood;
 mod flows;

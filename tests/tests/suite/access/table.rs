@@ -27,7 +27,16 @@ const OPEN: [&str; 9] = [
     "Why",
 ];
 /// With an empty request these would change the lab or take seconds. Where they are allowed, they are sent as a dry run.
-const DISTURBING: [&str; 6] = ["AccessSet", "Collect", "Doctor", "Drill", "MaintenanceOn", "NodeRestart"];
+const DISTURBING: [&str; 8] = [
+    "AccessSet",
+    "Collect",
+    "Doctor",
+    "Drill",
+    "FirewallOpen",
+    "MaintenanceOn",
+    "NodeRestart",
+    "TieBreakSuggest",
+];
 
 /// The parts of `google.protobuf.FileDescriptorSet` that lead to the names of the calls.
 #[derive(Message)]

@@ -19,7 +19,7 @@ process = [{ name = "httpd", regex = "^busybox httpd" }]
 "#;
 
 /// The files in the order of their paths. `start_both` first runs `line`.
-fn upload(line: &str) -> Value {
+pub(super) fn upload(line: &str) -> Value {
     let text = |path: &str, content: &str| json!({ "path": path, "content": content, "base64": null, "executable": path.starts_with("bin/") });
     json!({ "files": [
         text("bin/start_both", &format!("#!/bin/sh\n{line}\nexec busybox httpd -p 8080 -h $FARM_VAR\n")),
