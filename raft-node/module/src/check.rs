@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use farm_core::model::{ModuleName, is_name};
 use farm_core::resource::Damping;
+use farm_core::{Fact, fact};
 use http::Uri;
 use http::uri::Authority;
 use regex::bytes::RegexBuilder;
@@ -14,6 +15,7 @@ use regex::bytes::RegexBuilder;
 use crate::action::Action;
 use crate::definition::Definition;
 use crate::files::Files;
+use crate::finding::{given_keys, named_twice, write_as, wrong_value};
 use crate::process::{check_name, last_line};
 use crate::reader::{At, Reader, Table};
 use crate::tree::BIN;
@@ -38,9 +40,9 @@ struct Kind {
     /// Parses its value; `None` if it is invalid.
     read: fn(&str) -> Option<Probe>,
     /// The message for an invalid value.
-    wrong: &'static str,
+    wrong: fn() -> Fact,
     /// How to write it, with an example in quotes.
-    remedy: &'static str,
+    remedy: fn() -> Fact,
 }
 
 /// The kinds.
@@ -48,50 +50,50 @@ const KINDS: [Kind; 8] = [
     Kind {
         key: "tcp",
         read: |text| target(text).map(Probe::Tcp),
-        wrong: "is neither PORT nor HOST:PORT",
-        remedy: "write it as tcp = \"80\"",
+        wrong: || fact!("value_not_port", "is neither PORT nor HOST:PORT"),
+        remedy: || write_as("tcp", "80"),
     },
     Kind {
         key: "http",
         read: page,
-        wrong: "is not an HTTP URL",
-        remedy: "write it as http = \"http://127.0.0.1:80/\"; for https use program",
+        wrong: || fact!("value_not_url", "is not an HTTP URL"),
+        remedy: || fact!("write_http", "write it as http = \"http://127.0.0.1:80/\"; for https use program"),
     },
     Kind {
         key: "ping",
         read: |text| text.parse().ok().map(Probe::Ping),
-        wrong: "is not an IP address",
-        remedy: "write it as ping = \"192.0.2.1\"",
+        wrong: || fact!("value_not_address", "is not an IP address"),
+        remedy: || write_as("ping", "192.0.2.1"),
     },
     Kind {
         key: "interface",
         read: |text| is_interface(text).then(|| Probe::Interface(text.to_owned())),
-        wrong: "is not the name of an interface",
-        remedy: "write it as interface = \"eth0\"",
+        wrong: || fact!("value_not_interface", "is not the name of an interface"),
+        remedy: || write_as("interface", "eth0"),
     },
     Kind {
         key: "address",
         read: |text| text.parse().ok().map(Probe::Address),
-        wrong: "is not an IP address",
-        remedy: "write it as address = \"192.0.2.1\"",
+        wrong: || fact!("value_not_address", "is not an IP address"),
+        remedy: || write_as("address", "192.0.2.1"),
     },
     Kind {
         key: "program",
         read: |text| is_file(text).then(|| Probe::Program(text.to_owned())),
-        wrong: "is not the name of a file in bin/",
-        remedy: "write it as program = \"check_database\"",
+        wrong: || fact!("value_not_program", "is not the name of a file in bin/"),
+        remedy: || write_as("program", "check_database"),
     },
     Kind {
         key: "module",
         read: |text| is_name(text).then(|| Probe::Module(ModuleName(text.to_owned()))),
-        wrong: "is not the name of a module",
-        remedy: "write it as module = \"database\"",
+        wrong: || fact!("value_not_module", "is not the name of a module"),
+        remedy: || write_as("module", "database"),
     },
     Kind {
         key: "cluster",
         read: |text| (text == LEASE).then_some(Probe::Lease),
-        wrong: "is not supported",
-        remedy: "write it as cluster = \"lease\"",
+        wrong: || fact!("value_unsupported", "is not supported"),
+        remedy: || write_as("cluster", "lease"),
     },
 ];
 
@@ -219,8 +221,8 @@ pub(crate) fn read<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>) -> Vec<(Ch
         let line = table.line;
         let (check, name) = read_one(reader, table);
         if let Some(name) = name.filter(|name| !names.insert(name.value.clone())) {
-            let fact = format!("two [[check]] have the name {:?}", name.value);
-            reader.found.line(name.line, fact, "give one of them another name");
+            let fact = named_twice("[[check]]", &name.value);
+            reader.found.line(name.line, fact, fact!("rename_one", "give one of them another name"));
         }
         checks.extend(check.map(|check| (check, line)));
     }
@@ -234,29 +236,49 @@ pub(crate) fn fit(reader: &mut Reader<'_>, check: &Check, line: u32, definition:
         Probe::Tcp(at) | Probe::Http { at, .. } if check.when == When::Always => {
             let ip = at.host.parse::<IpAddr>().ok();
             if let Some(ip) = ip.filter(|ip| definition.services.iter().any(|(s, _)| s.vip.ip == *ip)) {
-                let fact = format!(
-                    "[[check]] uses {ip}, which leads to another node when the application does not run here"
+                let fact = fact!(
+                    "check_uses_vip",
+                    "[[check]] uses {ip}, which leads to another node when the application does not run here",
+                    ip
                 );
-                reader.found.line(line, fact, "use 127.0.0.1");
+                reader.found.line(line, fact, fact!("use_loopback", "use 127.0.0.1"));
             }
         }
         Probe::Program(name) => {
             let path = format!("{BIN}{name}");
             match files.0.get(&path) {
                 None => {
-                    let fact = format!("[[check]] program = {name:?}: there is no {path}");
-                    reader.found.line(line, fact, format!("add {path}, or name a file that is there"));
+                    let fact = fact!(
+                        "check_program_missing",
+                        "[[check]] program = {name}: there is no {path}",
+                        name = format!("{name:?}"),
+                        path
+                    );
+                    reader.found.line(
+                        line,
+                        fact,
+                        fact!("add_program", "add {path}, or name a file that is there", path),
+                    );
                 }
                 Some(file) if !file.executable => {
-                    let fact = format!("[[check]] program = {name:?}: {path} is not executable");
-                    reader.found.line(line, fact, format!("chmod +x {path}"));
+                    let fact = fact!(
+                        "check_program_not_executable",
+                        "[[check]] program = {name}: {path} is not executable",
+                        name = format!("{name:?}"),
+                        path
+                    );
+                    reader.found.line(line, fact, format!("chmod +x {path}").into());
                 }
                 Some(_) => {}
             }
         }
         Probe::Module(name) if *name == definition.name => {
-            let fact = format!("[[check]] module = {:?} is the module itself", name.0);
-            reader.found.line(line, fact, "name another module");
+            let fact = fact!(
+                "check_of_itself",
+                "[[check]] module = {name} is the module itself",
+                name = format!("{:?}", name.0)
+            );
+            reader.found.line(line, fact, fact!("name_other_module", "name another module"));
         }
         Probe::Tcp(_)
         | Probe::Http { .. }
@@ -269,31 +291,40 @@ pub(crate) fn fit(reader: &mut Reader<'_>, check: &Check, line: u32, definition:
 }
 
 /// `http://127.0.0.1:80/ every 1s, at most 1s, rise 1, fall 2, when up, otherwise stopstart`
-pub(crate) fn text(check: &Check) -> String {
-    let what = match &check.probe {
-        Probe::Tcp(at) => format!("{}:{}", at.host, at.port),
+pub(crate) fn text(check: &Check) -> Fact {
+    let what: Fact = match &check.probe {
+        Probe::Tcp(at) => format!("{}:{}", at.host, at.port).into(),
         Probe::Http { at, path, status: (first, last), body } => {
-            let body = body.as_ref().map(|body| format!(" with {body:?}")).unwrap_or_default();
-            format!("http://{}:{}{path} {first}-{last}{body}", at.host, at.port)
+            let page = format!("http://{}:{}{path} {first}-{last}", at.host, at.port);
+            match body {
+                Some(body) => {
+                    fact!("check_with_body", "{page} with {body}", page, body = format!("{body:?}"))
+                }
+                None => page.into(),
+            }
         }
-        Probe::Ping(ip) | Probe::Address(ip) => ip.to_string(),
-        Probe::Interface(name) | Probe::Program(name) => name.clone(),
-        Probe::Module(name) => name.to_string(),
+        Probe::Ping(ip) | Probe::Address(ip) => ip.to_string().into(),
+        Probe::Interface(name) | Probe::Program(name) => name.into(),
+        Probe::Module(name) => name.to_string().into(),
         Probe::Lease => "lease".into(),
     };
     let time = |time| humantime::format_duration(time);
-    let when = check.when.name();
-    let start = match check.when {
-        When::Up => format!(", must pass first within {}", time(check.start_within)),
-        When::Always => String::new(),
+    let when = match check.when {
+        When::Up => {
+            fact!("check_when_up", "when up, must pass first within {time}", time = time(check.start_within))
+        }
+        When::Always => fact!("check_when_always", "when always"),
     };
-    format!(
-        "{what} every {}, at most {}, rise {}, fall {}, when {when}{start}, otherwise {}",
-        time(check.interval),
-        time(check.timeout),
-        check.damping.rise,
-        check.damping.fall,
-        check.action.name()
+    fact!(
+        "check_settings",
+        "{what} every {interval}, at most {timeout}, rise {rise}, fall {fall}, {when}, otherwise {action}",
+        what,
+        interval = time(check.interval),
+        timeout = time(check.timeout),
+        rise = check.damping.rise,
+        fall = check.damping.fall,
+        when,
+        action = check.action.name()
     )
 }
 
@@ -314,8 +345,11 @@ fn read_one<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> (Option<Check>
     let line = table.line;
     let when = reader.choice(&mut table, "when", &[("up", When::Up), ("always", When::Always)]);
     if waits && when == Some(When::Up) {
-        let fact = "[[check]] action = \"wait\" cannot be used with when = \"up\": Farm would not know when to start again";
-        reader.found.line(line, fact, "remove when");
+        let fact = fact!(
+            "check_waits_when_up",
+            "[[check]] action = \"wait\" cannot be used with when = \"up\": Farm would not know when to start again"
+        );
+        reader.found.line(line, fact, fact!("remove_when", "remove when"));
     }
     let when = when.unwrap_or(if waits || !own { When::Always } else { When::Up });
     let start = Duration::from_secs(30);
@@ -342,35 +376,39 @@ fn read_probe<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>) -> Option<Prob
     let (status, body) = (reader.word(table, "status"), reader.text(table, "body"));
     let [kind] = given[..] else {
         let given: Vec<&str> = given.iter().map(|kind| kind.key).collect();
-        let given = if given.is_empty() { "none".into() } else { given.join(" and ") };
-        let fact = format!("[[check]] needs exactly one of {}; it has {given}", keys.join(", "));
-        reader.found.line(table.line, fact, "keep one, as in tcp = \"80\"");
+        let given = given_keys(&given);
+        let fact = fact!(
+            "check_kinds",
+            "[[check]] needs exactly one of {keys}; it has {given}",
+            keys = keys.join(", "),
+            given
+        );
+        reader.found.line(table.line, fact, fact!("keep_one_check_kind", "keep one, as in tcp = \"80\""));
         return None;
     };
     for (key, extra) in [("status", &status), ("body", &body)] {
         if let Some(extra) = extra.as_ref().filter(|_| kind.key != "http") {
-            let fact = format!("[[check]] {key} cannot be used with {}", kind.key);
-            reader.found.line(extra.line, fact, format!("remove {key}"));
+            let fact = fact!(
+                "check_key_misplaced",
+                "[[check]] {key} cannot be used with {kind}",
+                key,
+                kind = kind.key
+            );
+            reader.found.line(extra.line, fact, fact!("remove_key", "remove {key}", key));
         }
     }
     let text = texts.into_iter().flatten().next()?;
-    let probe =
-        (kind.read)(&text.value).or_else(|| wrong(reader, kind.key, &text, kind.wrong, kind.remedy))?;
+    let probe = (kind.read)(&text.value)
+        .or_else(|| wrong(reader, kind.key, &text, (kind.wrong)(), (kind.remedy)()))?;
     match probe {
         Probe::Http { at, path, .. } => read_answer(reader, (at, path), status, body),
         probe => Some(probe),
     }
 }
 
-fn wrong<T>(
-    reader: &mut Reader<'_>,
-    key: &str,
-    at: &At<String>,
-    what: &str,
-    remedy: impl Into<String>,
-) -> Option<T> {
+fn wrong<T>(reader: &mut Reader<'_>, key: &str, at: &At<String>, why: Fact, remedy: Fact) -> Option<T> {
     let start: String = at.value.chars().take(60).collect();
-    reader.found.line(at.line, format!("[[check]] {key} = {start:?} {what}"), remedy);
+    reader.found.line(at.line, wrong_value(&format!("[[check]] {key}"), &format!("{start:?}"), why), remedy);
     None
 }
 
@@ -394,16 +432,28 @@ fn read_answer(
         Some(text) => match status_range(&text.value) {
             Some(range) => range,
             None => {
-                let remedy = "write it as status = \"200-299\"";
-                return wrong(reader, "status", &text, "is not a range within 100-599", remedy);
+                let remedy = write_as("status", "200-299");
+                return wrong(
+                    reader,
+                    "status",
+                    &text,
+                    fact!("value_not_status", "is not a range within 100-599"),
+                    remedy,
+                );
             }
         },
     };
     if let Some(body) = &body
         && let Err(error) = RegexBuilder::new(&body.value).size_limit(REGEX_BYTES).build()
     {
-        let what = format!("does not compile: {}", last_line(&error.to_string()));
-        return wrong(reader, "body", body, &what, "see https://docs.rs/regex for the form");
+        let what = fact!("regex_invalid", "does not compile: {error}", error = last_line(&error.to_string()));
+        return wrong(
+            reader,
+            "body",
+            body,
+            what,
+            fact!("see_regex", "see https://docs.rs/regex for the form"),
+        );
     }
     Some(Probe::Http { at, path, status: good, body: body.map(|body| body.value) })
 }
@@ -449,7 +499,8 @@ mod tests {
     #[test]
     fn the_example_of_each_kind_is_one() {
         for kind in &KINDS {
-            let example = kind.remedy.split('"').nth(1).expect("in quotes");
+            let remedy = (kind.remedy)();
+            let example = remedy.split('"').nth(1).expect("in quotes");
             let probe = (kind.read)(example).expect(example);
             assert_eq!(probe.kind(), kind.key);
         }

@@ -8,7 +8,7 @@ use farm_core::model::{Mode, ModuleKind, ModuleName, Service, Weight, is_name};
 use farm_core::resource::Health;
 use farm_core::rule::{self, Condition};
 use farm_core::time::Span;
-use farm_core::{Problem, limits};
+use farm_core::{Problem, fact, limits};
 
 use crate::action::Action;
 use crate::check::Check;
@@ -169,8 +169,12 @@ impl Definition {
         if self.visibility.is_none() || level >= needed {
             return Ok(());
         }
-        let fact = format!(
-            "the key `files` in {SETTINGS} needs feature level {needed}, but the cluster uses {level}: finish the upgrade, or remove the key"
+        let fact = fact!(
+            "files_key_needs_level",
+            "the key `files` in {file} needs feature level {needed}, but the cluster uses {level}: finish the upgrade, or remove the key",
+            file = SETTINGS,
+            needed,
+            level
         );
         Err(Problem::new("level_not_final", fact, "farmctl cluster finalize"))
     }
@@ -209,24 +213,35 @@ impl Definition {
 fn check_name(name: &str, found: &mut Findings) {
     if !is_name(name) {
         let most = limits::NAME;
-        let fact = format!(
-            "{name:?} is not a valid module name: use 1 to {most} characters of a-z, 0-9 and -, with a letter first and no - at the end"
+        let fact = fact!(
+            "module_name_invalid",
+            "{name} is not a valid module name: use 1 to {most} characters of a-z, 0-9 and -, with a letter first and no - at the end",
+            name = format!("{name:?}"),
+            most
         );
-        found.file(WHOLE, fact, "rename the directory of the module");
+        found.file(WHOLE, fact, fact!("rename_directory", "rename the directory of the module"));
     }
 }
 
 /// The text of `module.toml`.
 fn text(files: &Files, found: &mut Findings) -> Option<String> {
     let Some(file) = files.0.get(SETTINGS) else {
-        found.file(SETTINGS, "the file is missing", "create it with at least: kind = \"farm\"");
+        found.file(
+            SETTINGS,
+            fact!("settings_missing", "the file is missing"),
+            fact!("create_settings", "create it with at least: kind = \"farm\""),
+        );
         return None;
     };
     // A file that is too long is reported by the check of all files.
     let bytes = Some(&file.bytes).filter(|bytes| bytes.len() <= FILE_BYTES)?;
     if let Some(line) = unreadable_line(bytes) {
         let line = u32::try_from(line).unwrap_or(u32::MAX);
-        found.line(line, "the encoding of this line is unknown", "save the file as UTF-8");
+        found.line(
+            line,
+            fact!("encoding_unknown", "the encoding of this line is unknown"),
+            fact!("save_as_utf8", "save the file as UTF-8"),
+        );
         return None;
     }
     Some(crate::text::text(bytes))

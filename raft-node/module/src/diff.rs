@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use farm_core::event::{mode_name, protocol_name};
 use farm_core::model::{Mode, ModuleKind, ServiceKey, ServiceSettings, VirtualIp};
 use farm_core::time::Span;
+use farm_core::{Fact, fact};
 
 use crate::check;
 use crate::definition::{Boot, Definition, Scripts};
@@ -29,7 +30,7 @@ pub enum Effect {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Change {
     /// What changes.
-    pub text: String,
+    pub text: Fact,
     /// When it takes effect.
     pub effect: Effect,
 }
@@ -42,23 +43,38 @@ pub fn diff(old: Option<&Definition>, new: &Definition) -> Vec<Change> {
     let empty = Definition::empty(&new.name.0, new.kind);
     let before = old.unwrap_or(&empty);
     if old.is_none() {
-        changes.add(Effect::AtOnce, format!("{} is a new {} module", new.name, kind_name(new.kind)));
+        changes.add(
+            Effect::AtOnce,
+            fact!(
+                "diff_new_module",
+                "{module} is a new {kind} module",
+                module = new.name,
+                kind = kind_name(new.kind)
+            ),
+        );
     }
     changes.scripts_go(before, new);
     changes.plain(before, new);
     changes.traffic(before, new);
     let processes = |d: &Definition| d.processes.iter().map(|p| (p.name.clone(), process_text(p))).collect();
-    changes.watched("process", &processes(before), &processes(new));
+    changes.watched(
+        |name| fact!("diff_process", "process {name}", name),
+        &processes(before),
+        &processes(new),
+    );
     let checks = |d: &Definition| d.checks.iter().map(|c| (c.resource(), check::text(c))).collect();
-    changes.watched("check", &checks(before), &checks(new));
+    changes.watched(|name| fact!("diff_check", "check {name}", name), &checks(before), &checks(new));
     let rules = |d: &Definition| d.rules.iter().map(|r| (r.name.clone(), rule_text(r))).collect();
-    changes.watched("rule", &rules(before), &rules(new));
+    changes.watched(|name| fact!("diff_rule", "rule {name}", name), &rules(before), &rules(new));
     changes.scripts(&before.scripts, &new.scripts);
     changes.env(&before.env, &new.env);
     changes.files(&before.files.0, &new.files.0);
     let rewritten = before.files.0.get(SETTINGS) != new.files.0.get(SETTINGS);
     if changes.0.is_empty() && rewritten {
-        changes.add(Effect::AtOnce, format!("{SETTINGS} was edited, but its settings are the same"));
+        changes.add(
+            Effect::AtOnce,
+            fact!("diff_same_settings", "{file} was edited, but its settings are the same", file = SETTINGS),
+        );
     }
     changes.0
 }
@@ -66,7 +82,7 @@ pub fn diff(old: Option<&Definition>, new: &Definition) -> Vec<Change> {
 struct Changes(Vec<Change>);
 
 impl Changes {
-    fn add(&mut self, effect: Effect, text: String) {
+    fn add(&mut self, effect: Effect, text: Fact) {
         self.0.push(Change { text, effect });
     }
 
@@ -74,28 +90,41 @@ impl Changes {
     fn value<T: PartialEq>(
         &mut self,
         effect: Effect,
-        what: &str,
+        what: impl Into<Fact>,
         (before, after): (&T, &T),
-        show: impl Fn(&T) -> String,
+        show: impl Fn(&T) -> Fact,
     ) {
         if before != after {
-            self.add(effect, format!("{what}: {} → {}", show(before), show(after)));
+            let what: Fact = what.into();
+            self.add(
+                effect,
+                fact!(
+                    "diff_value",
+                    "{what}: {before} → {after}",
+                    what,
+                    before = show(before),
+                    after = show(after)
+                ),
+            );
         }
     }
 
     fn scripts_go(&mut self, old: &Definition, new: &Definition) {
         if old.has_application() && !new.has_application() {
-            self.add(Effect::Stopped, "bin/ is removed: nothing would stop the application any more".into());
+            self.add(
+                Effect::Stopped,
+                fact!("diff_scripts_removed", "bin/ is removed: nothing would stop the application any more"),
+            );
         }
     }
 
     fn plain(&mut self, old: &Definition, new: &Definition) {
         let now = Effect::AtOnce;
         self.value(now, "boot", (&old.boot, &new.boot), |boot| boot_name(*boot).into());
-        self.value(now, "maxloop", (&old.maxloop, &new.maxloop), ToString::to_string);
+        self.value(now, "maxloop", (&old.maxloop, &new.maxloop), verbatim);
         let interval = (&old.loop_interval, &new.loop_interval);
         self.value(now, "loop_interval", interval, |span| {
-            if *span == Span::ZERO { "no limit".into() } else { span.to_string() }
+            if *span == Span::ZERO { fact!("diff_no_limit", "no limit") } else { verbatim(span) }
         });
         self.value(now, "drain", (&old.drain, &new.drain), |drain| or_nothing(drain.as_ref()));
         let [before, after] = [old, new].map(|definition| definition.visibility.unwrap_or_default());
@@ -107,43 +136,57 @@ impl Changes {
         let (before, after) = (services(old), services(new));
         for key in union(&before, &after) {
             let (vip, protocol, port) = key;
-            let what = format!("service {vip} {} port {port}", protocol_name(*protocol));
+            let what = fact!(
+                "diff_service",
+                "service {vip} {protocol} port {port}",
+                vip,
+                protocol = protocol_name(*protocol),
+                port
+            );
             match (before.get(key), after.get(key)) {
                 (None, Some((settings, mode))) => {
                     let how = format!("{settings}, {}", mode_name(*mode));
-                    self.add(Effect::AtOnce, format!("{what} is added ({how})"));
+                    self.add(Effect::AtOnce, fact!("diff_added_with", "{what} is added ({how})", what, how));
                 }
-                (Some(_), None) => self.add(Effect::AtOnce, format!("{what} is removed")),
+                (Some(_), None) => self.add(Effect::AtOnce, removed(what)),
                 (Some((before, _)), Some((after, _))) => {
-                    self.value(Effect::AtOnce, &what, (before, after), ToString::to_string);
+                    self.value(Effect::AtOnce, what, (before, after), verbatim);
                 }
                 (None, None) => {}
             }
         }
         for node in union(&old.weights, &new.weights) {
             let of = |definition: &Definition| definition.weights.get(node).map(|weight| weight.0);
-            let what = format!("weight of {node}");
-            self.value(Effect::AtOnce, &what, (&of(old), &of(new)), |w| or_nothing(w.as_ref()));
+            let what = fact!("diff_weight", "weight of {node}", node);
+            self.value(Effect::AtOnce, what, (&of(old), &of(new)), |w| or_nothing(w.as_ref()));
         }
     }
 
     fn modes(&mut self, old: &BTreeMap<VirtualIp, Mode>, new: &BTreeMap<VirtualIp, Mode>) {
         for (vip, mode) in old {
             if let Some(after) = new.get(vip) {
-                let what = format!("mode of {vip}");
-                self.value(Effect::AtOnce, &what, (mode, after), |mode| mode_name(*mode).into());
+                let what = fact!("diff_mode", "mode of {vip}", vip);
+                self.value(Effect::AtOnce, what, (mode, after), |mode| mode_name(*mode).into());
             }
         }
     }
 
-    fn watched(&mut self, what: &str, old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) {
+    fn watched(
+        &mut self,
+        what: fn(&str) -> Fact,
+        old: &BTreeMap<String, Fact>,
+        new: &BTreeMap<String, Fact>,
+    ) {
         for name in union(old, new) {
+            let what = what(name);
             match (old.get(name), new.get(name)) {
-                (None, Some(new)) => self.add(Effect::AtOnce, format!("{what} {name} is added ({new})")),
-                (Some(_), None) => self.add(Effect::AtOnce, format!("{what} {name} is removed")),
+                (None, Some(how)) => {
+                    self.add(Effect::AtOnce, fact!("diff_added_with", "{what} is added ({how})", what, how))
+                }
+                (Some(_), None) => self.add(Effect::AtOnce, removed(what)),
                 (before, after) => {
-                    let show = |text: &Option<&String>| text.cloned().unwrap_or_default();
-                    self.value(Effect::AtOnce, &format!("{what} {name}"), (&before, &after), show);
+                    let show = |text: &Option<&Fact>| text.cloned().unwrap_or_default();
+                    self.value(Effect::AtOnce, what, (&before, &after), show);
                 }
             }
         }
@@ -151,21 +194,22 @@ impl Changes {
 
     fn scripts(&mut self, old: &Scripts, new: &Scripts) {
         let next = Effect::NextRun;
-        let time = |time: &core::time::Duration| humantime::format_duration(*time).to_string();
+        let time = |time: &core::time::Duration| verbatim(&humantime::format_duration(*time));
         self.value(next, "start_timeout", (&old.start, &new.start), time);
         self.value(next, "stop_timeout", (&old.stop, &new.stop), time);
         self.value(next, "force_timeout", (&old.force, &new.force), time);
-        self.value(next, "log_size", (&old.log_size, &new.log_size), |size| size_text(*size));
-        self.value(next, "log_files", (&old.log_files, &new.log_files), ToString::to_string);
+        self.value(next, "log_size", (&old.log_size, &new.log_size), |size| size_text(*size).into());
+        self.value(next, "log_files", (&old.log_files, &new.log_files), verbatim);
     }
 
     fn env(&mut self, old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) {
         for name in union(old, new) {
             match (old.get(name), new.get(name)) {
-                (None, Some(value)) => self.add(Effect::NextRun, format!("{name}={value:?} is added")),
-                (Some(_), None) => self.add(Effect::NextRun, format!("{name} is removed")),
+                (None, Some(value)) => self.add(Effect::NextRun, added(&format!("{name}={value:?}"))),
+                (Some(_), None) => self.add(Effect::NextRun, removed(name.into())),
                 (before, after) => {
-                    let show = |value: &Option<&String>| value.map(|v| format!("{v:?}")).unwrap_or_default();
+                    let show =
+                        |value: &Option<&String>| value.map(|v| format!("{v:?}").into()).unwrap_or_default();
                     self.value(Effect::NextRun, name, (&before, &after), show);
                 }
             }
@@ -175,12 +219,16 @@ impl Changes {
     fn files(&mut self, old: &BTreeMap<String, File>, new: &BTreeMap<String, File>) {
         for path in union(old, new).into_iter().filter(|path| *path != SETTINGS) {
             let text = match (old.get(path), new.get(path)) {
-                (None, _) => format!("{path} is added"),
-                (_, None) => format!("{path} is removed"),
+                (None, _) => added(path),
+                (_, None) => removed(path.into()),
                 (Some(before), Some(after)) if before == after => continue,
-                (Some(before), Some(after)) if before.bytes != after.bytes => format!("{path} is changed"),
-                (Some(_), Some(after)) if after.executable => format!("{path} becomes executable"),
-                (Some(_), Some(_)) => format!("{path} is no longer executable"),
+                (Some(before), Some(after)) if before.bytes != after.bytes => {
+                    fact!("diff_file_changed", "{path} is changed", path)
+                }
+                (Some(_), Some(after)) if after.executable => {
+                    fact!("diff_executable", "{path} becomes executable", path)
+                }
+                (Some(_), Some(_)) => fact!("diff_not_executable", "{path} is no longer executable", path),
             };
             self.add(Effect::NextRun, text);
         }
@@ -199,27 +247,61 @@ fn services(definition: &Definition) -> BTreeMap<ServiceKey, (ServiceSettings, M
     definition.services.iter().map(|(service, mode)| (service.key(), (service.settings, *mode))).collect()
 }
 
-fn or_nothing<T: ToString>(value: Option<&T>) -> String {
-    value.map_or_else(|| "not set".into(), ToString::to_string)
+fn added(what: &str) -> Fact {
+    fact!("diff_added", "{what} is added", what)
+}
+
+fn removed(what: Fact) -> Fact {
+    fact!("diff_removed", "{what} is removed", what)
+}
+
+fn verbatim<T: ToString>(value: &T) -> Fact {
+    value.to_string().into()
+}
+
+fn or_nothing<T: ToString>(value: Option<&T>) -> Fact {
+    value.map_or_else(|| fact!("diff_not_set", "not set"), verbatim)
 }
 
 /// `command "nginx" of the module, at least 1, then restart`
-fn process_text(process: &Process) -> String {
+fn process_text(process: &Process) -> Fact {
     let scope = |scope: &Scope| match scope {
-        Scope::Module => "of the module",
-        Scope::Host => "of the host",
+        Scope::Module => fact!("process_of_module", "of the module"),
+        Scope::Host => fact!("process_of_host", "of the host"),
     };
     let what = match &process.what {
-        What::Command(command, at) => format!("command {command:?} {}", scope(at)),
-        What::Regex(regex, at) => format!("regex {regex:?} {}", scope(at)),
-        What::Unit(unit) => format!("unit {unit:?}"),
+        What::Command(command, at) => fact!(
+            "process_by_command",
+            "command {command} {scope}",
+            command = format!("{command:?}"),
+            scope = scope(at)
+        ),
+        What::Regex(regex, at) => fact!(
+            "process_by_regex",
+            "regex {regex} {scope}",
+            regex = format!("{regex:?}"),
+            scope = scope(at)
+        ),
+        What::Unit(unit) => fact!("process_by_unit", "unit {unit}", unit = format!("{unit:?}")),
     };
-    let most = process.at_most.map(|most| format!(", at most {most}")).unwrap_or_default();
-    format!("{what}, at least {}{most}, otherwise {}", process.at_least, process.action.name())
+    let (least, action) = (process.at_least, process.action.name());
+    match process.at_most {
+        Some(most) => fact!(
+            "process_settings_bounded",
+            "{what}, at least {least}, at most {most}, otherwise {action}",
+            what,
+            least,
+            most,
+            action
+        ),
+        None => {
+            fact!("process_settings", "{what}, at least {least}, otherwise {action}", what, least, action)
+        }
+    }
 }
 
-fn rule_text(rule: &Rule) -> String {
-    format!("if {} then {}", rule.text, rule.action.name())
+fn rule_text(rule: &Rule) -> Fact {
+    fact!("rule_settings", "if {condition} then {action}", condition = rule.text, action = rule.action.name())
 }
 
 const fn kind_name(kind: ModuleKind) -> &'static str {

@@ -28,6 +28,14 @@ pub struct File {
     pub executable: bool,
 }
 
+impl File {
+    /// Its content, if that is text in UTF-8.
+    #[must_use]
+    pub fn as_text(&self) -> Option<&str> {
+        str::from_utf8(&self.bytes).ok().filter(|text| !text.contains('\0'))
+    }
+}
+
 /// The files of a module by path: relative, with `/`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Files(pub BTreeMap<String, File>);

@@ -3,18 +3,21 @@
 //!
 //! [`Definition::parse`] reads it and tells everything that is wrong at once. [`Files::pack`] makes one piece of the
 //! files for the replicated state. [`diff`] tells an operator what a new definition changes, and when.
+//! [`draft`] edits files that need not be valid yet, and [`safekit`] converts the modules of SafeKit.
 #![forbid(unsafe_code)]
 
 mod action;
 mod check;
 mod definition;
 mod diff;
+pub mod draft;
 mod files;
 mod finding;
 mod macros;
 mod process;
 mod reader;
 mod rule;
+pub mod safekit;
 mod settings;
 mod shell;
 mod template;
@@ -28,7 +31,7 @@ pub use check::{CHECKS, Check, Probe, RangeInclusiveStatus, Target, When};
 pub use definition::{Boot, CALLED, Definition, Scripts, Visibility};
 pub use diff::{Change, Effect, diff};
 pub use files::{Damaged, FILE_BYTES, FILES, File, Files, PACKED_BYTES, TOTAL_BYTES};
-pub use finding::Finding;
+pub use finding::{Finding, SETTINGS};
 pub use process::{PROCESSES, Process, Scope, What};
 pub use rule::{RULES, Rule};
 pub use template::{TEMPLATES, template, template_for};

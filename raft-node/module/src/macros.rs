@@ -1,5 +1,6 @@
 //! `%NAME%` in the strings of `module.toml`.
 
+use farm_core::{Fact, fact};
 use std::collections::BTreeMap;
 
 /// Bytes of one string of `module.toml`, macros replaced: a long command line. Else a small file could become a huge
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 pub(crate) const TEXT_BYTES: usize = 4096;
 
 /// Fact and remedy.
-pub(crate) type Wrong = (String, String);
+pub(crate) type Wrong = (Fact, Fact);
 
 /// `text` with each `%NAME%` replaced by its macro, and each `%%` by a percent sign.
 pub(crate) fn expand(text: &str, macros: &BTreeMap<String, String>) -> Result<String, Wrong> {
@@ -28,23 +29,29 @@ pub(crate) fn expand(text: &str, macros: &BTreeMap<String, String>) -> Result<St
     }
     done.push_str(rest);
     if done.len() > TEXT_BYTES {
-        let fact = format!("the text has more than {TEXT_BYTES} bytes");
-        return Err((fact, "put it into a file of the module".into()));
+        let fact = fact!("text_too_long", "the text has more than {most} bytes", most = TEXT_BYTES);
+        return Err((fact, fact!("move_text_to_file", "put it into a file of the module")));
     }
     Ok(done)
 }
 
 fn lone(text: &str) -> Wrong {
     let start: String = text.chars().take(60).collect();
-    (format!("{start:?} has a single %"), "write %% for a percent sign, %NAME% for a macro".into())
+    (
+        fact!("single_percent", "{text} has a single %", text = format!("{start:?}")),
+        fact!("write_percent", "write %% for a percent sign, %NAME% for a macro"),
+    )
 }
 
 fn unknown(name: &str, macros: &BTreeMap<String, String>) -> Wrong {
     let known: Vec<&str> = macros.keys().map(String::as_str).collect();
-    let known =
-        if known.is_empty() { "there are none".into() } else { format!("known: {}", known.join(", ")) };
-    let remedy = format!("add {name} to [macros], or write %% for a percent sign");
-    (format!("%{name}% is not a macro of this module ({known})"), remedy)
+    let known = if known.is_empty() {
+        fact!("no_names", "there are none")
+    } else {
+        fact!("names_known", "known: {known}", known = known.join(", "))
+    };
+    let remedy = fact!("add_macro", "add {name} to [macros], or write %% for a percent sign", name);
+    (fact!("macro_unknown", "%{name}% is not a macro of this module ({known})", name, known), remedy)
 }
 
 /// Whether this is a valid name for a macro or a variable: `A-Z 0-9 _`, no digit first.

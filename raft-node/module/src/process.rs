@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use farm_core::fact;
 use regex::RegexBuilder;
 
 use crate::action::Action;
+use crate::finding::{given_keys, named_twice, wrong_value};
 use crate::reader::{At, Reader, Table};
 
 /// Watched processes of a module: Farm looks for each of them in the process table.
@@ -68,8 +70,8 @@ pub(crate) fn read<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>) -> Vec<Pro
     for table in tables {
         let (process, name) = read_one(reader, table);
         if let Some(name) = name.filter(|name| !names.insert(name.value.clone())) {
-            let fact = format!("two [[process]] have the name {:?}", name.value);
-            reader.found.line(name.line, fact, "give one of them another name");
+            let fact = named_twice("[[process]]", &name.value);
+            reader.found.line(name.line, fact, fact!("rename_one", "give one of them another name"));
         }
         processes.extend(process);
     }
@@ -83,8 +85,13 @@ fn read_one<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> (Option<Proces
     let at_least = reader.number(&mut table, "at_least", 0..=INSTANCES).map_or(1, |n| n.value);
     let at_most = reader.number(&mut table, "at_most", 0..=INSTANCES);
     if let Some(At { value, line }) = at_most.as_ref().filter(|most| most.value < at_least) {
-        let fact = format!("[[process]] at_most = {value} is less than at_least = {at_least}");
-        reader.found.line(*line, fact, "raise at_most, or lower at_least");
+        let fact = fact!(
+            "process_bounds",
+            "[[process]] at_most = {at_most} is less than at_least = {at_least}",
+            at_most = value,
+            at_least
+        );
+        reader.found.line(*line, fact, fact!("fix_process_bounds", "raise at_most, or lower at_least"));
     }
     let action = reader.choice(&mut table, "action", &Action::OF_APPLICATION).unwrap_or_default();
     reader.finish(table);
@@ -105,8 +112,13 @@ pub(crate) fn check_name(reader: &mut Reader<'_>, head: &str, name: &At<String>)
     let good = (1..=63).contains(&name.value.len()) && name.value.chars().all(legal);
     if !good {
         let start: String = name.value.chars().take(60).collect();
-        let fact = format!("{head} name = {start:?} is not a valid name");
-        reader.found.line(name.line, fact, "use 1 to 63 of A-Z a-z 0-9 . _ -");
+        let fact = fact!(
+            "table_name_invalid",
+            "{table} name = {name} is not a valid name",
+            table = head,
+            name = format!("{start:?}")
+        );
+        reader.found.line(name.line, fact, fact!("use_name_characters", "use 1 to 63 of A-Z a-z 0-9 . _ -"));
     }
     good
 }
@@ -119,30 +131,43 @@ fn read_what<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>) -> Option<What>
     let scopes = [("module", Scope::Module), ("host", Scope::Host)];
     let scope = reader.choice(table, "scope", &scopes).unwrap_or_default();
     if given.len() != 1 {
-        let given = if given.is_empty() { "none".into() } else { given.join(" and ") };
-        let fact = format!("[[process]] needs exactly one of command, regex and unit; it has {given}");
-        reader.found.line(table.line, fact, "keep one, as in command = \"nginx\"");
+        let given = given_keys(&given);
+        let fact = fact!(
+            "process_kinds",
+            "[[process]] needs exactly one of command, regex and unit; it has {given}",
+            given
+        );
+        reader.found.line(
+            table.line,
+            fact,
+            fact!("keep_one_process_kind", "keep one, as in command = \"nginx\""),
+        );
         return None;
     }
     let counted = ["at_least", "at_most"].into_iter().find(|key| table.contains(key));
     if let Some(key) = counted.filter(|_| given == ["unit"]) {
-        let fact = format!("[[process]] {key} cannot be used with unit: a unit is up or not");
-        reader.found.line(table.line, fact, format!("remove {key}"));
+        let fact =
+            fact!("unit_with_count", "[[process]] {key} cannot be used with unit: a unit is up or not", key);
+        reader.found.line(table.line, fact, fact!("remove_key", "remove {key}", key));
     }
     if scope_given && given == ["unit"] {
-        let fact = "[[process]] scope cannot be used with unit: systemd knows the processes of a unit";
-        reader.found.line(table.line, fact, "remove scope");
+        let fact = fact!(
+            "unit_with_scope",
+            "[[process]] scope cannot be used with unit: systemd knows the processes of a unit"
+        );
+        reader.found.line(table.line, fact, fact!("remove_scope", "remove scope"));
     }
     if let Some(command) = [&command, &unit].into_iter().flatten().find(|text| text.value.is_empty()) {
-        let fact = format!("[[process]] {} = \"\" is empty", given.join(""));
-        reader.found.line(command.line, fact, "write what is to be watched");
+        let fact = fact!("process_empty", "[[process]] {key} = \"\" is empty", key = given.join(""));
+        reader.found.line(command.line, fact, fact!("write_process", "write what is to be watched"));
     }
     if let Some(command) = command.as_ref().filter(|command| command.value.len() > COMMAND) {
-        let fact = format!(
-            "[[process]] command = {:?} is longer than the names that the kernel stores",
-            command.value
+        let fact = fact!(
+            "process_command_too_long",
+            "[[process]] command = {command} is longer than the names that the kernel stores",
+            command = format!("{:?}", command.value)
         );
-        let remedy = format!("write its first {COMMAND} bytes, or use regex");
+        let remedy = fact!("shorten_command", "write its first {most} bytes, or use regex", most = COMMAND);
         reader.found.line(command.line, fact, remedy);
     }
     if let Some(regex) = &regex {
@@ -155,15 +180,17 @@ fn read_what<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>) -> Option<What>
 
 fn check_regex(reader: &mut Reader<'_>, regex: &At<String>) {
     let fact = match RegexBuilder::new(&regex.value).size_limit(REGEX_BYTES).build() {
-        Ok(_) if regex.value.is_empty() => "matches everything".into(),
+        Ok(_) if regex.value.is_empty() => fact!("regex_empty", "matches everything"),
         Ok(_) => return,
-        Err(regex::Error::CompiledTooBig(_)) => "needs too much memory".into(),
+        Err(regex::Error::CompiledTooBig(_)) => fact!("regex_too_large", "needs too much memory"),
         // The last line says why; those before show the expression again.
-        Err(error) => format!("does not compile: {}", last_line(&error.to_string())),
+        Err(error) => {
+            fact!("regex_invalid", "does not compile: {error}", error = last_line(&error.to_string()))
+        }
     };
     let start: String = regex.value.chars().take(60).collect();
-    let fact = format!("[[process]] regex = {start:?} {fact}");
-    reader.found.line(regex.line, fact, "see https://docs.rs/regex for the form");
+    let fact = wrong_value("[[process]] regex", &format!("{start:?}"), fact);
+    reader.found.line(regex.line, fact, fact!("see_regex", "see https://docs.rs/regex for the form"));
 }
 
 pub(crate) fn last_line(text: &str) -> String {

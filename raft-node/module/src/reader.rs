@@ -1,16 +1,16 @@
 //! `module.toml` table by table: every value is read once, with its line, and what is wrong does not stop the rest.
 
-use core::fmt::Display;
 use core::ops::RangeInclusive;
 use core::time::Duration;
+use farm_core::{Fact, fact};
 use std::collections::BTreeMap;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::finding::Findings;
+use crate::finding::{Findings, write_as, wrong_value};
 use crate::macros::expand;
-use crate::text::toml_fact;
+use crate::text::coded_toml_fact;
 use crate::units::{self, NoAmount, size_text};
 
 /// A value and the line that it stands on.
@@ -78,9 +78,9 @@ impl<'t> Reader<'t> {
         let reader = Self { text, ends, macros: BTreeMap::new(), found };
         let (table, errors) = DeTable::parse_recoverable(text);
         for error in &errors {
-            let (line, fact) = toml_fact(text, error);
+            let (line, fact) = coded_toml_fact(text, error);
             let line = u32::try_from(line.unwrap_or(1)).unwrap_or(u32::MAX);
-            reader.found.line(line, fact, "see https://toml.io for the form");
+            reader.found.line(line, fact, fact!("see_toml", "see https://toml.io for the form"));
         }
         let table = errors.is_empty().then(|| Table::new("", 1, table.into_inner()));
         (reader, table)
@@ -95,8 +95,12 @@ impl<'t> Reader<'t> {
     pub(crate) fn finish(&mut self, table: Table<'t>) {
         for key in table.entries.keys() {
             let line = self.line_of(key.span().start);
-            let fact = format!("{} is not known", table.named(key.get_ref()));
-            self.found.line(line, fact, format!("known are {}", table.known.join(", ")));
+            let fact = fact!("key_unknown", "{key} is not known", key = table.named(key.get_ref()));
+            self.found.line(
+                line,
+                fact,
+                fact!("keys_known", "known are {keys}", keys = table.known.join(", ")),
+            );
         }
     }
 
@@ -111,8 +115,8 @@ impl<'t> Reader<'t> {
         Value { key, line, written: written.chars().take(60).collect(), value }
     }
 
-    fn wrong<T>(&mut self, value: &Value<'t>, why: impl Display, remedy: impl Into<String>) -> Option<T> {
-        let fact = format!("{} = {} {why}", value.key, value.written);
+    fn wrong<T>(&mut self, value: &Value<'t>, why: Fact, remedy: Fact) -> Option<T> {
+        let fact = wrong_value(&value.key, &value.written, why);
         self.found.line(value.line, fact, remedy);
         None
     }
@@ -120,18 +124,26 @@ impl<'t> Reader<'t> {
     /// Reports an error if `key` is missing. Call it before the key is taken.
     pub(crate) fn need(&mut self, table: &Table<'t>, key: &str, example: &str) {
         if !table.contains(key) {
-            let fact = format!("{} is missing", table.named(key));
-            self.found.line(table.line, fact, format!("add {key} = {example}"));
+            let fact = fact!("key_missing", "{key} is missing", key = table.named(key));
+            self.found.line(table.line, fact, fact!("add_key", "add {key} = {example}", key, example));
         }
     }
 
     /// The text of `value`, which from now on is shown with what its macros stand for.
     fn expanded(&mut self, value: &mut Value<'t>) -> Option<String> {
         let DeValue::String(text) = &value.value else {
-            return self.wrong(value, "is not text", "put it in quotation marks");
+            return self.wrong(
+                value,
+                fact!("value_not_text", "is not text"),
+                fact!("add_quotes", "put it in quotation marks"),
+            );
         };
         match expand(text, &self.macros) {
-            Ok(text) if text.contains('\0') => self.wrong(value, "has a null character", "remove it"),
+            Ok(text) if text.contains('\0') => self.wrong(
+                value,
+                fact!("value_has_null", "has a null character"),
+                fact!("remove_character", "remove it"),
+            ),
             Ok(expanded) => {
                 if expanded != *text {
                     let start: String = expanded.chars().take(60).collect();
@@ -140,7 +152,11 @@ impl<'t> Reader<'t> {
                 Some(expanded)
             }
             Err((fact, remedy)) => {
-                self.found.line(value.line, format!("{}: {fact}", value.key), remedy);
+                self.found.line(
+                    value.line,
+                    fact!("key_wrong", "{key}: {fact}", key = value.key, fact),
+                    remedy,
+                );
                 None
             }
         }
@@ -160,14 +176,23 @@ impl<'t> Reader<'t> {
         of: &[(&str, T)],
     ) -> Option<T> {
         let mut value = self.take(table, key)?;
-        let words: Vec<String> = of.iter().map(|(word, _)| format!("{word:?}")).collect();
-        let words = words.join(" or ");
+        let words = Fact::one_of(of.iter().map(|(word, _)| format!("{word:?}")));
         let DeValue::String(_) = value.value else {
-            return self.wrong(&value, format!("is not {words}"), format!("write one of {words}"));
+            return self.wrong(
+                &value,
+                fact!("value_not_among", "is not {words}", words),
+                fact!("write_one_of", "write one of {words}", words),
+            );
         };
         let text = self.expanded(&mut value)?;
         let chosen = of.iter().find(|(word, _)| *word == text).map(|(_, chosen)| *chosen);
-        chosen.or_else(|| self.wrong(&value, format!("is not {words}"), format!("write one of {words}")))
+        chosen.or_else(|| {
+            self.wrong(
+                &value,
+                fact!("value_not_among", "is not {words}", words),
+                fact!("write_one_of", "write one of {words}", words),
+            )
+        })
     }
 
     /// A number, also as a text, which is how a macro can stand for it.
@@ -190,8 +215,12 @@ impl<'t> Reader<'t> {
         match number.filter(|number| range.contains(number)) {
             Some(number) => Some(At { value: number, line: value.line }),
             None => {
-                let range = format!("{} to {}", range.start(), range.end());
-                self.wrong(&value, format!("is not {range}"), format!("write a number, {range}"))
+                let (least, most) = range.into_inner();
+                self.wrong(
+                    &value,
+                    fact!("value_out_of_range", "is not {least} to {most}", least, most),
+                    fact!("write_number", "write a number, {least} to {most}", least, most),
+                )
             }
         }
     }
@@ -216,7 +245,14 @@ impl<'t> Reader<'t> {
     ) -> Option<Duration> {
         let show = |d: &Duration| humantime::format_duration(*d).to_string();
         let show = (show(range.start()), show(range.end()));
-        self.amount(table, key, "duration", example, units::duration, (range, show))
+        self.amount(
+            table,
+            key,
+            fact!("value_not_duration", "is not a duration"),
+            example,
+            units::duration,
+            (range, show),
+        )
     }
 
     /// A size in bytes.
@@ -228,14 +264,14 @@ impl<'t> Reader<'t> {
         example: &str,
     ) -> Option<u64> {
         let show = (size_text(*range.start()), size_text(*range.end()));
-        self.amount(table, key, "size", example, units::size, (range, show))
+        self.amount(table, key, fact!("value_not_size", "is not a size"), example, units::size, (range, show))
     }
 
     fn amount<T: PartialOrd>(
         &mut self,
         table: &mut Table<'t>,
         key: &'static str,
-        what: &str,
+        unreadable: Fact,
         example: &str,
         read: fn(&str) -> Result<T, NoAmount>,
         (range, (least, most)): (RangeInclusive<T>, (String, String)),
@@ -246,12 +282,16 @@ impl<'t> Reader<'t> {
             DeValue::String(_) => read(&self.expanded(&mut value)?),
             _ => Err(NoAmount::Text),
         };
-        let remedy = format!("write it as {key} = \"{example}\"");
+        let remedy = write_as(key, example);
         match read {
             Ok(amount) if range.contains(&amount) => Some(amount),
-            Ok(_) => self.wrong(&value, format!("is not {least} to {most}"), remedy),
-            Err(NoAmount::Unit) => self.wrong(&value, "has no unit", remedy),
-            Err(NoAmount::Text) => self.wrong(&value, format!("is not a {what}"), remedy),
+            Ok(_) => self.wrong(
+                &value,
+                fact!("value_out_of_range", "is not {least} to {most}", least, most),
+                remedy,
+            ),
+            Err(NoAmount::Unit) => self.wrong(&value, fact!("value_without_unit", "has no unit"), remedy),
+            Err(NoAmount::Text) => self.wrong(&value, unreadable, remedy),
         }
     }
 
@@ -260,7 +300,11 @@ impl<'t> Reader<'t> {
         let value = self.take(table, key)?;
         match value.value {
             DeValue::Table(entries) => Some(Table::new(&format!("[{key}]"), value.line, entries)),
-            _ => self.wrong(&value, "is not a table", format!("write it under [{key}]")),
+            _ => self.wrong(
+                &value,
+                fact!("value_not_table", "is not a table"),
+                fact!("write_under", "write it under [{key}]", key),
+            ),
         }
     }
 
@@ -269,12 +313,22 @@ impl<'t> Reader<'t> {
         let Some(value) = self.take(table, key) else { return Vec::new() };
         let head = format!("[[{key}]]");
         let DeValue::Array(list) = value.value else {
-            self.wrong::<()>(&value, "is not a list of tables", format!("write {head}"));
+            self.wrong::<()>(
+                &value,
+                fact!("value_not_tables", "is not a list of tables"),
+                fact!("write_table", "write {table}", table = head),
+            );
             return Vec::new();
         };
         if list.len() > most {
-            let fact = format!("{} {head}; the limit is {most}", list.len());
-            self.found.line(value.line, fact, "make two modules of it");
+            let fact = fact!(
+                "too_many_tables",
+                "{count} {table}; the limit is {most}",
+                count = list.len(),
+                table = head,
+                most
+            );
+            self.found.line(value.line, fact, fact!("split_module", "make two modules of it"));
             return Vec::new();
         }
         let mut tables = Vec::new();
@@ -282,7 +336,11 @@ impl<'t> Reader<'t> {
             let item = self.value(head.clone(), item.span(), item.into_inner());
             match item.value {
                 DeValue::Table(entries) => tables.push(Table::new(&head, item.line, entries)),
-                _ => drop(self.wrong::<()>(&item, "is not a table", format!("write {head}"))),
+                _ => drop(self.wrong::<()>(
+                    &item,
+                    fact!("value_not_table", "is not a table"),
+                    fact!("write_table", "write {table}", table = head),
+                )),
             }
         }
         tables
@@ -305,7 +363,11 @@ impl<'t> Reader<'t> {
                 DeValue::String(text) => {
                     texts.push((name, At { value: text.to_string(), line: value.line }));
                 }
-                _ => drop(self.wrong::<()>(&value, "is not text", "put it in quotation marks")),
+                _ => drop(self.wrong::<()>(
+                    &value,
+                    fact!("value_not_text", "is not text"),
+                    fact!("add_quotes", "put it in quotation marks"),
+                )),
             }
         }
         texts
@@ -325,8 +387,18 @@ impl<'t> Reader<'t> {
 
     fn free(&mut self, table: Table<'t>, most: usize) -> Vec<(String, Value<'t>)> {
         if table.entries.len() > most {
-            let fact = format!("{} names under {}; the limit is {most}", table.entries.len(), table.head);
-            self.found.line(table.line, fact, "put them into a file of the module");
+            let fact = fact!(
+                "too_many_names",
+                "{count} names under {table}; the limit is {most}",
+                count = table.entries.len(),
+                table = table.head,
+                most
+            );
+            self.found.line(
+                table.line,
+                fact,
+                fact!("move_names_to_file", "put them into a file of the module"),
+            );
             return Vec::new();
         }
         let head = table.head;

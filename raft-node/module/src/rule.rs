@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use farm_core::resource::Health;
 use farm_core::rule::{Condition, Selector};
+use farm_core::{Fact, fact};
 use winnow::ascii::{dec_uint, multispace0, multispace1};
 use winnow::combinator::{alt, cut_err, delimited, eof, opt, preceded, repeat, separated, terminated};
 use winnow::error::{ContextError, ErrMode, StrContext, StrContextValue};
@@ -19,6 +20,7 @@ use winnow::prelude::*;
 use winnow::token::take_while;
 
 use crate::action::Action;
+use crate::finding::named_twice;
 use crate::process::check_name;
 use crate::reader::{At, Reader, Table};
 
@@ -53,8 +55,8 @@ pub(crate) fn read<'t>(
     for table in tables {
         let (rule, name) = read_one(reader, table, resources);
         if let Some(name) = name.filter(|name| !names.insert(name.value.clone())) {
-            let fact = format!("two [[rule]] have the name {:?}", name.value);
-            reader.found.line(name.line, fact, "give one of them another name");
+            let fact = named_twice("[[rule]]", &name.value);
+            reader.found.line(name.line, fact, fact!("rename_one", "give one of them another name"));
         }
         rules.extend(rule);
     }
@@ -89,11 +91,17 @@ fn understood(reader: &mut Reader<'_>, text: &At<String>, resources: &BTreeSet<S
         Ok(condition) => condition,
         Err((at, wanted)) => {
             let rest: String = text.value.chars().skip(at).take(40).collect();
-            let where_ = if rest.is_empty() { "at its end".into() } else { format!("at {rest:?}") };
-            let fact = format!("[[rule]] if has an error {where_}");
-            let example = "as in: ping.router is down and not tcp.web is up";
-            let remedy =
-                if wanted.is_empty() { example.into() } else { format!("expected {wanted}, {example}") };
+            let fact = if rest.is_empty() {
+                fact!("rule_error_at_end", "[[rule]] if has an error at its end")
+            } else {
+                fact!("rule_error_at", "[[rule]] if has an error at {rest}", rest = format!("{rest:?}"))
+            };
+            let example = fact!("rule_example", "as in: ping.router is down and not tcp.web is up");
+            let remedy = if wanted.is_empty() {
+                example
+            } else {
+                fact!("rule_expected", "expected {wanted}, {example}", wanted, example)
+            };
             reader.found.line(text.line, fact, remedy);
             return None;
         }
@@ -106,9 +114,14 @@ fn understood(reader: &mut Reader<'_>, text: &At<String>, resources: &BTreeSet<S
             Selector::Every(start) => format!("{start}*"),
         };
         let known: Vec<&str> = resources.iter().map(String::as_str).collect();
-        let known = if known.is_empty() { "there are none".into() } else { known.join(", ") };
-        let fact = format!("[[rule]] if uses {shown}, but there is no check or process with that name");
-        reader.found.line(text.line, fact, format!("known: {known}"));
+        let known =
+            if known.is_empty() { fact!("no_names", "there are none") } else { known.join(", ").into() };
+        let fact = fact!(
+            "rule_resource_unknown",
+            "[[rule]] if uses {name}, but there is no check or process with that name",
+            name = shown
+        );
+        reader.found.line(text.line, fact, fact!("names_known", "known: {known}", known));
         return None;
     }
     Some(condition)
@@ -118,12 +131,18 @@ fn understood(reader: &mut Reader<'_>, text: &At<String>, resources: &BTreeSet<S
 ///
 /// # Errors
 /// The position of the syntax error, in characters, and what was expected there.
-pub(crate) fn parse(text: &str) -> Result<Condition, (usize, String)> {
+pub(crate) fn parse(text: &str) -> Result<Condition, (usize, Fact)> {
     if text.len() > CONDITION_BYTES {
-        return Err((CONDITION_BYTES, format!("an end, after {CONDITION_BYTES} bytes at most,")));
+        return Err((
+            CONDITION_BYTES,
+            fact!("rule_wants_end", "an end, after {most} bytes at most,", most = CONDITION_BYTES),
+        ));
     }
     if let Some(at) = too_deep(text) {
-        return Err((at, format!("no more than {DEPTH} parentheses within each other")));
+        return Err((
+            at,
+            fact!("rule_wants_less_depth", "no more than {most} parentheses within each other", most = DEPTH),
+        ));
     }
     let whole = delimited(multispace0, condition, (multispace0, cut_err(eof.context(wants("and, or")))));
     let mut whole = whole;
@@ -133,8 +152,20 @@ pub(crate) fn parse(text: &str) -> Result<Condition, (usize, String)> {
             StrContext::Expected(StrContextValue::Description(what)) => Some(*what),
             _ => None,
         });
-        (at, wanted.next().unwrap_or_default().to_owned())
+        (at, expected(wanted.next().unwrap_or_default()))
     })
+}
+
+/// The parser's contexts are plain texts. Those that are not keywords get their codes here.
+fn expected(context: &str) -> Fact {
+    let phrases = [
+        fact!("rule_wants_parenthesis", "a closing parenthesis"),
+        fact!("rule_wants_condition", "a condition"),
+        fact!("rule_wants_number", "a number"),
+        fact!("rule_wants_name", "the name of a check, or ping.*"),
+        fact!("rule_wants_state", "init, up, down or unknown"),
+    ];
+    phrases.into_iter().find(|phrase| *phrase == context).unwrap_or_else(|| context.into())
 }
 
 /// The character with which there are too many open parentheses.
@@ -303,7 +334,11 @@ mod tests {
             ("any of ping.* are up", 14, "is"),
         ];
         for (text, at, wanted) in cases {
-            assert_eq!(parse(text), Err((at, wanted.to_owned())), "{text}");
+            assert_eq!(
+                parse(text).map_err(|(at, fact)| (at, fact.text)),
+                Err((at, wanted.to_owned())),
+                "{text}"
+            );
         }
         let nested = |depth: usize| {
             parse(&format!("{}ping.a is up{}", "(".repeat(depth), ")".repeat(depth))).map_err(|(at, _)| at)

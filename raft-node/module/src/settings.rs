@@ -3,9 +3,9 @@
 use core::ops::RangeInclusive;
 use core::time::Duration;
 
-use farm_core::limits;
 use farm_core::model::{ModuleKind, Weight, is_name};
 use farm_core::time::Span;
+use farm_core::{fact, limits};
 
 use crate::check::{self, Check};
 use crate::definition::{Boot, Definition, Scripts, Visibility};
@@ -77,8 +77,16 @@ fn read_macros<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>) {
     let Some(table) = reader.table(root, "macros") else { return };
     for (name, text) in reader.literals(table, NAMES) {
         if !macros::is_name(&name) {
-            let fact = format!("[macros] {name:?} is not a valid macro name");
-            reader.found.line(text.line, fact, "use A-Z, 0-9 and _, no digit first, 63 at most");
+            let fact = fact!(
+                "macro_name_invalid",
+                "[macros] {name} is not a valid macro name",
+                name = format!("{name:?}")
+            );
+            reader.found.line(
+                text.line,
+                fact,
+                fact!("use_variable_characters", "use A-Z, 0-9 and _, no digit first, 63 at most"),
+            );
         }
         reader.macros.insert(name, text.value);
     }
@@ -108,11 +116,23 @@ fn read_env<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition: &mut 
     let Some(table) = reader.table(root, "env") else { return };
     for (name, text) in reader.texts(table, NAMES) {
         if !macros::is_name(&name) {
-            let fact = format!("[env] {name:?} is not a valid variable name");
-            reader.found.line(text.line, fact, "use A-Z, 0-9 and _, no digit first, 63 at most");
+            let fact = fact!(
+                "variable_name_invalid",
+                "[env] {name} is not a valid variable name",
+                name = format!("{name:?}")
+            );
+            reader.found.line(
+                text.line,
+                fact,
+                fact!("use_variable_characters", "use A-Z, 0-9 and _, no digit first, 63 at most"),
+            );
         } else if name.starts_with("FARM_") {
-            let fact = format!("[env] {name}: names that begin with FARM_ are reserved for Farm");
-            reader.found.line(text.line, fact, "choose another name");
+            let fact = fact!(
+                "variable_reserved",
+                "[env] {name}: names that begin with FARM_ are reserved for Farm",
+                name
+            );
+            reader.found.line(text.line, fact, fact!("choose_other_name", "choose another name"));
         }
         definition.env.insert(name, text.value);
     }
@@ -141,8 +161,16 @@ fn read_weights<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition: &
     let Some(table) = reader.table(root, "weights") else { return };
     for (node, weight) in reader.numbers(table, limits::NODES, &(0..=u32::from(u16::MAX))) {
         if !is_name(&node) {
-            let fact = format!("[weights] {node:?} is not a valid node name");
-            reader.found.line(weight.line, fact, "see the names with: farmctl node list");
+            let fact = fact!(
+                "weight_name_invalid",
+                "[weights] {node} is not a valid node name",
+                node = format!("{node:?}")
+            );
+            reader.found.line(
+                weight.line,
+                fact,
+                fact!("see_node_names", "see the names with: farmctl node list"),
+            );
         }
         let value = u16::try_from(weight.value).unwrap_or(u16::MAX);
         definition.weights.insert(node, Weight(value));

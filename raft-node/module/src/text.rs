@@ -1,5 +1,7 @@
 //! Texts as people save them: on Windows, in an old code page, or copied from a web page.
 
+use farm_core::{Fact, fact};
+
 /// What Windows-1252 has from 0x80 on, where Latin-1 has control characters.
 const WINDOWS: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
@@ -59,30 +61,43 @@ const WORDS: [(&str, &str); 5] = [
 /// What is wrong with a TOML text, and with which line of it, from 1; `None`: with all of it.
 #[must_use]
 pub fn toml_fact(text: &str, error: &toml::de::Error) -> (Option<usize>, String) {
+    let (line, fact) = coded_toml_fact(text, error);
+    (line, fact.text)
+}
+
+/// Like [`toml_fact`]. The parser's own messages have no code.
+pub(crate) fn coded_toml_fact(text: &str, error: &toml::de::Error) -> (Option<usize>, Fact) {
     let message = error.message().replace('\n', "; ");
     let fact = WORDS.iter().fold(message, |fact, (from, to)| fact.replace(from, to));
+    let unquoted = fact!("toml_unquoted", "a text needs quotation marks");
+    let fact = if unquoted.text == fact { unquoted } else { fact.into() };
     // What is missing altogether is missing at 0..0.
     let part = error.span().filter(|span| *span != (0..0));
     let Some(before) = part.and_then(|part| text.get(..part.start)) else { return (None, fact) };
     let number = before.matches('\n').count();
-    let lookalike = text.lines().nth(number).and_then(lookalike).map(|it| format!("; {it}"));
-    (Some(number + 1), fact + &lookalike.unwrap_or_default())
+    let lookalike = text.lines().nth(number).and_then(lookalike);
+    (Some(number + 1), Fact::sequence([fact, lookalike.unwrap_or_default()]))
 }
 
 /// Names a character that only looks like one of TOML, as in lines copied from a web page or a letter.
-fn lookalike(line: &str) -> Option<String> {
+fn lookalike(line: &str) -> Option<Fact> {
     // What follows is a comment, or a text.
     let code = line.split(['#', '"', '\'']).next()?;
     let name = |c| match c {
-        '\u{a0}' | '\u{2007}' | '\u{202f}' => Some("no-break space"),
-        '\u{200b}' | '\u{feff}' => Some("invisible character"),
+        '\u{a0}' | '\u{2007}' | '\u{202f}' => Some(fact!("lookalike_space", "no-break space")),
+        '\u{200b}' | '\u{feff}' => Some(fact!("lookalike_invisible", "invisible character")),
         '“' | '”' | '„' | '‟' | '«' | '»' | '‘' | '’' | '‚' => {
-            Some("typographic quotation mark")
+            Some(fact!("lookalike_quote", "typographic quotation mark"))
         }
         _ => None,
     };
     let (c, name) = code.chars().find_map(|c| Some((c, name(c)?)))?;
-    Some(format!("the line has a {name} (U+{:04X}): type a plain one", u32::from(c)))
+    Some(fact!(
+        "lookalike",
+        "the line has a {name} (U+{number}): type a plain one",
+        name,
+        number = format!("{:04X}", u32::from(c))
+    ))
 }
 
 #[cfg(test)]

@@ -4,11 +4,12 @@ use core::net::IpAddr;
 use std::collections::BTreeSet;
 
 use farm_core::event::protocol_name;
-use farm_core::limits;
 use farm_core::model::{
     Criterion, Mode, ModuleKind, NoVlan, Protocol, Service, ServiceSettings, VirtualIp, Vlan, is_unicast,
 };
+use farm_core::{fact, limits};
 
+use crate::finding::write_as;
 use crate::reader::{At, Reader, Table};
 
 /// A virtual IP as it is declared.
@@ -29,8 +30,16 @@ pub(crate) fn read<'t>(
     if kind.is_some_and(|kind| !kind.has_traffic()) {
         let lines = vips.iter().map(|t| ("[[vip]]", t.line));
         for (head, line) in lines.chain(services.iter().map(|t| ("[[service]]", t.line))) {
-            let fact = format!("a light module cannot have {head}: Farm only supervises its application");
-            reader.found.line(line, fact, "remove it, or write kind = \"farm\"");
+            let fact = fact!(
+                "light_with_traffic",
+                "a light module cannot have {table}: Farm only supervises its application",
+                table = head
+            );
+            reader.found.line(
+                line,
+                fact,
+                fact!("remove_or_make_farm", "remove it, or write kind = \"farm\""),
+            );
         }
         return Vec::new();
     }
@@ -62,8 +71,16 @@ fn read_vip<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> Option<Declare
     reader.finish(table);
     let ip = ip?;
     if !is_unicast(ip.value) {
-        let fact = format!("{} cannot be a virtual IP: it is not a unicast address", ip.value);
-        reader.found.line(ip.line, fact, "choose an unused address in a subnet of the clients");
+        let fact = fact!(
+            "declared_vip_not_unicast",
+            "{ip} cannot be a virtual IP: it is not a unicast address",
+            ip = ip.value
+        );
+        reader.found.line(
+            ip.line,
+            fact,
+            fact!("choose_client_address", "choose an unused address in a subnet of the clients"),
+        );
         return None;
     }
     let vlan = vlan.ok()?.unwrap_or(Vlan::NONE);
@@ -80,8 +97,13 @@ fn read_address<'t>(
     match text.value.parse() {
         Ok(ip) => Some(At { value: ip, line: text.line }),
         Err(_) => {
-            let fact = format!("{named} = {:?} is not an IP address", text.value);
-            reader.found.line(text.line, fact, format!("write it as {key} = \"192.0.2.10\""));
+            let fact = fact!(
+                "address_invalid",
+                "{key} = {value} is not an IP address",
+                key = named,
+                value = format!("{:?}", text.value)
+            );
+            reader.found.line(text.line, fact, write_as(key, "192.0.2.10"));
             None
         }
     }
@@ -92,8 +114,18 @@ fn read_vlan<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>, head: &str) -> 
     let named = table.contains("vlan");
     let Some(text) = reader.word(table, "vlan") else { return if named { Err(()) } else { Ok(None) } };
     text.value.parse().map(Some).map_err(|error: NoVlan| {
-        let fact = format!("{head} vlan = {:?}: {error}", text.value);
-        reader.found.line(text.line, fact, "write it as vlan = 30, or vlan = \"100.30\"");
+        let fact = fact!(
+            "vlan_invalid",
+            "{table} vlan = {value}: {error}",
+            table = head,
+            value = format!("{:?}", text.value),
+            error
+        );
+        reader.found.line(
+            text.line,
+            fact,
+            fact!("write_vlan", "write it as vlan = 30, or vlan = \"100.30\""),
+        );
     })
 }
 
@@ -101,8 +133,8 @@ fn check_distinct(reader: &mut Reader<'_>, vips: &[Declared]) {
     let mut seen = BTreeSet::new();
     for declared in vips {
         if !seen.insert(declared.vip) {
-            let fact = format!("virtual IP {} is declared twice", declared.vip);
-            reader.found.line(declared.line, fact, "keep one of them");
+            let fact = fact!("vip_declared_twice", "virtual IP {vip} is declared twice", vip = declared.vip);
+            reader.found.line(declared.line, fact, fact!("keep_one", "keep one of them"));
         }
     }
 }
@@ -162,25 +194,40 @@ fn choose(
     let key = if ip.is_some() { "vlan" } else { "vip" };
     let count = meant.len();
     let named = match (ip, vlan) {
-        (Some(ip), None) => ip.to_string(),
-        (Some(ip), Some(vlan)) => VirtualIp { ip, vlan }.to_string(),
-        (None, Some(vlan)) => format!("vlan {vlan}"),
-        (None, None) => "the service".into(),
+        (Some(ip), None) => ip.to_string().into(),
+        (Some(ip), Some(vlan)) => VirtualIp { ip, vlan }.to_string().into(),
+        (None, Some(vlan)) => format!("vlan {vlan}").into(),
+        (None, None) => fact!("the_service", "the service"),
     };
     match count {
         0 if ip.is_none() && vlan.is_none() => {
-            let fact = "[[service]] has no virtual IP: none is declared";
-            reader.found.line(line, fact, "declare one with [[vip]]");
+            let fact = fact!("service_without_vip", "[[service]] has no virtual IP: none is declared");
+            reader.found.line(line, fact, fact!("declare_vip", "declare one with [[vip]]"));
         }
         0 => {
             let known: Vec<String> = vips.iter().map(|declared| declared.vip.to_string()).collect();
-            let known = if known.is_empty() { "none".into() } else { known.join(", ") };
-            let fact = format!("{named} is not a virtual IP of this module (declared: {known})");
-            reader.found.line(line, fact, "declare it with [[vip]], or use a declared one");
+            let known =
+                if known.is_empty() { fact!("no_declared_vip", "none") } else { known.join(", ").into() };
+            let fact = fact!(
+                "vip_undeclared",
+                "{vip} is not a virtual IP of this module (declared: {known})",
+                vip = named,
+                known
+            );
+            reader.found.line(
+                line,
+                fact,
+                fact!("declare_or_use_vip", "declare it with [[vip]], or use a declared one"),
+            );
         }
         _ => {
-            let fact = format!("[[service]]: {named} can mean {count} virtual IPs");
-            reader.found.line(line, fact, format!("name one with {key} = …"));
+            let fact = fact!(
+                "vip_ambiguous",
+                "[[service]]: {what} can mean {count} virtual IPs",
+                what = named,
+                count
+            );
+            reader.found.line(line, fact, fact!("name_vip", "name one with {key} = …", key));
         }
     }
     None
@@ -191,8 +238,14 @@ fn check_services(reader: &mut Reader<'_>, services: &[At<Service>]) {
     for At { value: service, line } in services {
         if !seen.insert(service.key()) {
             let (vip, protocol, port) = (service.vip, protocol_name(service.protocol), service.port);
-            let fact = format!("service {vip} {protocol} port {port} is declared twice");
-            reader.found.line(*line, fact, "keep one of them");
+            let fact = fact!(
+                "service_declared_twice",
+                "service {vip} {protocol} port {port} is declared twice",
+                vip,
+                protocol,
+                port
+            );
+            reader.found.line(*line, fact, fact!("keep_one", "keep one of them"));
         }
     }
 }
@@ -201,7 +254,11 @@ fn check_services(reader: &mut Reader<'_>, services: &[At<Service>]) {
 fn check_used(reader: &mut Reader<'_>, services: &[At<Service>], vips: &[Declared]) {
     let used: BTreeSet<VirtualIp> = services.iter().map(|service| service.value.vip).collect();
     for declared in vips.iter().filter(|declared| !used.contains(&declared.vip)) {
-        let fact = format!("virtual IP {} has no service", declared.vip);
-        reader.found.line(declared.line, fact, "add a [[service]] for it, or remove it");
+        let fact = fact!("vip_without_service", "virtual IP {vip} has no service", vip = declared.vip);
+        reader.found.line(
+            declared.line,
+            fact,
+            fact!("add_service", "add a [[service]] for it, or remove it"),
+        );
     }
 }

@@ -214,7 +214,7 @@ fn what_is_not_said_has_a_default() {
 
 fn change(from: &str, to: &str) -> Vec<(String, Effect)> {
     let changes = diff(Some(&parsed(FULL)), &parsed(&FULL.replacen(from, to, 1)));
-    changes.into_iter().map(|change| (change.text, change.effect)).collect()
+    changes.into_iter().map(|change| (change.text.text, change.effect)).collect()
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn files_change_and_scripts_do_not_go_while_it_runs() {
     new.0.insert("a".into(), File::default());
     new.0.get_mut("bin/stop_both").unwrap().bytes.extend(b"exit\n");
     let changes = diff(Some(&old), &Definition::parse("web", new).unwrap());
-    let texts: Vec<&str> = changes.iter().map(|change| change.text.as_str()).collect();
+    let texts: Vec<&str> = changes.iter().map(|change| &*change.text).collect();
     assert_eq!(texts, ["a is added", "bin/stop_both is changed"]);
     assert_eq!(changes.iter().map(|c| c.effect).collect::<Vec<_>>(), [Effect::NextRun, Effect::NextRun]);
     let mut none = files("kind = \"farm\"");
@@ -289,7 +289,7 @@ fn files_change_and_scripts_do_not_go_while_it_runs() {
 #[test]
 fn a_new_module_is_told_as_a_whole() {
     let new = Definition::parse("web", template("nginx").unwrap()).unwrap();
-    let texts: Vec<String> = diff(None, &new).into_iter().map(|change| change.text).collect();
+    let texts: Vec<String> = diff(None, &new).into_iter().map(|change| change.text.text).collect();
     let watched = "process nginx is added (regex \"^nginx: master process\" of the module, at least 1, \
                    otherwise stopstart)";
     let checked = "check http.web is added (http://127.0.0.1:80/ 200-499 every 1s, at most 5s, rise 1, fall 2, when up, \

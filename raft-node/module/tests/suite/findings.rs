@@ -19,7 +19,11 @@ fn module(toml: &str) -> Files {
 }
 
 fn findings(files: Files) -> Vec<Finding> {
-    Definition::parse("web", files).expect_err("something is wrong")
+    without_codes(Definition::parse("web", files).expect_err("something is wrong"))
+}
+
+fn without_codes(found: Vec<Finding>) -> Vec<Finding> {
+    found.iter().map(|found| finding(&found.file, found.line, &found.fact, &found.remedy)).collect()
 }
 
 fn finding(file: &str, line: Option<u32>, fact: &str, remedy: &str) -> Finding {
@@ -526,7 +530,7 @@ fn processes_without_scripts() {
     let mut files = Files::default();
     // The process is wrong too; both are told.
     put(&mut files, "module.toml", "kind = \"farm\"\n[[process]]\nname = \"a\"", false);
-    let facts: Vec<(String, String)> = findings(files).into_iter().map(|f| (f.file, f.fact)).collect();
+    let facts: Vec<(String, String)> = findings(files).into_iter().map(|f| (f.file, f.fact.text)).collect();
     let missing = "the script is missing, but [[process]] watches an application";
     assert_eq!(facts[0], ("bin/start_both".into(), missing.into()));
     assert_eq!(facts[1], ("bin/stop_both".into(), missing.into()));
@@ -569,7 +573,7 @@ fn limits_and_paths() {
     }
     let fact = "\"Web\" is not a valid module name: use 1 to 63 characters of a-z, 0-9 and -, with a letter first and no - at the end";
     let found = Definition::parse("Web", module("kind = \"farm\"")).unwrap_err();
-    assert_eq!(found, [finding(".", None, fact, "rename the directory of the module")]);
+    assert_eq!(without_codes(found), [finding(".", None, fact, "rename the directory of the module")]);
     let shown = "module.toml:3: a; b";
     assert_eq!(finding("module.toml", Some(3), "a", "b").to_string(), shown);
 }

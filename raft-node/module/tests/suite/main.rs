@@ -1,5 +1,7 @@
 //! Modules as people write them.
 
 mod definition;
+mod draft;
 mod findings;
+mod safekit;
 mod saved;

@@ -1,0 +1,106 @@
+//! The import from SafeKit.
+
+use farm_module::safekit::{Imported, Outcome, convert};
+use farm_module::{Definition, File, Files, Finding, diff};
+use proptest::prelude::*;
+
+const CONFIG: &str = r#"<?xml version="1.0"?><!DOCTYPE safe>
+<safe><!-- <macro name="OLD"/> -->
+<macro name="net" value="192.0.2"/>
+<macro name="Vip" value='%net%.10'/>
+<service mode="farm" boot="on" loop_interval="12" automatic_reboot="on">
+<farm><lan name="default"/></farm>
+<vip><interface_list><interface check="on"><virtual_interface type="vmac_invisible">
+<virtual_addr addr="%Vip%" where="alias"/>
+<virtual_addr addr="[2001:db8::10]"/>
+</virtual_interface></interface></interface_list>
+<loadbalancing_list><group name="G"><cluster><host name="node1" power="3"/></cluster>
+<rule port="80" proto="tcp" filter="on_port"/>
+<rule port="53" proto="udp" filter="on_ipid" virtual_addr="%Vip%"/>
+</group></loadbalancing_list></vip>
+<errd><proc name="shop" atleast="2" action="restart" class="both"/></errd>
+<check><tcp ident="a" when="both"><to addr="%Vip%" port="80" interval="3"/></tcp>
+<ping ident="a" when="pre"><to addr="%net%.1"/></ping>
+<custom ident="c" exec="loop"/></check>
+<failover><![CDATA[ if (a < b) then stop(); ]]></failover>
+<user nicestoptimeout="20"><var name="TEXT" value="5% &amp; &#xe9;"/></user>
+</service></safe>"#;
+
+fn import(config: &str) -> Result<Imported, Vec<Finding>> {
+    let start = "#!/bin/sh\r\n\"$SAFE/safekit\" printi hello\r\n# $SAFEBIN/x\r\n${SAFE}/safekit swap\r\n";
+    let files = [
+        ("conf/userconfig.xml", config),
+        ("bin/start_both", start),
+        ("bin/stop_both", "#!/bin/sh\n"),
+        ("bin/stop_both.cmd", ""),
+        ("conf/modulekey.p12", ""),
+    ];
+    convert(
+        "shop",
+        &Files(
+            files.map(|(path, text)| (path.into(), File { bytes: text.into(), executable: false })).into(),
+        ),
+    )
+}
+
+#[test]
+fn a_farm_module_keeps_its_meaning() {
+    let definition = Definition::parse("shop", import(CONFIG).unwrap().files).unwrap();
+    let changes: Vec<_> = diff(None, &definition).into_iter().map(|change| change.text.text).collect();
+    for expected in [
+        "boot: auto → on",
+        "192.0.2.10 tcp port 80 is added (source-port, flood)",
+        "2001:db8::10 tcp port 80 is added",
+        "192.0.2.10 udp port 53 is added (source-address",
+        "node1: not set → 300",
+        "command \"shop\" of the host, at least 2, otherwise restart",
+        "tcp.a is added (192.0.2.10:80 every 3s, at most 5s",
+        "ping.a2 is added (192.0.2.1 every 10s, at most 5s, rise 1, fall 2, when always, otherwise wait",
+        "stop_timeout: 5m → 20s",
+        "TEXT=\"5% & é\"",
+        "bin/safekit is added",
+    ] {
+        assert!(changes.iter().any(|change| change.contains(expected)), "{expected}: {changes:#?}");
+    }
+    assert_eq!((definition.services.len(), definition.loop_interval.0), (3, 12 * 3600 * 1_000_000_000));
+}
+
+#[test]
+fn the_report_names_every_line_and_all_that_is_left_out() {
+    let notes = import(CONFIG).unwrap().notes;
+    for (number, line) in (1..).zip(CONFIG.lines()).skip(2).filter(|(_, line)| line.contains('=')) {
+        assert!(notes.iter().any(|note| note.file.ends_with(".xml") && note.line == Some(number)), "{line}");
+    }
+    let left_out: Vec<_> = notes
+        .iter()
+        .filter(|note| note.outcome == Outcome::LeftOut)
+        .map(|note| (&*note.file, note.line.unwrap_or(0)))
+        .collect();
+    assert_eq!(left_out[..4], [5, 13, 18, 19].map(|line| ("conf/userconfig.xml", line)));
+    assert_eq!(left_out[4..], [("bin/start_both", 4), ("bin/stop_both.cmd", 0), ("conf/modulekey.p12", 0)]);
+}
+
+#[test]
+fn what_cannot_be_converted_is_refused_with_its_line() {
+    for (config, line, code) in [
+        (CONFIG.replace("\"farm\"", "\"mirror\""), Some(5), "import_mirror"),
+        (CONFIG.replace("</farm>", "</lan>"), Some(6), "import_malformed"),
+        (CONFIG.replace("\"53\"", "53"), Some(13), "import_malformed"),
+        (CONFIG.replace("</safe>", ""), Some(2), "import_malformed"),
+        ("<a>".repeat(1000), Some(1), "import_too_long"),
+        ("<html/>".into(), None, "import_foreign"),
+    ] {
+        let found = import(&config).unwrap_err();
+        assert_eq!((found[0].line, &*found[0].fact.code), (line, code));
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_configuration_gives_toml_or_a_finding(at in 0..CONFIG.len(), damage in "[<>&%\"'/é=\n]{1,3}") {
+        match import(&[&CONFIG[..at], &damage, &CONFIG[at + 1..]].concat()) {
+            Ok(imported) => prop_assert!(toml::from_slice::<toml::Table>(&imported.files.0["module.toml"].bytes).is_ok()),
+            Err(found) => prop_assert!(!found.is_empty()),
+        }
+    }
+}
