@@ -1,0 +1,78 @@
+//! The result of an apply, on the page of the module.
+
+use farm_proto::v1;
+use maud::{Markup, html};
+
+use super::apply::firewalls;
+use super::texts::Texts;
+use crate::client::{Client, rpc};
+use crate::console::{Answer, Visit, redirect, url};
+use crate::pages::module::control_url;
+use crate::problem::Problem;
+use crate::ui::{self, Tone};
+
+/// Follows the epoch in `?applied=` to each server.
+pub(crate) fn applied(visit: &Visit, module: &v1::Module, status: &v1::ModuleStatus) -> Markup {
+    let (t, name) = (Texts(visit.language), &module.name);
+    let is_unstarted = visit
+        .servers()
+        .any(|(node, _)| !status.lives.iter().any(|life| life.node == node.id && !life.never_started));
+    html! {
+        @if let Ok(epoch) = visit.query.value("applied").parse() { (progress(visit, epoch, module, status)) }
+        @if visit.query.has("unstarted") && is_unstarted { (ui::notice(Tone::Wait, t.unstarted())) }
+        @if visit.query.has("opened") { (ui::notice(Tone::Up, t.firewall_opened())) }
+        @if visit.query.has("firewall") && visit.may("firewall_open") {
+            (ui::notice(Tone::Wait, html! {
+                form.buttons method="post" action=(url(&["modules", name, "firewall"], &[])) {
+                    p { (t.firewall_active(name)) }
+                    button.button { (t.open_firewall()) }
+                }
+            }))
+        }
+    }
+}
+
+fn progress(visit: &Visit, epoch: u64, module: &v1::Module, status: &v1::ModuleStatus) -> Markup {
+    let t = Texts(visit.language);
+    let servers = |done: bool| {
+        t.0.list(
+            visit.servers().filter(|(_, node)| (node.applied >= epoch) == done).map(|(node, _)| &node.name),
+        )
+    };
+    let (done, pending) = (servers(true), servers(false));
+    let latest = module
+        .definition
+        .iter()
+        .flat_map(|definition| &definition.revisions)
+        .next_back()
+        .map_or(0, |latest| latest.number);
+    let outdated = status.lives.iter().filter(|life| life.place() == v1::Place::Up && life.revision < latest);
+    let outdated: Vec<_> =
+        outdated.filter(|_| visit.query.has("restart")).map(|life| visit.node_name(life.node)).collect();
+    let content = html! {
+        p {
+            @if !done.is_empty() { (t.in_place(&done)) " " }
+            @if !pending.is_empty() { (t.pending(&pending)) }
+        }
+        @if let Some(first) = outdated.first() {
+            p {
+                (t.needs_restart(t.0.list(&outdated))) " "
+                a href=(control_url(&module.name, Some(first))) { (t.prepare_restart(first)) }
+            }
+        }
+    };
+    ui::notice(if pending.is_empty() { Tone::Up } else { Tone::Wait }, content)
+}
+
+pub(super) async fn open_firewalls(client: Client, visit: Visit) -> Answer {
+    let module = visit.path.value("module");
+    let mut nodes = firewalls(&client, &module).await?;
+    nodes.retain(|name| visit.servers().any(|(server, _)| server.name == *name));
+    for node in nodes {
+        let opened = rpc!(client, firewall_open, v1::FirewallOpenRequest { node, module: module.clone() })?;
+        if !opened.failed.is_empty() {
+            return Err(Problem::new("firewall_failed", opened.failed, opened.commands.join("; ")));
+        }
+    }
+    Ok(redirect(&url(&["modules", &module], &[("opened", "1")])))
+}
