@@ -157,7 +157,8 @@ joins 4 sh -c "umask 077 && $invitation"
 on 4 systemctl --quiet is-active farm-witness
 # A cluster that still uses its secret needs the file, not the default of the unit.
 on 4 sh -c 'umask 077 && echo "the secret of an upgraded cluster" >/etc/farm/secret && systemctl restart farm-witness'
-on 4 sh -c 'cmp /etc/farm/secret "/proc/$(systemctl show --property=MainPID --value farm-witness)/root/run/credentials/farm-witness.service/secret"'
+on 4 sh -c 'nsenter --mount --target "$(systemctl show --property=MainPID --value farm-witness)" \
+    cmp /etc/farm/secret /run/credentials/farm-witness.service/secret'
 # A member whose daemon is stopped is only started.
 on 3 systemctl stop farmd
 types 3 farmctl setup --join 192.0.2.11
