@@ -55,6 +55,10 @@ pub fn diff(old: Option<&Definition>, new: &Definition) -> Vec<Change> {
     changes.watched("rule", &rules(before), &rules(new));
     changes.scripts(&before.scripts, &new.scripts);
     changes.env(&before.env, &new.env);
+    if let Some(old) = old {
+        let [from, to] = [old, new].map(|definition| definition.visibility.unwrap_or_default());
+        changes.value(Effect::NextRun, "files", (&from, &to), |visibility| visibility.name().into());
+    }
     changes.files(&before.files.0, &new.files.0);
     let rewritten = before.files.0.get(SETTINGS) != new.files.0.get(SETTINGS);
     if changes.0.is_empty() && rewritten {
@@ -98,8 +102,6 @@ impl Changes {
             if *span == Span::ZERO { "no limit".into() } else { span.to_string() }
         });
         self.value(now, "drain", (&old.drain, &new.drain), |drain| or_nothing(drain.as_ref()));
-        let [before, after] = [old, new].map(|definition| definition.visibility.unwrap_or_default());
-        self.value(Effect::NextRun, "files", (&before, &after), |visibility| visibility.name().into());
     }
 
     fn traffic(&mut self, old: &Definition, new: &Definition) {

@@ -202,8 +202,7 @@ fn bucket(state: &ClusterState, bucket: &BucketState) -> String {
 #[cfg(test)]
 mod tests {
     use farm_core::id::NodeId;
-    use farm_core::model::Module;
-    use farm_core::model::ModuleKind;
+    use farm_core::model::{Module, ModuleKind};
 
     use super::*;
 
