@@ -23,7 +23,7 @@ const WAITING_PER_ADDRESS_MAX: usize = 4;
 pub(super) struct Passwords {
     turn: Arc<tokio::sync::Mutex<()>>,
     waiting: Mutex<Vec<IpAddr>>,
-    throttle: Mutex<Throttle>,
+    throttle: Arc<Mutex<Throttle>>,
 }
 
 /// A place in the queue.
@@ -64,15 +64,18 @@ impl Passwords {
         lock(&self.throttle).check(address, name, farm_lease::now()).map_err(too_early)?;
         let _waiting = self.enqueue(address)?;
         let turn = self.turn.clone().lock_owned().await;
-        // Counted only now, so that every entry in the throttle has cost a hash.
-        lock(&self.throttle).attempt(address, name, farm_lease::now()).map_err(too_early)?;
+        lock(&self.throttle).check(address, name, farm_lease::now()).map_err(too_early)?;
         let stored = cluster.snapshot().state.access.users.get(name).map(|user| user.password.clone());
-        let (vault, user, expected) = (cluster.vault(), name.to_owned(), stored.clone());
-        if !hash(turn, move || password::verify(&vault, &user, expected.as_deref(), &password)).await? {
-            return Ok(None);
-        }
-        lock(&self.throttle).succeeded(address, name);
-        Ok(stored)
+        let (vault, name, throttle) = (cluster.vault(), name.to_owned(), self.throttle.clone());
+        let verify = move || {
+            if password::verify(&vault, &name, stored.as_deref(), &password)? {
+                lock(&throttle).succeeded(address, &name);
+                return Ok(Ok(stored));
+            }
+            // Counted after the hash, which may take longer than the first delays on a busy server.
+            Ok(lock(&throttle).attempt(address, &name, farm_lease::now()).map(|()| None))
+        };
+        hash(turn, verify).await?.map_err(too_early)
     }
 
     fn enqueue(&self, address: IpAddr) -> Result<Waiting<'_>, Status> {
