@@ -1,7 +1,7 @@
 //! One connection to one peer, over whichever of its addresses works.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use farm_core::id::NodeId;
 use farm_proto::MESSAGE_MAX;
@@ -17,6 +17,8 @@ use crate::types::Endpoint;
 
 /// Timeouts in a row after which the next address is tried: one may be a slow disk, three are a dead path.
 const TIMEOUTS_MAX: u32 = 3;
+/// Timeouts do not end a connection that is younger than this, because a handshake may take longer than three heartbeats.
+const YOUNG: Duration = Duration::from_millis(500);
 
 /// A generated client whose calls carry this node's credentials.
 pub type Client = PeerClient<InterceptedService<Channel, Stamp>>;
@@ -74,13 +76,15 @@ pub enum CallError {
     },
 }
 
-/// A connection to a peer. Connects when first used; not shared: one call at a time.
+/// A connection to a peer. Connects when first used; one call at a time.
+#[derive(Clone)]
 pub struct Link {
     gate: Gate,
     to: Option<NodeId>,
     endpoint: Endpoint,
     at: usize,
     timeouts: u32,
+    opened: Instant,
     client: Option<(Authentication, Client)>,
 }
 
@@ -88,7 +92,7 @@ impl Link {
     /// Creates an unconnected link to the node `to`, or to any node at `endpoint` if it is `None`.
     #[must_use]
     pub fn new(gate: Gate, to: Option<NodeId>, endpoint: Endpoint) -> Self {
-        Self { gate, to, endpoint, at: 0, timeouts: 0, client: None }
+        Self { gate, to, endpoint, at: 0, timeouts: 0, opened: Instant::now(), client: None }
     }
 
     /// This node's credentials.
@@ -130,6 +134,7 @@ impl Link {
         self.client.take_if(|(used, _)| Some(*used) != by);
         let by = by.ok_or(CallError::NoKey)?;
         let connect = || {
+            self.opened = Instant::now();
             let channel = dial::member(self.gate.credentials().key(), address, by);
             let client =
                 PeerClient::with_interceptor(channel, Stamp { gate: self.gate.clone(), to: self.to });
@@ -168,7 +173,7 @@ impl Link {
 
     fn timed_out(&mut self) {
         self.timeouts += 1;
-        if self.timeouts >= TIMEOUTS_MAX {
+        if self.timeouts >= TIMEOUTS_MAX && self.opened.elapsed() >= YOUNG {
             self.rotate();
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use farm_core::id::NodeId;
@@ -43,6 +43,7 @@ pub(crate) struct Network {
     pub(crate) overruled: Overruled,
     /// The replication progress of each peer.
     pub(crate) matched: Matched,
+    pub(crate) election_links: ElectionLinks,
     /// The last durable index of the local log.
     pub(crate) durable_index: DurableIndex,
 }
@@ -69,6 +70,18 @@ impl Matched {
     }
 }
 
+/// The links of an election in progress. openraft asks for a new client for each pre-vote and vote, and each would otherwise
+/// begin its own handshake.
+#[derive(Clone, Default)]
+pub(crate) struct ElectionLinks(Arc<Mutex<BTreeMap<u64, Link>>>);
+
+impl ElectionLinks {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Link>> {
+        // Poisoning is harmless: the map is always consistent.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl RaftNetworkFactory<Types> for Network {
     type Network = PeerNetwork;
 
@@ -83,6 +96,7 @@ impl RaftNetworkFactory<Types> for Network {
             published: self.published.clone(),
             overruled: self.overruled.clone(),
             matched: self.matched.clone(),
+            election_links: self.election_links.clone(),
             durable_index: self.durable_index.clone(),
         }
     }
@@ -99,6 +113,7 @@ pub(crate) struct PeerNetwork {
     published: Published,
     overruled: Overruled,
     matched: Matched,
+    election_links: ElectionLinks,
     durable_index: DurableIndex,
 }
 
@@ -187,7 +202,13 @@ impl PeerNetwork {
         let call = |mut c: Client| async move {
             if pre_vote { c.pre_vote(message).await } else { c.vote(message).await }
         };
+        if let Some(link) = self.election_links.lock().remove(&self.target) {
+            self.link = link;
+        }
         let answer = self.call(option.soft_ttl(), call).await;
+        if pre_vote || answer.is_err() {
+            self.election_links.lock().insert(self.target, self.link.clone());
+        }
         VoteResponse::from_wire(answer.map_err(|e| self.failed(RPCTypes::Vote, &e))?).map_err(malformed)
     }
 

@@ -15,7 +15,7 @@ use tokio::sync::{Mutex, watch};
 
 use crate::gate::Gate;
 use crate::machine::{GENERATION, Machine, Published};
-use crate::network::{Matched, Network};
+use crate::network::{ElectionLinks, Matched, Network};
 use crate::role::{self, Role};
 use crate::runs::Runs;
 use crate::store::{Log, durable, forget_leader, notify_appended};
@@ -58,6 +58,7 @@ pub(crate) async fn start_raft(options: Options) -> Result<Inner, StartError> {
         published: published.clone(),
         overruled: overruled.clone(),
         matched: Matched::default(),
+        election_links: ElectionLinks::default(),
         durable_index: log.durable_index(),
     };
     let voted_term = log.voted_term();
