@@ -216,8 +216,9 @@ fn a_removed_server_that_was_recovered_alone_does_not_overrule_the_farm() -> Res
     farm.power_on(THREE)?;
     // It calls the overruled nodes before it takes a lease, unless it has learned of its removal by then.
     shell::await_value("it has called the others", LIMIT, || {
-        let ended = farm.status(THREE).map_or(true, |status| status.shared("web", &[THREE]));
-        Ok(ended.then_some(()))
+        let serves = farm.status(THREE).is_ok_and(|status| status.shared("web", &[THREE]));
+        let left = !farm.directory(THREE)?.join("data/node.key").exists();
+        Ok((serves || left).then_some(()))
     })?;
     planted::apply(&farm, TWO, FIRST)?;
     ensure!(farm.names(ONE)? == before, "the members have changed");

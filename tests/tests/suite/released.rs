@@ -117,7 +117,7 @@ fn servers_go_on_with_what_a_release_stored() -> Result<()> {
         if status["feature_level"] == 1 {
             finalizes(&farm)?;
         }
-        accepts_the_same_credentials(&farm, &release, ALL[2])?;
+        accepts_the_same_credentials(&farm, &release, || Ok(release.join("authority.pem")))?;
         let events = farm.events(ONE)?;
         ensure!(events.iter().any(|event| event.kind == "cluster_founded"), "the journal: {events:?}");
         let load = Load::start(&farm, Place::Client)?;
@@ -128,21 +128,20 @@ fn servers_go_on_with_what_a_release_stored() -> Result<()> {
 }
 
 /// From feature level 3 on, the data includes a certificate authority, a token and a user.
-fn accepts_the_same_credentials(farm: &Farm, release: &Path, node: Place) -> Result<()> {
-    let authority = release.join("authority.pem");
-    if !authority.exists() {
+fn accepts_the_same_credentials(
+    farm: &Farm,
+    release: &Path,
+    authority: impl Fn() -> Result<PathBuf>,
+) -> Result<()> {
+    if !release.join("token").exists() {
         return Ok(());
     }
     let status = |path: &str, args: &[&str]| {
         let mut curl = farm.command(Place::Client, "curl")?;
-        curl.args(["-sS", "-m", "10", "-o", "/dev/null", "-w", "%{http_code}", "--cacert"]).arg(&authority);
-        shell::run(curl.args(args).arg(format!("https://{}:9010{path}", node.address())))
+        curl.args(["-sS", "-m", "10", "-o", "/dev/null", "-w", "%{http_code}", "--cacert"]).arg(authority()?);
+        shell::run(curl.args(args).arg(format!("https://{}:9010{path}", ONE.address())))
     };
-    shell::await_value(
-        "a certificate from the stored authority",
-        LIMIT,
-        || Ok(status("/healthz", &[]).ok()),
-    )?;
+    shell::await_value("a certificate from the authority", LIMIT, || Ok(status("/healthz", &[]).ok()))?;
     assert_eq!(status("/metrics", &[])?, "401");
     assert_eq!(
         status("/metrics", &["--oauth2-bearer", read_to_string(release.join("token"))?.trim()])?,
@@ -181,7 +180,8 @@ fn a_fresh_server_restores_the_backup_of_a_release() -> Result<()> {
         let exported = farm.directory(ONE)?.join("shop");
         farm.farmctl(ONE, &["module", "export", "shop", &exported.to_string_lossy()])?;
         ensure!(read_to_string(exported.join("module.toml"))?.contains("[[service]]"));
-        accepts_the_same_credentials(&farm, &release, ONE)?;
+        // A restore replaces the authority, because the old servers know its key.
+        accepts_the_same_credentials(&farm, &release, || farm.authority(ONE))?;
     }
     Ok(())
 }
