@@ -240,10 +240,10 @@ fn a_server_that_missed_new_members_and_keys_returns_under_an_unknown_leader() -
     farm.await_alone(ONE)?;
     farm.await_event(TWO, "data_key_replaced", 0)?;
     planted::apply(&farm, TWO, SECOND)?;
-    if farm.leader_among(&[TWO, FOUR])? == TWO {
-        farm.farmctl(TWO, &["node", "restart"])?;
-    }
+    // A node in maintenance hands the leadership over.
+    farm.farmctl(TWO, &["node", "maintenance", "on", "node2"])?;
     let before = farm.await_status(FOUR, "the new server leads", LIMIT, |s| s.leader() == Some(FOUR))?;
+    farm.farmctl(FOUR, &["node", "maintenance", "off", "node2"])?;
     let ids = farm.names(FOUR)?;
 
     farm.power_on(THREE)?;
