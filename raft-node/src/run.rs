@@ -1,7 +1,7 @@
 //! Starts the daemon: its main runtime, its signals and the listeners for clients.
 //!
-//! The two ports for clients have a thread of their own, `farm-network`. A flood on them can therefore use only one processor,
-//! and neither health checks nor the Unix socket queue behind it.
+//! Each of the two ports for clients has a thread of its own, `farm-network`. Neither the other port, nor checks, nor the Unix
+//! socket queue behind a flood.
 
 use std::io;
 use std::net::IpAddr;
@@ -59,8 +59,8 @@ pub fn run(config: &Path, role: Option<RoleName>) -> Result<(), Problem> {
         let fact = format!("cannot find the program file of farmd: {e}");
         Problem::new("no_program", fact, "mount -t proc proc /proc")
     })?;
-    let network = start_threads("farm-network", 1)?;
-    runtime()?.block_on(serve(config, program, network.handle()))
+    let (grpc, http) = (start_threads("farm-network", 1)?, start_threads("farm-network", 1)?);
+    runtime()?.block_on(serve(config, program, grpc.handle(), http.handle()))
 }
 
 /// For everything that has no threads of its own.
@@ -85,13 +85,18 @@ fn init_logs() {
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(false).init();
 }
 
-async fn serve(config: Config, program: Program, network: &Handle) -> Result<(), Problem> {
+async fn serve(
+    config: Config,
+    program: Program,
+    grpc_thread: &Handle,
+    http_thread: &Handle,
+) -> Result<(), Problem> {
     let mut stop = signals()?;
     // A program that waits for the socket takes it for a daemon that runs.
     farm_traffic::check_links(&config.links).await?;
     let unix = socket::bind(&config.socket).await?;
     let unix = socket::incoming(unix, config.socket.clone());
-    let tcp = bind_grpc(&config, network)?;
+    let tcp = bind_grpc(&config, grpc_thread)?;
     crate::preflight::check_ports(&config).await?;
     let (replace, mut replaced) = mpsc::channel(1);
     let daemon = Arc::new(Daemon::new(config.clone(), program.clone(), replace)?);
@@ -100,8 +105,8 @@ async fn serve(config: Config, program: Program, network: &Handle) -> Result<(),
     let api = Api::new(daemon.clone());
     let [grpc, http] = network_servers(&config, &daemon, &api, &standard)?;
     let mut apis = Servers(vec![serve_socket(api, unix)]);
-    apis.0.extend(tcp.into_iter().map(|listener| network.spawn(grpc.clone().run(listener))));
-    apis.0.extend(config.http.iter().map(|at| network.spawn(http.clone().listen(*at, daemon.http()))));
+    apis.0.extend(tcp.into_iter().map(|listener| grpc_thread.spawn(grpc.clone().run(listener))));
+    apis.0.extend(config.http.iter().map(|at| http_thread.spawn(http.clone().listen(*at, daemon.http()))));
     tracing::info!("ready");
     let signal = loop {
         tokio::select! {
@@ -142,9 +147,9 @@ fn signals() -> Result<tokio::sync::mpsc::Receiver<&'static str>, Problem> {
     Ok(told)
 }
 
-fn bind_grpc(config: &Config, network: &Handle) -> Result<Vec<TcpListener>, Problem> {
+fn bind_grpc(config: &Config, thread: &Handle) -> Result<Vec<TcpListener>, Problem> {
     // A socket is polled by the runtime that has created it.
-    let _entered = network.enter();
+    let _entered = thread.enter();
     let port = config.ports.api;
     let bind = |ip: &IpAddr| farm_web::bind((*ip, port).into()).map_err(|e| refused(*ip, port, "tcp", &e));
     config.addresses.values().map(bind).collect()

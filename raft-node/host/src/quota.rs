@@ -1,5 +1,6 @@
 //! Shares the connections and the processor time of a listener between the addresses of its clients.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -13,14 +14,16 @@ use tokio::time::{Instant, sleep_until};
 pub struct Quota {
     total: usize,
     per_address: usize,
-    /// The oldest first.
-    open: Arc<Mutex<Vec<Counted>>>,
+    open: Arc<Mutex<Open>>,
 }
+
+/// The connections of each address that has any, the oldest first.
+type Open = BTreeMap<IpAddr, Vec<Counted>>;
 
 /// Dropping it evicts the connection.
 #[derive(Debug)]
 struct Counted {
-    from: IpAddr,
+    since: Instant,
     slot: watch::Sender<()>,
 }
 
@@ -47,35 +50,33 @@ impl Quota {
     #[must_use]
     pub fn take_or_evict(&self, from: IpAddr) -> Slot {
         let mut open = self.open();
-        if let Some(at) = self.in_the_way(&open, from) {
-            open.remove(at);
+        if let Some(connections) = self.in_the_way(&open, from).and_then(|ip| open.get_mut(&ip)) {
+            connections.remove(0);
         }
         count(&mut open, from)
     }
 
-    fn open(&self) -> MutexGuard<'_, Vec<Counted>> {
+    fn open(&self) -> MutexGuard<'_, Open> {
         let mut open = lock(&self.open);
-        open.retain(|counted| !counted.slot.is_closed());
+        open.retain(|_, connections| {
+            connections.retain(|counted| !counted.slot.is_closed());
+            !connections.is_empty()
+        });
         open
     }
 
-    /// The position of the connection that must end before `from` may have another one.
-    fn in_the_way(&self, open: &[Counted], from: IpAddr) -> Option<usize> {
-        let mut counts = BTreeMap::from([(from, 1)]);
-        for counted in open {
-            *counts.entry(counted.from).or_default() += 1;
-        }
-        let most = *counts.values().max()?;
-        if most <= self.per_address && open.len() < self.total {
-            return None;
-        }
-        open.iter().position(|counted| counts[&counted.from] == most)
+    /// The address that must lose a connection before `from` may have another one.
+    fn in_the_way(&self, open: &Open, from: IpAddr) -> Option<IpAddr> {
+        let ranked =
+            open.iter().map(|(ip, own)| (Reverse(own.len() + usize::from(*ip == from)), own[0].since, *ip));
+        let (Reverse(most), _, ip) = ranked.min()?;
+        (most > self.per_address || open.values().map(Vec::len).sum::<usize>() >= self.total).then_some(ip)
     }
 }
 
-fn count(open: &mut Vec<Counted>, from: IpAddr) -> Slot {
+fn count(open: &mut Open, from: IpAddr) -> Slot {
     let (slot, receiver) = watch::channel(());
-    open.push(Counted { from, slot });
+    open.entry(from).or_default().push(Counted { since: Instant::now(), slot });
     Slot(receiver)
 }
 
@@ -115,6 +116,8 @@ impl Pace {
         if *due > Instant::now() + self.burst {
             sleep_until(*due - self.burst).await;
         }
+        // With the lock held, so that other tasks run between two turns, also during a burst or on a slow machine.
+        tokio::task::yield_now().await;
         *due = Instant::now().max(*due) + self.interval;
     }
 

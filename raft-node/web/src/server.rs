@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::LazyConfigAcceptor;
 
-use self::limits::{Limits, Usage, Yielding};
+use self::limits::{Limits, Usage};
 pub use self::socket::{Listening, bind};
 use crate::opening;
 
@@ -46,6 +46,9 @@ const STREAMS_MAX: u32 = 16;
 const WINDOW_BYTES: u32 = 256 << 10;
 /// Time that a client has to close the connection after the last answer.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+/// Connections that are accepted before they read their requests. With fewer, a health check waits long in the kernel's
+/// queue; with many more, it is evicted unread.
+const ACCEPT_BATCH: usize = 32;
 /// Pause after a connection could not be accepted, usually for lack of a file descriptor.
 const AFTER_ERROR: Duration = Duration::from_millis(100);
 
@@ -107,13 +110,18 @@ impl Server {
     /// Accepts connections until this future is dropped, which closes them.
     pub async fn run(self: Arc<Self>, listener: TcpListener) {
         let mut connections = JoinSet::new();
+        let mut count = 0;
         loop {
+            // An evicted connection keeps its descriptor until its task has run.
+            let has_room = connections.len() < self.limits.connections_max + ACCEPT_BATCH;
             tokio::select! {
-                accepted = listener.accept() => match accepted {
+                accepted = listener.accept(), if has_room => match accepted {
                     Ok((stream, peer)) => {
                         connections.spawn(self.clone().serve(stream, peer, self.limits.admit(peer.ip())));
-                        // Let the new connection read its request, and an evicted one close its descriptor.
-                        tokio::task::yield_now().await;
+                        count = (count + 1) % ACCEPT_BATCH;
+                        if count == 0 {
+                            tokio::task::yield_now().await;
+                        }
                     }
                     Err(error) => {
                         tracing::debug!(%error, "cannot accept a connection");
@@ -157,7 +165,7 @@ impl Server {
     /// Waits for the start of the first request. Returns the connection from there on, and whether it is encrypted.
     async fn open(&self, stream: TcpStream, usage: &Usage) -> io::Result<(Box<dyn Io>, bool)> {
         let (read, write) = stream.into_split();
-        let (io, first_byte) = skip_opening(Yielding::new(read), write).await?;
+        let (io, first_byte) = skip_opening(usage.paced(read), write).await?;
         if first_byte != Some(tls::FIRST_BYTE) {
             return Ok((io, false));
         }

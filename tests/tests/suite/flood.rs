@@ -22,7 +22,7 @@ const GRPC_PORT: u16 = 7600;
 const PEER_PORT: u16 = 7601;
 /// Longer than the timeout for a first request, and than two periods of the filter for datagrams.
 const DURATION: Duration = Duration::from_secs(12);
-/// The last bytes of the addresses that flood.
+/// The last bytes of the addresses that flood. They belong to the client's crowd.
 const HOSTS: Range<u8> = 200..208;
 /// The time in which `farmctl status` and the check of a load balancer must be answered.
 const PROMISE: Duration = Duration::from_secs(1);
@@ -42,8 +42,6 @@ fn a_flood_disturbs_no_lease_check_balancer_or_command() -> Result<()> {
     let pid = farm.farmd(target)?.context("it runs")?.pid;
     shell::run(Command::new("prlimit").args(["--nofile=1024:", &format!("--pid={pid}")]))?;
     let client = farm.namespace(Place::Client);
-    let add = |host| format!("addr add {}/24 dev eth0\n", Network::Lan.address(host));
-    client.ip(&HOSTS.map(add).collect::<String>())?;
     let spared = farm.others(target)[0].address();
     let connect = |port| client.run(|| Ok(TcpStream::connect((spared, port))?));
     let silent = [connect(HTTP_PORT)?, connect(GRPC_PORT)?, connect(PEER_PORT)?];

@@ -10,16 +10,19 @@ use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::BoxError;
 use axum::body::{Body, BodyDataStream, Bytes, HttpBody};
 use farm_host::quota::{Pace, Quota, Slot};
-use futures::{TryStreamExt, stream};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Protocol;
@@ -33,7 +36,7 @@ const GRPC_CONNECTIONS: [(usize, usize); 2] = [(64, 32), (64, 32)];
 const HANDSHAKE_RATE: u32 = 100;
 /// Requests per second. Many of them make this node call all others.
 const REQUEST_RATE: u32 = 100;
-/// Health checks per second. They are answered from memory.
+/// Repeated health checks per second. The first one of a connection never waits, because it costs less than accepting did.
 const PROBE_RATE: u32 = 1000;
 /// How many of each may come at once without waiting.
 const BURST: u32 = 200;
@@ -43,16 +46,21 @@ const SMALL_BODY: usize = 16 << 10;
 const LARGE_BODIES: usize = 4;
 /// Timeout for a body: the largest module at 400 kbit/s.
 const BODY_WITHIN: Duration = Duration::from_secs(30);
-/// Bytes that a connection reads before the others have their turn.
-const READ_BYTES: usize = 2 << 10;
+/// Bytes that a connection reads in one turn. The first turn is free, and enough for a health check with TLS.
+const READ_BYTES: usize = 4 << 10;
+/// Such turns per second: 2 MiB.
+const READ_RATE: u32 = 512;
 
 /// The limits of one port.
 pub(super) struct Limits {
+    /// Of both quotas together.
+    pub(super) connections_max: usize,
     new: Quota,
     established: Quota,
     handshakes: Pace,
     requests: Pace,
     probes: Pace,
+    reads: Pace,
     large_bodies: Arc<Semaphore>,
 }
 
@@ -63,14 +71,16 @@ impl Limits {
             Protocol::Grpc => GRPC_CONNECTIONS,
         };
         let [new, established] = connections.map(|(total, each)| Quota::new(total, each));
-        let [handshakes, requests, probes] =
-            [HANDSHAKE_RATE, REQUEST_RATE, PROBE_RATE].map(|rate| Pace::new(rate, BURST));
+        let [handshakes, requests, probes, reads] =
+            [HANDSHAKE_RATE, REQUEST_RATE, PROBE_RATE, READ_RATE].map(|rate| Pace::new(rate, BURST));
         Self {
+            connections_max: connections.iter().map(|(total, _)| total).sum(),
             new,
             established,
             handshakes,
             requests,
             probes,
+            reads,
             large_bodies: Semaphore::new(LARGE_BODIES).into(),
         }
     }
@@ -78,7 +88,13 @@ impl Limits {
     /// Counts a new connection, which may evict another one.
     pub(super) fn admit(self: &Arc<Self>, from: IpAddr) -> Arc<Usage> {
         let stage = watch::Sender::new(Stage::New(self.new.take_or_evict(from)));
-        Arc::new(Usage { limits: self.clone(), from, stage, requests: watch::Sender::new(0) })
+        Arc::new(Usage {
+            limits: self.clone(),
+            from,
+            stage,
+            has_probed: false.into(),
+            requests: watch::Sender::new(0),
+        })
     }
 
     /// Applies [`BODY_WITHIN`] and [`LARGE_BODIES`] to the body of a request. The router limits its size.
@@ -123,11 +139,20 @@ pub(super) struct Usage {
     limits: Arc<Limits>,
     from: IpAddr,
     stage: watch::Sender<Stage>,
+    has_probed: AtomicBool,
     /// The number of open requests.
     requests: watch::Sender<usize>,
 }
 
 impl Usage {
+    pub(super) fn paced<R>(&self, inner: R) -> PacedReader<R> {
+        let turns = stream::repeat((self.limits.clone(), self.from)).then(|(limits, from)| async move {
+            // In a task, because the connection may stop reading while others wait behind it. Dropping the set ends it.
+            JoinSet::from_iter([async move { limits.reads.turn(from).await }]).join_next().await;
+        });
+        PacedReader { inner, left: READ_BYTES, turns: turns.boxed() }
+    }
+
     pub(super) async fn handshake_turn(&self) {
         self.limits.handshakes.turn(self.from).await;
     }
@@ -137,7 +162,9 @@ impl Usage {
         self.requests.send_modify(|open| *open += 1);
         let request = OpenRequest(self.requests.clone());
         if is_probe(path) {
-            self.limits.probes.turn(self.from).await;
+            if self.has_probed.swap(true, Ordering::Relaxed) {
+                self.limits.probes.turn(self.from).await;
+            }
         } else {
             self.establish();
             self.limits.requests.turn(self.from).await;
@@ -205,29 +232,22 @@ impl Drop for OpenRequest {
     }
 }
 
-/// Lets other tasks run after [`READ_BYTES`]. Frames and records that contain no request are not paced, and tokio alone would
-/// let a connection read megabytes of them at a time.
-pub(super) struct Yielding<R> {
+/// Waits for a turn after every [`READ_BYTES`]. This also limits frames and records that contain no request.
+pub(super) struct PacedReader<R> {
     inner: R,
     left: usize,
+    turns: BoxStream<'static, ()>,
 }
 
-impl<R> Yielding<R> {
-    pub(super) fn new(inner: R) -> Self {
-        Self { inner, left: READ_BYTES }
-    }
-}
-
-impl<R: AsyncRead + Unpin> AsyncRead for Yielding<R> {
+impl<R: AsyncRead + Unpin> AsyncRead for PacedReader<R> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.left == 0 {
+            ready!(self.turns.poll_next_unpin(context));
             self.left = READ_BYTES;
-            context.waker().wake_by_ref();
-            return Poll::Pending;
         }
         let mut part = ReadBuf::new(buffer.initialize_unfilled_to(self.left.min(buffer.remaining())));
         ready!(Pin::new(&mut self.inner).poll_read(context, &mut part))?;
