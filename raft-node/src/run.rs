@@ -8,9 +8,10 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use axum::extract::Request;
-use axum::middleware::map_request;
-use axum::{Extension, Router};
+use axum::body::{Body, Bytes};
+use axum::extract::{Request, State};
+use axum::middleware::{map_request, map_request_with_state};
+use axum::{BoxError, Extension, Router};
 use farm_auth::access::{Channel, Level, Origin};
 use farm_core::Problem;
 use farm_core::model::Role;
@@ -19,7 +20,7 @@ use farm_lease::socket::refused;
 use farm_proto::MESSAGE_MAX;
 use farm_proto::v1::farm_server::FarmServer;
 use farm_web::{Connection, Protocol, Server};
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use tokio::net::{TcpListener, UnixStream};
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
@@ -40,6 +41,8 @@ use crate::operations::certificates::{Certificates, usable_authority};
 const DEFAULT_LOG: &str = "info,openraft=error";
 /// Limit on a gRPC request from the network: four times the largest module.
 const NETWORK_MESSAGE_MAX: usize = 4 << 20;
+/// The same for callers who cannot apply modules.
+const SMALL_MESSAGE_MAX: usize = 16 << 10;
 
 /// Runs the daemon until it is told to stop.
 ///
@@ -207,8 +210,25 @@ fn network_servers(
 fn grpc_router(api: Api, standard: &Standard) -> Result<Router, Problem> {
     let mut routes = RoutesBuilder::default();
     routes.add_service(FarmServer::new(api.clone()).max_decoding_message_size(NETWORK_MESSAGE_MAX));
+    let limit = map_request_with_state(api.clone(), limit_body);
     standard.add_to(&mut routes, move |request| api.authorize(&request, Level::Read).map(|_| request))?;
-    Ok(routes.routes().into_axum_router().layer(map_request(state_origin)))
+    Ok(routes.routes().into_axum_router().layer(limit).layer(map_request(state_origin)))
+}
+
+/// Only an administrator may send a large message, because it is decoded before its call is authorized.
+async fn limit_body(State(api): State<Api>, request: Request) -> Request {
+    let (head, body) = request.into_parts();
+    let Err(denied) =
+        api.authorize(&tonic::Request::from_http(Request::from_parts(head.clone(), ())), Level::Admin)
+    else {
+        return Request::from_parts(head, body);
+    };
+    let mut received = 0;
+    let limited = body.into_data_stream().map(move |bytes| {
+        received += bytes.as_ref().map_or(0, Bytes::len);
+        if received > SMALL_MESSAGE_MAX { Err(BoxError::from(denied.clone())) } else { Ok(bytes?) }
+    });
+    Request::from_parts(head, Body::from_stream(limited))
 }
 
 /// The API finds the token of a gRPC call in its metadata.

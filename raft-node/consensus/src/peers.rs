@@ -111,6 +111,7 @@ enum Purpose {
     Drain,
     Look,
     Modules,
+    Logs,
     Examine,
 }
 
@@ -290,7 +291,7 @@ impl Peers {
     /// `node_silent`.
     pub async fn tail(&self, node: NodeId, last: u64) -> Result<Vec<v1::Event>, Problem> {
         let request = v1::TailRequest { last };
-        let answer = ask!(self, node, tail(request), Purpose::Modules, CALL_TIMEOUT);
+        let answer = ask!(self, node, tail(request), Purpose::Logs, CALL_TIMEOUT);
         answer.map(|tail| tail.events.redacted())
     }
 
@@ -340,7 +341,7 @@ impl Peers {
             return own.log(from, request).await;
         }
         let call = |mut client: Client| async move { client.log(request).await };
-        let answer = self.call((node, Purpose::Modules), CALL_TIMEOUT, call).await;
+        let answer = self.call((node, Purpose::Logs), CALL_TIMEOUT, call).await;
         answer.map_err(|error| match error {
             CallError::Status { status, .. } if status.code() == Code::DataLoss => {
                 let name = self.cluster.snapshot().state.name_of(node);

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use farm_auth::access::{Channel, Credential, Origin};
+use farm_core::Problem;
 use farm_core::access::{Caller, Denial, Level, UserRole};
 use farm_core::time::UnixTime;
+use farm_host::quota::{Quota, Slot};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_wire::Wire;
@@ -13,14 +15,19 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Status};
+use tonic::{Code, Request, Status};
 
 use super::actions::Action;
-use super::refuse::denied;
+use super::refuse::{denied, status};
 use super::{Api, Streamed};
 
 /// How soon an idle stream ends after its caller has lost access.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Limits the streams on the gRPC port, because each one may poll all nodes.
+pub(super) fn stream_quota() -> Quota {
+    Quota::new(64, 32)
+}
 
 /// A request whose credential has been checked.
 pub(super) struct Call {
@@ -61,18 +68,32 @@ impl Api {
     }
 
     /// Ends `stream` with an error when the caller may no longer open it, or loses the role that decided its content.
-    pub(super) fn while_allowed<T: Send + 'static>(&self, call: &Call, stream: Streamed<T>) -> Streamed<T> {
+    pub(super) fn while_allowed<T: Send + 'static>(
+        &self,
+        call: &Call,
+        stream: Streamed<T>,
+    ) -> Result<Streamed<T>, Status> {
+        let slot = self.count_stream(&call.origin)?;
         let level = call.caller.role().map_or(call.level, Level::from);
-        let state = (self.clone(), call.origin.clone(), detached(stream));
-        Box::pin(try_unfold(state, move |(api, origin, mut stream)| async move {
+        let state = (self.clone(), call.origin.clone(), detached(stream), slot);
+        Ok(Box::pin(try_unfold(state, move |(api, origin, mut stream, slot)| async move {
             loop {
                 let next = timeout(RECHECK_INTERVAL, stream.try_next()).await;
                 api.identify(&origin).check(level, api.is_open()).map_err(denied)?;
                 if let Ok(item) = next {
-                    return Ok(item?.map(|item| (item, (api, origin, stream))));
+                    return Ok(item?.map(|item| (item, (api, origin, stream, slot))));
                 }
             }
-        }))
+        })))
+    }
+
+    /// The HTTP server counts its own streams, and those of root are not limited.
+    fn count_stream(&self, origin: &Origin) -> Result<Option<Slot>, Status> {
+        let Origin::Network { channel: Channel::Grpc, address, .. } = origin else { return Ok(None) };
+        self.streams.take(*address).map(Some).ok_or_else(|| {
+            let fact = "this node has too many open streams: close one, or use another node";
+            status(Code::ResourceExhausted, &Problem::new("too_many_streams", fact, "farmctl node list"))
+        })
     }
 
     fn identify(&self, origin: &Origin) -> Caller {

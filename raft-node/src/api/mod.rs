@@ -33,6 +33,7 @@ mod users;
 use std::sync::Arc;
 
 use farm_core::access::Level;
+use farm_host::quota::Quota;
 use farm_proto::v1;
 use farm_proto::v1::farm_server::Farm;
 use futures::stream::BoxStream;
@@ -52,6 +53,7 @@ pub struct Api {
     audit: Arc<Audit>,
     passwords: Arc<Passwords>,
     status: Arc<SharedStatus>,
+    streams: Quota,
 }
 
 type Streamed<T> = BoxStream<'static, Result<T, Status>>;
@@ -61,7 +63,13 @@ impl Api {
     #[must_use]
     pub fn new(daemon: Arc<dyn Lifecycle>) -> Self {
         let audit = Arc::new(Audit::new(daemon.clone()));
-        Self { daemon, audit, passwords: Arc::default(), status: Arc::default() }
+        Self {
+            daemon,
+            audit,
+            passwords: Arc::default(),
+            status: Arc::default(),
+            streams: access::stream_quota(),
+        }
     }
 
     fn handles(&self) -> Result<Arc<Handles>, Status> {
@@ -74,7 +82,7 @@ impl Api {
 macro_rules! calls {
     (@type [$item:ident]) => { Streamed<v1::$item> };
     (@type $message:ident) => { v1::$message };
-    (@guard [$item:ident], $api:ident, $call:ident, $stream:expr) => { $api.while_allowed($call, $stream) };
+    (@guard [$item:ident], $api:ident, $call:ident, $stream:expr) => { $api.while_allowed($call, $stream)? };
     (@guard $message:ident, $api:ident, $call:ident, $response:expr) => { $response };
     (|$api:ident, $call:ident| $($level:ident $name:ident($request:tt: $input:ident) -> $output:tt = $handler:expr;)*) => {
         /// What each call needs, by the name of its method.

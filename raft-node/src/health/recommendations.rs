@@ -3,6 +3,7 @@
 use farm_core::access::AccessChange;
 use farm_core::command::{Body, Command};
 use farm_core::id::NodeId;
+use farm_core::keyring::SecretUse;
 use farm_core::state::ClusterState;
 use farm_proto::v1;
 
@@ -16,6 +17,13 @@ pub(super) fn of(state: &ClusterState, me: NodeId, configured_open: Option<bool>
         all.push(v1::Recommendation {
             code: "secret_in_use".into(),
             text: format!("the nodes accept a shared secret that crosses the network unencrypted{first}"),
+            next: "farmctl cluster secure".into(),
+        });
+    }
+    if state.keyring.secret == SecretUse::JoinOnly && state.nodes.len() > 1 {
+        all.push(v1::Recommendation {
+            code: "secret_in_use".into(),
+            text: "any machine with a copy of the secret file can join as a server".into(),
             next: "farmctl cluster secure".into(),
         });
     }

@@ -47,6 +47,9 @@ pub fn restore(config: &Path, file: &Path, assume_yes: bool) -> Result<(), Probl
     let text = format!("cluster {} was restored from {}, made {}", state.name, file.display(), backup.made());
     Journal::open(&config.data_dir, &config.name).of(me).note_about("restored", "cluster", text, "");
     println!("Restored. Start the daemon.\n  next: systemctl restart farmd");
+    if state.keyring.secret == SecretUse::JoinOnly {
+        println!("Every copy of the secret file lets a machine join, until you run: farmctl cluster secure");
+    }
     if state.awaited().next().is_none() {
         return Ok(());
     }

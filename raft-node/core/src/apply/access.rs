@@ -52,8 +52,9 @@ impl ClusterState {
         let current = self.access.authority.as_ref().map(|current| &current.certificate);
         ensure(current == replaces && authority.data_key == self.keyring.data.count, keys_changed)?;
         match self.access.authority.replace(authority.clone()) {
-            Some(_) => changed(AccessEvent::AuthorityReplaced),
-            None => NO_EVENT,
+            Some(old) if old.data_key != authority.data_key => changed(AccessEvent::AuthorityReplaced),
+            // With the same key, imported copies stay valid for the names that they cover.
+            Some(_) | None => NO_EVENT,
         }
     }
 }

@@ -31,7 +31,12 @@ fn kept() -> ClusterState {
 }
 
 fn anew(founder: Node) -> NewCluster {
-    NewCluster { keyring: Default::default(), cluster: ClusterId([8; 16]), nonce: 6, founder: Node { id: FOUNDER, ..founder } }
+    NewCluster {
+        keyring: Default::default(),
+        cluster: ClusterId([8; 16]),
+        nonce: 6,
+        founder: Node { id: FOUNDER, ..founder },
+    }
 }
 
 fn join(state: &mut ClusterState, node: Node, index: u64) -> Result<NodeId, &'static str> {

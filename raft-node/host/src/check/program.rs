@@ -162,7 +162,7 @@ impl Output {
         if let Ok(length) = self.from.try_read(&mut buffer) {
             self.take(&buffer[..length]);
         }
-        let text = String::from_utf8_lossy(&self.line);
+        let text = String::from_utf8_lossy(&self.line).replace('\t', " ");
         let text: String = text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect();
         text.trim().to_owned()
     }

@@ -70,7 +70,9 @@ fn assigned<'l>(word: &Word<'l>, naming: Naming) -> Option<Secret<'l>> {
             continuation: mark.filter(|_| starts_line(word)).map(Continuation::Until),
         });
     }
-    let first = word.value(value, |tail| starts_blank(tail) || tail.starts_with([',', ')', '}']));
+    // Only short words matter here, and scanning the whole rest for each name would take quadratic time.
+    let start = &value[..value.floor_char_boundary(64)];
+    let first = word.value(start, |tail| starts_blank(tail) || tail.starts_with([',', ')', '}']));
     let is_setting = naming == Naming::Certain && starts_line(word);
     let is_sentence =
         sign == ":" && !is_setting && starts_blank(spaced) && is_prose(first, &value[first.len()..]);

@@ -52,6 +52,7 @@ fn text_that_is_cut_anywhere_keeps_its_lines() {
 
 #[test]
 fn an_excerpt_is_redacted_before_it_is_cut() {
+    assert_eq!(excerpt("postgres://shop:7/Kx9abc@db/x", 99), "postgres://shop:[removed]@db/x");
     assert_eq!(excerpt("postgres://shop:hunter2hunter2@db", 25), "postgres://shop:[removed]");
 }
 

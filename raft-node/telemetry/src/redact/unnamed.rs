@@ -76,7 +76,10 @@ fn url<'l>(word: &Word<'l>) -> Option<&'l str> {
     let (user, tail) = url.split_at(url.find([':', '/', '[']).unwrap_or(url.len()));
     let is_port = |text: &str| {
         let port = text.split(['/', '?', ',', ';']).next().unwrap_or_default();
-        is_number(port)
+        // Only the path of a web page may contain an `@`.
+        let has_login = text.split('?').next().is_some_and(|path| path.contains('@'))
+            && text[port.len()..].starts_with('/');
+        is_number(port) && (word.text.to_ascii_lowercase().starts_with("http") || !has_login)
     };
     // The application log marks a line that it has cut.
     let is_cut = &rest[url.len()..] == " …";

@@ -41,7 +41,7 @@ const PROBE_RATE: u32 = 1000;
 /// How many of each may come at once without waiting.
 const BURST: u32 = 200;
 /// Only the files of a module make the body of a request larger than this.
-const SMALL_BODY: usize = 16 << 10;
+const SMALL_BODY: usize = 32 << 10;
 /// Larger bodies that are received at the same time. This bounds memory, which the daemon locks.
 const LARGE_BODIES: usize = 4;
 /// Timeout for a body: the largest module at 400 kbit/s.

@@ -69,6 +69,8 @@ async fn what_it_writes_is_bounded_and_made_readable() {
     assert_eq!(endless, bad("script did not end within 300ms: y"));
     let odd = run(&place, "printf 'a\\377\\033[31mb\\r\\n'; exit 1", LONG).await;
     assert_eq!(odd, bad("a\u{fffd}\u{fffd}[31mb\u{fffd}"));
+    let tab = run(&place, "printf 'a\\tb'; exit 1", LONG).await;
+    assert_eq!(tab, bad("a b"), "redaction must see the blank between a name and its value");
 }
 
 #[tokio::test]
