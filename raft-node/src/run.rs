@@ -1,16 +1,17 @@
 //! Starts the daemon: its main runtime, its signals and the listeners for clients.
 //!
-//! The two ports for clients have a thread of their own, `farm-network`. A flood on them can therefore use only one processor,
-//! and neither health checks nor the Unix socket queue behind it.
+//! Each of the two ports for clients has a thread of its own, `farm-network`. Neither the other port, nor checks, nor the Unix
+//! socket queue behind a flood.
 
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use axum::extract::Request;
-use axum::middleware::map_request;
-use axum::{Extension, Router};
+use axum::body::{Body, Bytes};
+use axum::extract::{Request, State};
+use axum::middleware::{map_request, map_request_with_state};
+use axum::{BoxError, Extension, Router};
 use farm_auth::access::{Channel, Level, Origin};
 use farm_core::Problem;
 use farm_core::model::Role;
@@ -19,7 +20,7 @@ use farm_lease::socket::refused;
 use farm_proto::MESSAGE_MAX;
 use farm_proto::v1::farm_server::FarmServer;
 use farm_web::{Connection, Protocol, Server};
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use tokio::net::{TcpListener, UnixStream};
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
@@ -40,6 +41,8 @@ use crate::operations::certificates::{Certificates, usable_authority};
 const DEFAULT_LOG: &str = "info,openraft=error";
 /// Limit on a gRPC request from the network: four times the largest module.
 const NETWORK_MESSAGE_MAX: usize = 4 << 20;
+/// The same for callers who cannot apply modules.
+const SMALL_MESSAGE_MAX: usize = 16 << 10;
 
 /// Runs the daemon until it is told to stop.
 ///
@@ -59,8 +62,8 @@ pub fn run(config: &Path, role: Option<RoleName>) -> Result<(), Problem> {
         let fact = format!("cannot find the program file of farmd: {e}");
         Problem::new("no_program", fact, "mount -t proc proc /proc")
     })?;
-    let network = start_threads("farm-network", 1)?;
-    runtime()?.block_on(serve(config, program, network.handle()))
+    let (grpc, http) = (start_threads("farm-network", 1)?, start_threads("farm-network", 1)?);
+    runtime()?.block_on(serve(config, program, grpc.handle(), http.handle()))
 }
 
 /// For everything that has no threads of its own.
@@ -85,13 +88,18 @@ fn init_logs() {
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(false).init();
 }
 
-async fn serve(config: Config, program: Program, network: &Handle) -> Result<(), Problem> {
+async fn serve(
+    config: Config,
+    program: Program,
+    grpc_thread: &Handle,
+    http_thread: &Handle,
+) -> Result<(), Problem> {
     let mut stop = signals()?;
     // A program that waits for the socket takes it for a daemon that runs.
     farm_traffic::check_links(&config.links).await?;
     let unix = socket::bind(&config.socket).await?;
     let unix = socket::incoming(unix, config.socket.clone());
-    let tcp = bind_grpc(&config, network)?;
+    let tcp = bind_grpc(&config, grpc_thread)?;
     crate::preflight::check_ports(&config).await?;
     let (replace, mut replaced) = mpsc::channel(1);
     let daemon = Arc::new(Daemon::new(config.clone(), program.clone(), replace)?);
@@ -100,8 +108,8 @@ async fn serve(config: Config, program: Program, network: &Handle) -> Result<(),
     let api = Api::new(daemon.clone());
     let [grpc, http] = network_servers(&config, &daemon, &api, &standard)?;
     let mut apis = Servers(vec![serve_socket(api, unix)]);
-    apis.0.extend(tcp.into_iter().map(|listener| network.spawn(grpc.clone().run(listener))));
-    apis.0.extend(config.http.iter().map(|at| network.spawn(http.clone().listen(*at, daemon.http()))));
+    apis.0.extend(tcp.into_iter().map(|listener| grpc_thread.spawn(grpc.clone().run(listener))));
+    apis.0.extend(config.http.iter().map(|at| http_thread.spawn(http.clone().listen(*at, daemon.http()))));
     tracing::info!("ready");
     let signal = loop {
         tokio::select! {
@@ -142,9 +150,9 @@ fn signals() -> Result<tokio::sync::mpsc::Receiver<&'static str>, Problem> {
     Ok(told)
 }
 
-fn bind_grpc(config: &Config, network: &Handle) -> Result<Vec<TcpListener>, Problem> {
+fn bind_grpc(config: &Config, thread: &Handle) -> Result<Vec<TcpListener>, Problem> {
     // A socket is polled by the runtime that has created it.
-    let _entered = network.enter();
+    let _entered = thread.enter();
     let port = config.ports.api;
     let bind = |ip: &IpAddr| farm_web::bind((*ip, port).into()).map_err(|e| refused(*ip, port, "tcp", &e));
     config.addresses.values().map(bind).collect()
@@ -202,8 +210,25 @@ fn network_servers(
 fn grpc_router(api: Api, standard: &Standard) -> Result<Router, Problem> {
     let mut routes = RoutesBuilder::default();
     routes.add_service(FarmServer::new(api.clone()).max_decoding_message_size(NETWORK_MESSAGE_MAX));
+    let limit = map_request_with_state(api.clone(), limit_body);
     standard.add_to(&mut routes, move |request| api.authorize(&request, Level::Read).map(|_| request))?;
-    Ok(routes.routes().into_axum_router().layer(map_request(state_origin)))
+    Ok(routes.routes().into_axum_router().layer(limit).layer(map_request(state_origin)))
+}
+
+/// Only an administrator may send a large message, because it is decoded before its call is authorized.
+async fn limit_body(State(api): State<Api>, request: Request) -> Request {
+    let (head, body) = request.into_parts();
+    let Err(denied) =
+        api.authorize(&tonic::Request::from_http(Request::from_parts(head.clone(), ())), Level::Admin)
+    else {
+        return Request::from_parts(head, body);
+    };
+    let mut received = 0;
+    let limited = body.into_data_stream().map(move |bytes| {
+        received += bytes.as_ref().map_or(0, Bytes::len);
+        if received > SMALL_MESSAGE_MAX { Err(BoxError::from(denied.clone())) } else { Ok(bytes?) }
+    });
+    Request::from_parts(head, Body::from_stream(limited))
 }
 
 /// The API finds the token of a gRPC call in its metadata.

@@ -3,6 +3,7 @@
 use farm_core::access::AccessChange;
 use farm_core::command::{Body, Command};
 use farm_core::id::NodeId;
+use farm_core::keyring::SecretUse;
 use farm_core::state::ClusterState;
 use farm_core::{Fact, fact};
 use farm_proto::v1;
@@ -23,6 +24,13 @@ pub(super) fn of(state: &ClusterState, me: NodeId, configured_open: Option<bool>
             code: "secret_in_use".into(),
             coded_text: coded(&text),
             text: text.into(),
+            next: "farmctl cluster secure".into(),
+        });
+    }
+    if state.keyring.secret == SecretUse::JoinOnly && state.nodes.len() > 1 {
+        all.push(v1::Recommendation {
+            code: "secret_in_use".into(),
+            text: "any machine with a copy of the secret file can join as a server".into(),
             next: "farmctl cluster secure".into(),
         });
     }

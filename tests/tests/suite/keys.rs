@@ -216,8 +216,9 @@ fn a_removed_server_that_was_recovered_alone_does_not_overrule_the_farm() -> Res
     farm.power_on(THREE)?;
     // It calls the overruled nodes before it takes a lease, unless it has learned of its removal by then.
     shell::await_value("it has called the others", LIMIT, || {
-        let ended = farm.status(THREE).map_or(true, |status| status.shared("web", &[THREE]));
-        Ok(ended.then_some(()))
+        let serves = farm.status(THREE).is_ok_and(|status| status.shared("web", &[THREE]));
+        let left = !farm.directory(THREE)?.join("data/node.key").exists();
+        Ok((serves || left).then_some(()))
     })?;
     planted::apply(&farm, TWO, FIRST)?;
     ensure!(farm.names(ONE)? == before, "the members have changed");
@@ -239,10 +240,10 @@ fn a_server_that_missed_new_members_and_keys_returns_under_an_unknown_leader() -
     farm.await_alone(ONE)?;
     farm.await_event(TWO, "data_key_replaced", 0)?;
     planted::apply(&farm, TWO, SECOND)?;
-    if farm.leader_among(&[TWO, FOUR])? == TWO {
-        farm.farmctl(TWO, &["node", "restart"])?;
-    }
+    // A node in maintenance hands the leadership over.
+    farm.farmctl(TWO, &["node", "maintenance", "on", "node2"])?;
     let before = farm.await_status(FOUR, "the new server leads", LIMIT, |s| s.leader() == Some(FOUR))?;
+    farm.farmctl(FOUR, &["node", "maintenance", "off", "node2"])?;
     let ids = farm.names(FOUR)?;
 
     farm.power_on(THREE)?;
