@@ -28,9 +28,12 @@ pub(super) fn of(state: &ClusterState, me: NodeId, configured_open: Option<bool>
         });
     }
     if state.keyring.secret == SecretUse::JoinOnly && state.nodes.len() > 1 {
+        let text =
+            fact!("secret_file_admits", "any machine with a copy of the secret file can join as a server");
         all.push(v1::Recommendation {
             code: "secret_in_use".into(),
-            text: "any machine with a copy of the secret file can join as a server".into(),
+            coded_text: coded(&text),
+            text: text.into(),
             next: "farmctl cluster secure".into(),
         });
     }
