@@ -53,7 +53,7 @@ pub(super) const HEADLINES: &[(&str, &str, &str)] = &[
     ("tie_break_deaf", "{name} cannot use the tie-break", "{name} ne peut pas utiliser l’arbitrage"),
     ("tie_break_idle", "The tie-break is disabled", "L’arbitrage est désactivé"),
     ("tie_break_lonely", "A server may start alone", "Un serveur peut démarrer seul"),
-    ("tie_break_plain", "The tie-break allows a split brain", "L’arbitrage n’exclut pas un split brain"),
+    ("tie_break_plain", "The tie-break allows a split brain", "L’arbitrage n’exclut pas un split-brain"),
     ("unsteady", "A problem keeps returning", "Un problème se répète"),
     ("vip_duplicate", "Another host uses {name}", "Une autre machine utilise {name}"),
 ];
