@@ -151,6 +151,8 @@ for try in $(seq 20); do
     sleep 1
 done
 [ -z "$idle" ] || { echo "no clients after $try tries:" $idle && exit 1; }
+# systemd mounts credentials through a shared /run, which it sets up on a machine but not in a container.
+on 4 mount --make-shared /run
 # A witness does not run as root, so it must be able to read its configuration whatever root's umask is.
 invitation=$(on 1 farmctl node invite --role witness)
 joins 4 sh -c "umask 077 && $invitation"
