@@ -270,7 +270,7 @@ fn two_servers_and_the_router_is_no_help() -> Result<()> {
 fn two_servers_start_again_one_after_the_other() -> Result<()> {
     let two = Two::up("split-pow")?;
     let Roles { leader, follower } = two.roles()?;
-    let off = |farm: &Farm| PAIR.iter().try_for_each(|place| farm.power_off(*place));
+    let off = |farm: &Farm| both_lose_power(farm);
     let (waits, nobody) = ("no server, until the peer returns", Expected::Nobody);
     for (first, second, case) in [
         (leader, follower, "both lose power; the leader starts alone"),
@@ -301,6 +301,12 @@ fn two_servers_start_again_one_after_the_other() -> Result<()> {
     two.run((case, waits), nobody, &[follower], &strike, &|farm| farm.power_on(follower))
 }
 
+/// Both daemons stop first. Powering one server off takes long enough for the other to take over.
+fn both_lose_power(farm: &Farm) -> Result<()> {
+    PAIR.iter().try_for_each(|place| farm.freeze(*place))?;
+    PAIR.iter().try_for_each(|place| farm.power_off(*place))
+}
+
 #[test]
 fn two_servers_that_may_serve_when_they_start_alone() -> Result<()> {
     let two = Two::with("split-alon", &["--start-alone=5s"])?;
@@ -310,7 +316,7 @@ fn two_servers_that_may_serve_when_they_start_alone() -> Result<()> {
     ] {
         let (lone, other) = two.named(case)?;
         let strike = |farm: &Farm| {
-            PAIR.iter().try_for_each(|place| farm.power_off(*place))?;
+            both_lose_power(farm)?;
             farm.power_on(lone)?;
             farm.await_sole_owner(&[lone])?;
             let name = lone.to_string();
@@ -326,7 +332,7 @@ fn two_servers_that_may_serve_when_they_start_alone() -> Result<()> {
         two.run(outcome, Expected::These(vec![lone]), &[other], &strike, &mend)?;
     }
     let strike = |farm: &Farm| {
-        PAIR.iter().try_for_each(|place| farm.power_off(*place))?;
+        both_lose_power(farm)?;
         // Cables are plugged in again, which ends what was blocked.
         PAIR.iter().try_for_each(|place| farm.heal(*place))?;
         farm.block(&BETWEEN)?;
