@@ -81,6 +81,7 @@ impl<'a> Browser<'a> {
                 // The sandbox does not work for root. The browser can reach only the lab, which has no name server.
                 "args": [
                     "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars", language,
+                    "--disable-features=RenderDocument,SpareRendererForSitePerProcess,WebUIOmniboxPopup,WebUIOmniboxAimPopup",
                     "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 10.*",
                 ],
                 "prefs": {
@@ -207,6 +208,7 @@ impl<'a> Browser<'a> {
     }
 
     /// Runs the steps of a flow, prints what they took, and keeps a screenshot of the end. Fails if they miss the goal.
+    /// With `FARM_UNTIMED=1` the time is only printed, for debugging on a busy machine.
     pub fn flow<T>(&self, name: &str, goal: Goal, steps: impl FnOnce() -> Result<T>) -> Result<T> {
         let (began, clicks, fields, untimed) =
             (Instant::now(), self.clicks.get(), self.fields.get(), self.untimed.get());
@@ -216,10 +218,8 @@ impl<'a> Browser<'a> {
         let audited = self.screenshot(name);
         let (value, report) = (result?, format!("flow {name}: {clicks} clicks, {fields} fields, {time:.1?}"));
         println!("{report}");
-        ensure!(
-            clicks <= goal.clicks && fields <= goal.fields && time <= Duration::from_secs(goal.seconds),
-            "{report}; {goal:?}"
-        );
+        let in_time = time <= Duration::from_secs(goal.seconds) || std::env::var_os("FARM_UNTIMED").is_some();
+        ensure!(clicks <= goal.clicks && fields <= goal.fields && in_time, "{report}; {goal:?}");
         audited.map(|()| value)
     }
 

@@ -43,7 +43,12 @@ async function check(form, values, selector, overwrite) {
   if (page && !page.getElementById("failure") && sent === version) merge(page, selector, overwrite);
 }
 
-export const renderDraft = (form, values) => check(form, values, "main", true);
+// Until it is rendered, a derived form lacks parts of its draft, and typing would save it without them. The merge ends `inert`.
+export async function renderDraft(form, values) {
+  form.inert = isDerived(form);
+  await check(form, values, "main", true);
+  if (form.inert && form.isConnected) setTimeout(renderDraft, GIVE_UP_MS, form, values);
+}
 
 async function submit(form, button) {
   const values = valuesOf(form);

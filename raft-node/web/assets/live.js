@@ -56,8 +56,14 @@ export function askForLogin() {
   if (byId("login")) return;
   // A password must not be typed into a page without TLS. The server redirects to its login page.
   if (!isSecureContext) return location.reload();
+  const field = document.activeElement;
   document.body.append(byId("login-template").content.cloneNode(true));
-  byId("login").addEventListener("close", ({ target }) => target.remove());
+  byId("login").addEventListener("close", ({ target }) => {
+    target.remove();
+    // Chromium restores the focus but not the cursor, so typing would have no effect.
+    field.blur();
+    field.focus({ preventScroll: true });
+  });
   byId("login").showModal();
 }
 

@@ -27,12 +27,16 @@ impl<'a> Driver<'a> {
     /// The browser keeps all its files in `home`.
     pub(super) fn start(lab: &'a Lab, home: &Path, capabilities: &Value) -> Result<Self> {
         let port = NEXT_PORT.fetch_add(1, Ordering::Relaxed);
-        let mut command = lab.command(Place::Client, "chromedriver")?;
+        let mut command = lab.command(Place::Client, "setpriv")?;
+        // As root, Chromium would raise its priority above that of the daemons.
+        command.args(["--bounding-set=-sys_nice", "chromedriver"]);
         command.arg(format!("--port={port}")).envs([("HOME", home), ("TMPDIR", home)]);
         let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        let process = process.context("cannot start chromedriver; scripts/setup.sh installs it")?;
+        let process = process.context("cannot start setpriv")?;
         let mut driver = Self { lab, process, port, session: String::new() };
-        shell::await_value("chromedriver answers", LIMIT, || Ok(driver.get("/status").ok()))?;
+        shell::await_value("chromedriver answers (scripts/setup.sh installs it)", LIMIT, || {
+            Ok(driver.get("/status").ok())
+        })?;
         let created = driver.post("/session", json!({ "capabilities": { "alwaysMatch": capabilities } }))?;
         driver.session = format!("/session/{}", created["sessionId"].as_str().context("a session")?);
         Ok(driver)

@@ -18,7 +18,7 @@ function names(control) {
 }
 
 function isSettled() {
-  return document.readyState === "complete" && !document.body.matches("[data-sending], [data-leaving]");
+  return document.readyState === "complete" && !document.querySelector("[data-sending], [data-leaving], form[inert]");
 }
 
 function find(selector, name) {

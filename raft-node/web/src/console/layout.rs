@@ -87,7 +87,7 @@ fn banners(visit: &Visit) -> Markup {
     html! {
         div.banners {
             div #lost .notice.failed role="alert" hidden {
-                p { b { (t.lost(&node)) } " " (t.last_update()) " " time {} }
+                p { b { (t.lost(&node)) } " " (t.last_update()) " " time {} br; span.small { (t.new_certificate()) } }
             }
             p #busy .notice.waits role="alert" hidden { (t.busy(&node)) }
             (notices(visit, None))

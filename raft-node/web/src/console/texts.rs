@@ -17,6 +17,8 @@ crate::language::texts! {
     input_kept = "Log in to continue. What you typed is kept.", "Connectez-vous pour continuer. Votre saisie est conservée.";
     log_in_and_send = "Log in and send the form", "Se connecter et envoyer le formulaire";
     lost(node) = "{node} does not answer.", "{node} ne répond pas.";
+    new_certificate = "If it is running, reload the page: its certificate may have changed.",
+        "S’il est en marche, rechargez la page : son certificat a peut-être changé.";
     last_update = "Last update:", "Dernière mise à jour :";
     continue_on(node) = "Continue on {node}", "Continuer sur {node}";
     unanswered = "Your request got no answer. Check whether it took effect before you repeat it.",
