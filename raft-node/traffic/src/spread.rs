@@ -1,17 +1,18 @@
 //! Measures how evenly connections are spread over this node's buckets. Balancing moves whole buckets, so it cannot split
 //! one that many clients share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use farm_core::id::NodeId;
-use farm_core::model::{BUCKETS, Module, ModuleName};
+use farm_core::model::{BUCKETS, Module, ModuleName, Protocol};
 use farm_core::state::{ClusterState, Snapshot};
 use farm_host::sockets::SockDiag;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::socketless::service;
 use crate::{SocketlessServices, census};
 
 /// Shortest pause between two counts. Monitoring does not scrape more often.
@@ -95,15 +96,21 @@ async fn count(
     state: &ClusterState,
     socketless: &SocketlessServices,
 ) -> Result<BTreeMap<ModuleName, Spread>, farm_host::Error> {
-    let flows = socketless.flows().unwrap_or_else(|error| {
+    let mut flows = socketless.flows().unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot list the connections that the filter remembers");
         Default::default()
     });
     let mut counted = BTreeMap::new();
     for (name, module) in &state.modules {
         let mut buckets: Vec<usize> = Vec::new();
-        buckets.extend(census::tcp(diag, state, module).await?.iter().map(|(_, bucket)| *bucket));
-        buckets.extend(census::udp(diag, state, module).await?.iter().map(|(_, bucket)| *bucket));
+        let (tcp, udp) = (census::tcp(diag, state, module).await?, census::udp(diag, state, module).await?);
+        for (transport, sockets) in [(Protocol::Tcp, tcp), (Protocol::Udp, udp)] {
+            // Just after an application has started, the filter also remembers connections that have a socket.
+            let known: BTreeSet<_> =
+                sockets.iter().map(|(socket, _)| (service(socket.local, transport), socket.remote)).collect();
+            flows.retain(|flow| !known.contains(&(flow.service, flow.client)));
+            buckets.extend(sockets.iter().map(|(_, bucket)| *bucket));
+        }
         buckets.extend(census::remembered(&flows, state, module).iter().map(|(.., bucket)| *bucket));
         counted.insert(name.clone(), spread(module, me, &buckets));
     }
