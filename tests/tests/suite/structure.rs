@@ -238,7 +238,10 @@ impl Source {
         let length = |start: usize| {
             let indent: String = self.lines[start].chars().take_while(|c| *c == ' ').collect();
             let end = format!("{indent}}}");
-            let one_line = self.lines[start].ends_with(['}', ';']);
+            // The declaration in a trait has no body, even if it takes several lines.
+            let signature_end = self.lines[start..].iter().find(|line| line.ends_with(['{', ';']));
+            let one_line =
+                self.lines[start].ends_with('}') || signature_end.is_some_and(|l| l.ends_with(';'));
             let body = self.lines[start..].iter().position(|line| *line == end).unwrap_or(0);
             if one_line { 1 } else { body + 1 }
         };
