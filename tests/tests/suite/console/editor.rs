@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use farm_lab::app::App;
-use farm_lab::{Place, shell};
+use farm_lab::{Place, binaries, shell};
 use farm_tests::browser::{Browser, Goal, Options};
 use farm_tests::farm::Farm;
 
@@ -248,6 +248,7 @@ fn a_draft_survives_a_reload_the_end_of_the_login_and_the_death_of_the_server() 
 
     farm.power_off(ONE)?;
     browser.type_more(START, " three")?;
+    await_value(&browser, START, "# one two three")?;
     browser.fill("Restart limit", "7")?;
     browser.click("Apply to 3 servers")?;
     browser.await_text("Your request got no answer")?;
@@ -270,7 +271,9 @@ fn safekit_archive(app: &App) -> Result<String> {
             .replace("FARM_VAR", "SAFEUSERVAR")
     })?;
     fs::create_dir(app.directory().join("conf"))?;
-    fs::write(app.directory().join("conf/userconfig.xml"), USERCONFIG)?;
+    // In a lab, farmctl is not installed.
+    let path = format!("<user><var name='PATH' value='{}'/>", binaries::search_path().display());
+    fs::write(app.directory().join("conf/userconfig.xml"), USERCONFIG.replace("<user>", &path))?;
     shell::run(
         Command::new("zip").args(["-qr", "../Small1.safe", "bin", "conf"]).current_dir(app.directory()),
     )?;

@@ -3,12 +3,9 @@
 use farm_proto::v1;
 use maud::{Markup, html};
 
-use super::apply::firewalls;
 use super::texts::Texts;
-use crate::client::{Client, rpc};
-use crate::console::{Answer, Visit, redirect, url};
+use crate::console::{Visit, url};
 use crate::pages::module::control_url;
-use crate::problem::Problem;
 use crate::ui::{self, Tone};
 
 /// Follows the epoch in `?applied=` to each server.
@@ -20,13 +17,10 @@ pub(crate) fn applied(visit: &Visit, module: &v1::Module, status: &v1::ModuleSta
     html! {
         @if let Ok(epoch) = visit.query.value("applied").parse() { (progress(visit, epoch, module, status)) }
         @if visit.query.has("unstarted") && is_unstarted { (ui::notice(Tone::Wait, t.unstarted())) }
-        @if visit.query.has("opened") { (ui::notice(Tone::Up, t.firewall_opened())) }
         @if visit.query.has("firewall") && visit.may("firewall_open") {
             (ui::notice(Tone::Wait, html! {
-                form.buttons method="post" action=(url(&["modules", name, "firewall"], &[])) {
-                    p { (t.firewall_active(name)) }
-                    button.button { (t.open_firewall()) }
-                }
+                (t.firewall_active(name)) " "
+                a href=(url(&["firewall"], &[("module", name)])) { (t.open_firewall()) }
             }))
         }
     }
@@ -62,17 +56,4 @@ fn progress(visit: &Visit, epoch: u64, module: &v1::Module, status: &v1::ModuleS
         }
     };
     ui::notice(if pending.is_empty() { Tone::Up } else { Tone::Wait }, content)
-}
-
-pub(super) async fn open_firewalls(client: Client, visit: Visit) -> Answer {
-    let module = visit.path.value("module");
-    let mut nodes = firewalls(&client, &module).await?;
-    nodes.retain(|name| visit.servers().any(|(server, _)| server.name == *name));
-    for node in nodes {
-        let opened = rpc!(client, firewall_open, v1::FirewallOpenRequest { node, module: module.clone() })?;
-        if !opened.failed.is_empty() {
-            return Err(Problem::new("firewall_failed", opened.failed, opened.commands.join("; ")));
-        }
-    }
-    Ok(redirect(&url(&["modules", &module], &[("opened", "1")])))
 }

@@ -40,7 +40,7 @@ pub(super) async fn apply(
     let adds_service = review.changes.iter().any(|change| is_about_service(change, "diff_added_with"));
     let (started, firewall) =
         tokio::join!(async { !start || start_everywhere(client, &module).await }, async {
-            adds_service && firewalls(client, &module).await.is_ok_and(|nodes| !nodes.is_empty())
+            adds_service && has_firewall(client, &module).await
         });
     let needs_restart = review.current.is_some()
         && review.changes.iter().any(|change| change.effect() == v1::ChangeEffect::NextRun);
@@ -99,8 +99,7 @@ async fn start_everywhere(client: &Client, module: &str) -> bool {
         .is_ok_and(|response| response.nodes.iter().all(|node| node.failed.is_empty()))
 }
 
-/// The nodes with a firewall that Farm can open.
-pub(super) async fn firewalls(client: &Client, module: &str) -> Result<Vec<String>> {
-    let nodes = rpc!(client, firewall_check, v1::FirewallCheckRequest { module: module.into() })?.nodes;
-    Ok(nodes.into_iter().filter(|node| !node.manager.is_empty()).map(|node| node.node).collect())
+async fn has_firewall(client: &Client, module: &str) -> bool {
+    let checked = rpc!(client, firewall_check, v1::FirewallCheckRequest { module: module.into() });
+    checked.is_ok_and(|response| response.nodes.iter().any(|node| !node.manager.is_empty()))
 }

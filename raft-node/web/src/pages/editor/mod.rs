@@ -45,7 +45,6 @@ pub(super) fn routes() -> Router {
         .route("/modules/{module}/edit", show(edit).merge(change))
         .route("/modules/{module}/versions", show(versions::list))
         .route("/modules/{module}/remove", show(versions::confirm_removal).merge(submit(versions::remove)))
-        .route("/modules/{module}/firewall", submit(applied::open_firewalls))
 }
 
 /// What the pressed button asks for.

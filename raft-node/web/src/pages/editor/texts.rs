@@ -155,9 +155,7 @@ crate::language::texts! {
         "Certains serveurs n’ont pas accepté le démarrage. Démarrez-y le module dès qu’ils répondent.";
     firewall_active(name) = "A firewall is active, and may block the clients of {name}.",
         "Un pare-feu est actif et peut bloquer les clients de {name}.";
-    open_firewall = "Open its ports to all clients", "Ouvrir ses ports à tous les clients";
-    firewall_opened = "The ports were opened on the servers that respond.",
-        "Les ports ont été ouverts sur les serveurs qui répondent.";
+    open_firewall = "Open its ports…", "Ouvrir ses ports…";
 
     resolve_conflict = "The module has changed in the meantime. Compare",
         "Le module a changé entre-temps. Comparer";
