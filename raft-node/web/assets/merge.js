@@ -27,9 +27,10 @@ export function localize(root) {
 // Merges each element of `fresh` that matches `selector` into the element with its id. Fields keep what was typed, unless
 // `overwrite` is set.
 export function merge(fresh, selector, overwrite = false) {
-  for (const part of fresh.querySelectorAll(selector)) {
+  // A nested part is merged with the outer one, which takes its new nodes away.
+  for (const part of fresh.querySelectorAll(`${selector}:not(${selector} *)`)) {
     const old = byId(part.getAttribute("id"));
-    if (old && old !== part) mergeNode(old, part, overwrite);
+    if (old) mergeNode(old, part, overwrite);
   }
   document.dispatchEvent(new Event("farm:merged"));
 }

@@ -101,6 +101,13 @@ pub(in crate::pages) async fn output(
     Ok(rpc!(client, module_applog, request)?.map_ok(|batch| batch.lines).try_concat().await?)
 }
 
+/// The text of an event. Those of scripts and health checks do not name their module and server, so these are added.
+pub(in crate::pages) fn describe(visit: &Visit, event: &v1::Event) -> String {
+    let (text, module) = (facts::event(visit.language, event), &event.resource);
+    let lacks_place = event.index == 0 && visit.module(module).is_ok() && !text.contains(module.as_str());
+    if lacks_place { format!("{text} ({module}, {})", visit.node_name(event.node)) } else { text }
+}
+
 /// The time at the start of a line of output, and the rest.
 pub(in crate::pages) fn split_time(line: &str) -> Option<(u64, &str)> {
     let (stamp, text) = line.split_once(' ')?;
@@ -144,7 +151,7 @@ impl Timeline {
             unix_ms: event.time_unix_ms.saturating_sub_signed(event.clock_ahead_ms),
             node: visit.node_name(event.node),
             module: None,
-            text: facts::event(visit.language, event),
+            text: describe(visit, event),
             is_problem: event.kind.split('_').any(|word| PROBLEM_KINDS.contains(&word)),
         }));
     }

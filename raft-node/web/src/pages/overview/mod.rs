@@ -22,7 +22,7 @@ const EVENTS_SHOWN: usize = 7;
 /// Events from which an update chooses them.
 const EVENTS_READ: usize = 100;
 /// Kinds of events that begin like this are steps of the protocol. Only the logs show them.
-const ROUTINE: [&str; 3] = ["buckets_", "electors_", "module_state"];
+const ROUTINE: [&str; 4] = ["buckets_", "electors_", "module_state", "sockets_"];
 
 /// What the page shows besides the status. It is empty if the daemon cannot tell.
 #[derive(Default)]
@@ -57,7 +57,7 @@ fn page(visit: &Visit, background: &Background) -> Page {
         }
         section #modules .card data-live { h2 { (t.modules()) } (modules(visit)) }
         div.two {
-            (events(t, &background.events))
+            (events(visit, &background.events))
             div #tasks .sections data-live { (tasks(visit)) (recommendations(visit)) }
         }
     };
@@ -155,7 +155,8 @@ fn server(visit: &Visit, node: &v1::Node, status: &v1::NodeStatus) -> Markup {
     }
 }
 
-fn events(t: Texts, events: &[v1::Event]) -> Markup {
+fn events(visit: &Visit, events: &[v1::Event]) -> Markup {
+    let t = Texts(visit.language);
     let notable =
         events.iter().rev().filter(|event| !ROUTINE.iter().any(|start| event.kind.starts_with(start)));
     html! {
@@ -163,7 +164,7 @@ fn events(t: Texts, events: &[v1::Event]) -> Markup {
             h2 { (t.events()) }
             ol.rows.journal {
                 @for event in notable.take(EVENTS_SHOWN) {
-                    li data-key=(event.id) { (ui::time(event.time_unix_ms)) span.lines { (facts::event(t.0, event)) } }
+                    li data-key=(event.id) { (ui::time(event.time_unix_ms)) span.lines { (timeline::describe(visit, event)) } }
                 }
             }
             p.foot { a href="/logs" { (t.all_events()) } }
