@@ -38,6 +38,8 @@ texts! {
     then = "Then", "Ensuite";
     failover(percent, module) = "{percent} % of the clients of {module} are not served until another server takes over.",
         "{percent} % des clients de {module} ne sont plus servis jusqu’à ce qu’un autre serveur prenne le relais.";
+    all_wait = "The other clients also wait briefly, while the tie-break decides.",
+        "Les autres clients attendent aussi un instant, le temps que l’arbitrage décide.";
     after(time) = "After {time}", "Après {time}";
     resumes(node) = "{node} returns automatically, even if you close this page.",
         "{node} revient automatiquement, même si vous fermez cette page.";
@@ -190,11 +192,14 @@ fn verdict(visit: &Visit, target: &Target, dry_run: &Result<v1::DrillResponse>) 
 
 fn consequences(visit: &Visit, target: &Target, plan: &v1::DrillResponse) -> Markup {
     let (t, Target { node, module }) = (Texts(visit.language), target);
-    let clients: Vec<_> = target
+    let mut clients: Vec<_> = target
         .shares(visit)
         .into_iter()
         .map(|(module, buckets)| t.failover(ui::percent(buckets), module))
         .collect();
+    if module.is_empty() && visit.status.voters.len() == 2 && visit.status.voters.contains(&plan.node) {
+        clients.push(t.all_wait());
+    }
     let (failure, end) = if module.is_empty() {
         (t.frozen(node), (t.after(t.0.duration(plan.for_ms)), t.resumes(node)))
     } else {

@@ -23,8 +23,8 @@ texts! {
     forgotten = "This server does not have the events of that time.",
         "Ce serveur ne dispose pas des événements de cette période.";
     began = "Start of the failure:", "Début de la panne :";
-    taken_over(node, time) = "The clients of {node} were taken over within {time}.",
-        "Les clients de {node} ont été repris en moins de {time}.";
+    taken_over(node, time) = "The clients of {node} were taken over after about {time}.",
+        "Les clients de {node} ont été repris après environ {time}.";
     not_taken_over(node) = "No server has taken over the clients of {node}.",
         "Aucun serveur n’a repris les clients de {node}.";
     back(node, time) = "{node} had its clients back after {time}.", "{node} a retrouvé ses clients après {time}.";

@@ -26,6 +26,9 @@ texts! {
     module_about = "A module starts your application on every server, watches it, and gives it one address for all clients.",
         "Un module démarre votre application sur chaque serveur, la surveille et lui donne une adresse unique pour tous les clients.";
     add_module = "Add a module", "Ajouter un module";
+    warnings = "Your browser warns about each new certificate until it trusts the farm.",
+        "Votre navigateur signale chaque nouveau certificat tant qu’il ne fait pas confiance à la ferme.";
+    trust = "Get the farm’s certificate", "Obtenir le certificat de la ferme";
     drill = "Run a drill", "Lancer un exercice";
 }
 
@@ -52,11 +55,11 @@ fn page(visit: &Visit, invited: Option<&v1::InviteResponse>) -> Page {
                     (servers::table(visit))
                 }
                 div.foot.stack {
-                    (invitation::progress(visit, invited))
                     form #add .stack method="post" data-live {
                         @if !has_servers { p { (t.one_server()) } }
                         div.buttons { (invitation::button(visit, !has_servers)) }
                     }
+                    (invitation::progress(visit, invited))
                 }
             }
             section #failover .card.pad.stack data-live {
@@ -64,6 +67,7 @@ fn page(visit: &Visit, invited: Option<&v1::InviteResponse>) -> Page {
                 (tie_break::summary(visit))
             }
             (application(visit, has_failover))
+            p.small.soft { (t.warnings()) " " a href="/access" { (t.trust()) } }
         }
     };
     Page::new(Section::Overview, t.title(), content).with_asset("copy.js")

@@ -37,7 +37,7 @@ texts! {
     survival = "If something fails now", "Si une panne survenait maintenant";
     whole_room(room) = "the room {room}", "la salle {room}";
     survives(lost) = "Without {lost}, the service continues.", "Sans {lost}, le service continue.";
-    fatal(lost) = "Without {lost}, clients are not served.", "Sans {lost}, des clients ne sont pas servis.";
+    fatal(lost) = "The service depends on {lost}.", "Le service dépend de {lost}.";
     recovery = "Recovering from quorum loss", "Reprise après une perte du quorum";
     recover = "Start the missing servers again if you can. If they are lost for good, make sure that they are switched off. Then stop farmd on one remaining server, and run this there as root: `farmctl recover`",
         "Redémarrez les serveurs manquants si possible. S’ils sont définitivement perdus, assurez-vous qu’ils sont éteints. Arrêtez ensuite farmd sur l’un des serveurs restants et exécutez-y ceci en tant que root : `farmctl recover`";

@@ -108,6 +108,7 @@ pub(super) fn page(visit: &Visit, background: &Background, problem: Option<&Prob
 
 fn state(visit: &Visit, node: &v1::Node, status: &v1::NodeStatus) -> Markup {
     let t = Texts(visit.language);
+    let has_card = |open: &Open| open.word == "node_maintenance" && visit.may("maintenance_on");
     let instances = visit.modules().flat_map(|(module, status)| Instance::all(visit, module, status));
     html! {
         section #server .card data-live {
@@ -121,7 +122,7 @@ fn state(visit: &Visit, node: &v1::Node, status: &v1::NodeStatus) -> Markup {
                     }
                 }
                 @if node.role() == v1::NodeRole::Witness { p { (t.witness()) } }
-                @for open in Open::all(&visit.status).iter().filter(|open| open.resource == node.name) {
+                @for open in Open::all(&visit.status).iter().filter(|open| open.resource == node.name && !has_card(open)) {
                     div { (ui::fact(t.0, &facts::condition(t.0, &visit.status, open))) }
                 }
             }

@@ -19,8 +19,8 @@ texts! {
         "Quand deux serveurs perdent le contact, aucun ne sait si l’autre est en panne. Un tiers doit décider lequel continue.";
     alone = "With one server, no other server can take over.",
         "Avec un seul serveur, aucun autre ne peut prendre le relais.";
-    majority = "With three or more nodes, the majority decides which servers continue. No tie-break is needed.",
-        "À partir de trois nœuds, la majorité décide quels serveurs continuent. Aucun arbitrage n’est nécessaire.";
+    majority = "With three or more nodes, the majority decides which servers continue. A tie-break helps only when two are left.",
+        "À partir de trois nœuds, la majorité décide quels serveurs continuent. L’arbitrage ne sert que s’il n’en reste que deux.";
     undecided = "If one of the two servers fails now, no client is served.",
         "Si l’un des deux serveurs tombe en panne maintenant, plus aucun client n’est servi.";
     decides[count](routers) = "The router {routers} decides which server continues." | "The routers {routers} decide which server continues.",
@@ -112,7 +112,7 @@ async fn restore(client: &Client, visit: &Visit, failure: &str) -> Markup {
     let problem = rpc!(client, tie_break_set, current(visit)).err();
     let outcome = if problem.is_none() { t.restored() } else { t.not_restored() };
     html! {
-        (ui::error(html! { p { (outcome) " " (t.causes()) } p lang="en" { (facts::say(t.0, failure, None)) } }))
+        (ui::error(html! { p { (outcome) " " (t.causes()) } p.small lang="en" { (facts::say(t.0, failure, None)) } }))
         (ui::problem(t.0, problem.as_ref()))
     }
 }
