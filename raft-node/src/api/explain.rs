@@ -136,11 +136,14 @@ fn verdicts(
     let (mac, ifindex, vlan) = (config.mac, config.ifindex, config.vlan.number());
     let port = layout::Port { mac, proof, ifindex, vlan, ..Default::default() };
     let ingress = Ingress { link: config.link, port: &port };
-    let env = Given { socket: Socket::None, now: BootTime(boot_now()) };
+    let program = handles.host.explain(config.link, &frame).map_err(|e| failed(&e))?;
+    // Only the program can look up whether this client already has a connection here.
+    let is_connected = program.as_ref().is_some_and(|p| p.reason == Reason::AcceptSocket);
+    let socket = if is_connected { Socket::Flow } else { Socket::None };
+    let env = Given { socket, now: BootTime(boot_now()) };
     let frame = frame.as_slice();
     let ethernet = Ethernet::parse(frame).ok_or_else(|| failed(&"the frame has no header"))?;
     let decided = judge(&image, &ingress, &ethernet, frame, &env).reason();
-    let program = handles.host.explain(config.link, frame).map_err(|e| failed(&e))?;
     Ok(program.map(|p| Verdicts { decided, program: p.reason }))
 }
 
