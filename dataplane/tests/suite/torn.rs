@@ -16,6 +16,8 @@ use farm_common::verdict::Phase;
 use farm_dataplane::attach::Filter;
 use farm_dataplane::clock::boot_now;
 use farm_dataplane::sink::TableSink;
+use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::unistd::Pid;
 
 const MINUTE: u64 = 60_000_000_000;
 const FRAMES: usize = 8_000;
@@ -55,6 +57,15 @@ fn table(epoch: u64) -> Image {
     table
 }
 
+/// Keeps this thread on the `nth` processor. A busy machine may otherwise run writer and reader on one, never at the same time.
+fn pin_to(nth: usize) {
+    let allowed = sched_getaffinity(Pid::this()).unwrap();
+    let cpu = (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu).unwrap()).cycle().nth(nth).unwrap();
+    let mut only = CpuSet::new();
+    only.set(cpu).unwrap();
+    sched_setaffinity(Pid::from_raw(0), &only).unwrap();
+}
+
 /// Where [`FRAMES`] frames go that are judged while `write` writes one table after the other.
 fn seen_while(wire: &Wire, filter: &Filter, mut write: impl FnMut(u64) + Send) -> BTreeSet<[u8; 6]> {
     let frame = syn();
@@ -64,6 +75,7 @@ fn seen_while(wire: &Wire, filter: &Filter, mut write: impl FnMut(u64) + Send) -
         let (started, first) = mpsc::channel();
         let enough = &enough;
         scope.spawn(move || {
+            pin_to(0);
             (1..).take_while(|_| !enough.load(Ordering::Acquire)).for_each(|epoch| {
                 write(epoch);
                 let _ = started.send(());
@@ -71,6 +83,7 @@ fn seen_while(wire: &Wire, filter: &Filter, mut write: impl FnMut(u64) + Send) -
         });
         first.recv().unwrap();
         wire.inside(|| {
+            pin_to(1);
             let seen = (0..FRAMES).map(|_| judged()).collect();
             enough.store(true, Ordering::Release);
             seen

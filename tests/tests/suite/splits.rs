@@ -270,7 +270,7 @@ fn two_servers_and_the_router_is_no_help() -> Result<()> {
 fn two_servers_start_again_one_after_the_other() -> Result<()> {
     let two = Two::up("split-pow")?;
     let Roles { leader, follower } = two.roles()?;
-    let off = |farm: &Farm| both_lose_power(farm);
+    let off = both_lose_power;
     let (waits, nobody) = ("no server, until the peer returns", Expected::Nobody);
     for (first, second, case) in [
         (leader, follower, "both lose power; the leader starts alone"),
