@@ -116,9 +116,7 @@ fn change_weights(farm: &Farm, browser: &Browser) -> Result<()> {
     browser.await_text("Enter a whole number")?;
     // The Home key moves a slider to 0.
     browser.type_more("Slider for node1", "\u{e011}")?;
-    browser.fill("Weight of node2", "0")?;
-    browser.click("Save the weights")?;
-    browser.await_text("Nothing was changed")?;
+    browser.await_text("Only node2 will serve small1")?;
     ensure!(browser.value("Weight of node1")? == "0");
     await_share(farm, TWO, 50)
 }

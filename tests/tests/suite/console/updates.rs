@@ -94,7 +94,7 @@ fn input_survives_a_reload_the_end_of_the_login_and_the_death_of_the_server() ->
     browser.click("Logs")?;
     browser.await_text("The logs of node1 cannot be read now")?;
     farm.power_off(Place::Node(3))?;
-    browser.await_text("1 of 3 voting nodes answers")?;
+    browser.await_text("The configuration cannot be changed now: 1 of")?;
     ensure!(String::from_utf8(browser.download("Save as a file")?)?.starts_with("# The logs of node1"));
     browser.click("Overview")?;
     browser.await_text("Unknown without a quorum")?;
