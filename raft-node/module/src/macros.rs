@@ -11,7 +11,7 @@ pub(crate) const TEXT_BYTES: usize = 4096;
 pub(crate) type Wrong = (Fact, Fact);
 
 /// `text` with each `%NAME%` replaced by its macro, and each `%%` by a percent sign.
-pub(crate) fn expand(text: &str, macros: &BTreeMap<String, String>) -> Result<String, Wrong> {
+pub(crate) fn expand(text: &str, macros: &BTreeMap<String, String>) -> Result<String, Box<Wrong>> {
     let (mut done, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once('%') {
         done.push_str(before);
@@ -20,7 +20,7 @@ pub(crate) fn expand(text: &str, macros: &BTreeMap<String, String>) -> Result<St
         match macros.get(name) {
             _ if name.is_empty() => done.push('%'),
             Some(value) => done.push_str(value),
-            None => return Err(unknown(name, macros)),
+            None => return Err(unknown(name, macros).into()),
         }
         rest = after;
         if done.len() > TEXT_BYTES {
@@ -30,7 +30,7 @@ pub(crate) fn expand(text: &str, macros: &BTreeMap<String, String>) -> Result<St
     done.push_str(rest);
     if done.len() > TEXT_BYTES {
         let fact = fact!("text_too_long", "the text has more than {most} bytes", most = TEXT_BYTES);
-        return Err((fact, fact!("move_text_to_file", "put it into a file of the module")));
+        return Err((fact, fact!("move_text_to_file", "put it into a file of the module")).into());
     }
     Ok(done)
 }

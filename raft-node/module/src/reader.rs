@@ -138,7 +138,7 @@ impl<'t> Reader<'t> {
                 fact!("add_quotes", "put it in quotation marks"),
             );
         };
-        match expand(text, &self.macros) {
+        match expand(text, &self.macros).map_err(|wrong| *wrong) {
             Ok(text) if text.contains('\0') => self.wrong(
                 value,
                 fact!("value_has_null", "has a null character"),

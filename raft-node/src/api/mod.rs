@@ -43,6 +43,7 @@ use farm_proto::v1;
 use farm_proto::v1::farm_server::Farm;
 use futures::stream::BoxStream;
 use refuse::refused;
+use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
 
 use self::actions::Audited;
@@ -211,7 +212,7 @@ calls! {
     Admin module_probe(request: ModuleProbeRequest) -> ModuleProbeResponse =
         Ok(drafts::probe(&*api.handles()?, request).await);
     Admin module_import(request: ModuleImportRequest) -> ModuleImportResponse =
-        drafts::import(&request);
+        spawn_blocking(move || drafts::import(&request)).await.map_err(|e| Status::internal(e.to_string()))?;
     Admin module_rollback(request: ModuleRollbackRequest) -> ModuleApplyResponse =
         modules::rollback(&*api.handles()?, request).await;
     Admin module_export(request: ModuleExportRequest) -> ModuleFiles =

@@ -9,6 +9,8 @@ use flate2::read::DeflateDecoder;
 
 /// Limit on all entries, packed and unpacked: ten times the size of a module, because an import leaves files out.
 const BYTES_MAX: usize = 8 << 20;
+/// Limit on the number of entries, because the import compares each script with every path.
+const ENTRIES_MAX: usize = 512;
 const STORED: usize = 0;
 const DEFLATED: usize = 8;
 
@@ -27,6 +29,13 @@ struct Entry<'a> {
 pub(super) fn extract(archive: &[u8]) -> Result<Files, Fact> {
     let damaged = || fact!("archive_damaged", "the archive is incomplete or damaged");
     let entries = directory(archive).ok_or_else(damaged)?;
+    if entries.len() > ENTRIES_MAX {
+        return Err(fact!(
+            "archive_too_many",
+            "the archive has more than {limit} files",
+            limit = ENTRIES_MAX
+        ));
+    }
     if entries.iter().map(|entry| entry.size.max(entry.data.len())).fold(0, usize::saturating_add) > BYTES_MAX
     {
         return Err(fact!(

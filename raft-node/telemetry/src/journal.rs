@@ -138,7 +138,7 @@ type HasRoom = Box<dyn Fn() -> bool + Send>;
 
 /// A message to the writer thread.
 enum ToDisk {
-    Write(Record),
+    Write(Box<Record>),
     /// From now on, write the file only while this returns `true`.
     SetSpaceCheck(HasRoom),
 }
@@ -229,7 +229,7 @@ impl Journal {
             let Record { kind, resource, cause, text, .. } = &record;
             tracing::info!(%kind, %resource, %cause, "{text}");
         }
-        self.enqueue(ToDisk::Write(record.clone()));
+        self.enqueue(ToDisk::Write(Box::new(record.clone())));
         let mut inner = self.lock();
         if inner.records.len() == KEPT {
             inner.records.pop_front();

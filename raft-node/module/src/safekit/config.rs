@@ -31,6 +31,10 @@ pub(super) fn convert(elements: Vec<Element>) -> (SettingsText, Vec<Note>) {
         if element.name != "macro" {
             element.attributes.values_mut().for_each(|value| *value = converter.with_macros(value));
         }
+        if converter.settings.as_str().len() > crate::files::FILE_BYTES {
+            // The validation of the result reports the size.
+            break;
+        }
         let converted = converter.element(&mut element);
         let rest: Vec<_> =
             element.attributes.iter().map(|(name, value)| format!("{name}={value:?}")).collect();

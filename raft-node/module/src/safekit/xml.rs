@@ -72,7 +72,8 @@ pub(super) fn parse(mut text: &str) -> Result<Vec<Element>, (u32, Fact)> {
 fn name<'t>(text: &mut &'t str) -> Option<&'t str> {
     let (name, rest) = text.split_at(text.find(|c: char| !c.is_alphanumeric() && !"_-.:".contains(c))?);
     *text = rest.trim_start();
-    Some(name).filter(|name| !name.is_empty())
+    // Limited, because each child keeps a copy of its parent's name.
+    Some(name).filter(|name| (1..=64).contains(&name.len()))
 }
 
 /// Reads up to the end of the tag.

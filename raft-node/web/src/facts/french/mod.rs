@@ -18,6 +18,10 @@ use farm_proto::v1;
 
 use crate::language::Language::French;
 
+/// Limits on a fact, which may come from another node. A text can use a value twice, so each level can double the work.
+const DEPTH_MAX: usize = 8;
+const BYTES_MAX: usize = 16 << 10;
+
 type Catalog = BTreeMap<&'static str, &'static str>;
 
 /// The sentences of `proto/facts.txt`.
@@ -33,6 +37,10 @@ fn catalog(lines: &'static str) -> Catalog {
 
 /// `None` if the code is unknown or a value is missing, because another version of Farm has written the fact.
 pub(super) fn sentence(fact: &v1::Fact) -> Option<String> {
+    let bytes: usize = fact.values.iter().map(|value| value.name.len() + value.text.len() + 1).sum();
+    if bytes > BYTES_MAX || fact.values.iter().any(|value| value.name.matches('.').count() > DEPTH_MAX) {
+        return None;
+    }
     let parts = FACTS.get(&*fact.code)?.split(['{', '}']).enumerate();
     parts
         .map(|(index, part)| if index % 2 == 0 { Some(French.fill(part, &[])) } else { value(fact, part) })

@@ -209,7 +209,7 @@ fn frame(visit: &Visit, content: &Markup) -> Page {
                 a.button href=(url(&["modules", name, "versions"], &[])) { (t.versions()) }
                 a.button href=(url(&["modules", name, "remove"], &[])) { (t.remove_module()) }
             }))
-            @if let Ok(version) = visit.query.value("version").parse::<u64>() { (ui::notice(Tone::Stop, t.from_version(version))) }
+            @if let Ok(version) = visit.query.value("version").parse::<u64>() { (ui::notice(Tone::Stop, t.draft_of_version(version))) }
         } @else {
             (ui::title(t.0, &title, ""))
             nav.templates aria-label=(t.template()) {

@@ -180,7 +180,7 @@ crate::language::texts! {
     applied_by(author) = "Applied by {author}", "Appliquée par {author}";
     author_unknown = "Author unknown", "Auteur inconnu";
     roll_back = "Return to this version…", "Revenir à cette version…";
-    from_version(number) = "This draft has the files of version {number}. Apply it to return to that version.",
+    draft_of_version(number) = "This draft has the files of version {number}. Apply it to return to that version.",
         "Ce brouillon contient les fichiers de la version {number}. Appliquez-le pour revenir à cette version.";
     versions_kept = "Farm keeps only the latest versions. Their numbers are not consecutive.",
         "Farm ne conserve que les dernières versions. Leurs numéros ne se suivent pas.";
