@@ -78,7 +78,8 @@ struct Loaded {
 }
 
 struct Issued {
-    by: Option<Authority>,
+    /// Identifies the key of the authority. That stays when a new server widens it, so a browser does not warn again.
+    by: Option<(u32, Vault)>,
     at: SystemTime,
     certificate: Arc<CertifiedKey>,
 }
@@ -130,15 +131,16 @@ impl Certificates {
     }
 
     fn issue(&self, name: Option<&str>, now: SystemTime) -> Result<Arc<CertifiedKey>, Problem> {
-        let (by, vault) = (self.authority)().unzip();
+        let authority = (self.authority)();
+        let by = authority.as_ref().map(|(authority, vault)| (authority.data_key, vault.clone()));
         let names = if by.is_some() { self.https.names.asked_for(name) } else { self.https.names.clone() };
         let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
         issued.retain(|_, old| old.by == by && (old.at..old.at + RENEW_AFTER).contains(&now));
         if let Some(current) = issued.get(&names) {
             return Ok(current.certificate.clone());
         }
-        let certificate = Arc::new(match by.as_ref().zip(vault) {
-            Some((authority, vault)) => Signer::open(authority, &vault)?.issue(&names, now)?,
+        let certificate = Arc::new(match &authority {
+            Some((authority, vault)) => Signer::open(authority, vault)?.issue(&names, now)?,
             None => self_signed(&self.self_signed, &names, now)?,
         });
         issued.insert(names, Issued { by, at: now, certificate: certificate.clone() });
