@@ -22,7 +22,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Backs up a follower's store, commits another entry with that follower, and stops it.
+/// Backs up a follower's store, commits more entries with that follower, and stops it.
 async fn with_an_old_copy(group: &mut Group) -> (NodeId, tempfile::TempDir) {
     let leader = group.leader().await;
     let follower = group.others(leader)[0];
@@ -38,8 +38,11 @@ async fn with_an_old_copy(group: &mut Group) -> (NodeId, tempfile::TempDir) {
             link.call(PATIENCE, |mut c| async move { c.join(v1::JoinRequest::default()).await }).await;
         asked.expect("it answers");
     }
-    let decided = group.do_at(leader, weight(7)).await;
-    assert_eq!(weight_in(&*group.agree(decided.entry).await), 7);
+    // A follower may apply an entry before the leader has its answer. The leader sends the next one only after that.
+    for value in [6, 7] {
+        let decided = group.do_at(leader, weight(value)).await;
+        assert_eq!(weight_in(&*group.agree(decided.entry).await), value);
+    }
     group.at_mut(follower).stop().await;
     (follower, kept)
 }
