@@ -52,7 +52,10 @@ fn a_maintenance_counts_connections_and_outlives_the_asked_server() -> Result<()
     browser.screenshot("removal")?;
     browser.click("I understand that node1 is shut out at once")?;
     browser.click("Shut node1 out")?;
-    farm.await_event(TWO, "node_shut_out", 0)?;
+    // There is no event `node_shut_out` if the dead node has been removed, with its key, before that step.
+    farm_lab::shell::await_value("the audit has the successful call", farm_tests::farm::LIMIT, || {
+        Ok(farm.farmctl(TWO, &["events"])?.contains(") shut out node1").then_some(()))
+    })?;
     farm.await_members(TWO, 2)?;
     log_in(&browser, "anne")?;
     browser.await_text("If one of the two servers fails now")
