@@ -8,6 +8,7 @@ use farm_consensus::{Cluster, servers_only};
 use farm_core::access::Throttle;
 use farm_core::time::Span;
 use farm_core::{Fact, Problem, fact};
+use farm_host::quota::{Quota, Slot};
 use tokio::sync::OwnedMutexGuard;
 use tonic::{Code, Status};
 
@@ -19,21 +20,18 @@ const WAITING_MAX: usize = 64;
 const WAITING_PER_ADDRESS_MAX: usize = 4;
 
 /// The queue and the throttle of this server.
-#[derive(Default)]
 pub(super) struct Passwords {
     turn: Arc<tokio::sync::Mutex<()>>,
-    waiting: Mutex<Vec<IpAddr>>,
+    waiting: Quota,
     throttle: Arc<Mutex<Throttle>>,
 }
 
-/// A place in the queue.
-struct Waiting<'a>(&'a Passwords, IpAddr);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        let mut waiting = lock(&self.0.waiting);
-        if let Some(at) = waiting.iter().position(|address| *address == self.1) {
-            waiting.swap_remove(at);
+impl Default for Passwords {
+    fn default() -> Self {
+        Self {
+            turn: Arc::default(),
+            waiting: Quota::new(WAITING_MAX, WAITING_PER_ADDRESS_MAX),
+            throttle: Arc::default(),
         }
     }
 }
@@ -78,17 +76,10 @@ impl Passwords {
         hash(turn, verify).await?.map_err(too_early)
     }
 
-    fn enqueue(&self, address: IpAddr) -> Result<Waiting<'_>, Status> {
-        let mut waiting = lock(&self.waiting);
-        let own = waiting.iter().filter(|other| **other == address).count();
-        if waiting.len() == WAITING_MAX || own == WAITING_PER_ADDRESS_MAX {
-            return Err(throttled(
-                fact!("logins_in_progress", "too many logins are in progress"),
-                Span::seconds(1),
-            ));
-        }
-        waiting.push(address);
-        Ok(Waiting(self, address))
+    fn enqueue(&self, address: IpAddr) -> Result<Slot, Status> {
+        self.waiting.take(address).ok_or_else(|| {
+            throttled(fact!("logins_in_progress", "too many logins are in progress"), Span::seconds(1))
+        })
     }
 }
 

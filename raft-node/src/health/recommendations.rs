@@ -20,34 +20,23 @@ pub(super) fn of(state: &ClusterState, me: NodeId, configured_open: Option<bool>
         let first = (!is_final)
             .then(|| fact!("finalize_first", "first upgrade all nodes and run farmctl cluster finalize"));
         let text = Fact::sequence([risk].into_iter().chain(first));
-        all.push(v1::Recommendation {
-            code: "secret_in_use".into(),
-            coded_text: coded(&text),
-            text: text.into(),
-            next: "farmctl cluster secure".into(),
-        });
+        all.push(recommend("secret_in_use", text, "farmctl cluster secure"));
     }
     if state.keyring.secret == SecretUse::JoinOnly && state.nodes.len() > 1 {
         let text =
             fact!("secret_file_admits", "any machine with a copy of the secret file can join as a server");
-        all.push(v1::Recommendation {
-            code: "secret_in_use".into(),
-            coded_text: coded(&text),
-            text: text.into(),
-            next: "farmctl cluster secure".into(),
-        });
+        all.push(recommend("secret_in_use", text, "farmctl cluster secure"));
     }
     if !access.closed && configured_open != Some(true) {
         let text = fact!(
             "access_open",
             "everyone on the network can read the state and the events of the farm without a login"
         );
-        all.push(v1::Recommendation {
-            code: "access_open".into(),
-            coded_text: coded(&text),
-            text: text.into(),
-            next: "farmctl access close".into(),
-        });
+        all.push(recommend("access_open", text, "farmctl access close"));
     }
     all
+}
+
+fn recommend(code: &str, text: Fact, next: &str) -> v1::Recommendation {
+    v1::Recommendation { code: code.into(), coded_text: coded(&text), text: text.into(), next: next.into() }
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use farmctl::args::parse_cure;
 
 /// What makes something with a code, which is then its first literal.
-const MAKERS: [&str; 3] = ["Problem::new(", "invalid(", "condition("];
+const MAKERS: [&str; 4] = ["Problem::new(", "invalid(", "condition(", "recommend("];
 /// The same within `impl Problem` of the command line.
 const OWN_MAKER: (&str, &str) = ("cli/src/error.rs", "Self::new(");
 /// First arguments of a maker that are no literal: each passes on a code that is read elsewhere.
