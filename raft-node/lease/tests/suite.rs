@@ -45,7 +45,7 @@ impl Peer {
     fn send(&self, message: &LeaseMessage) {
         self.socket
             .send(&self.sealer.seal(message, KeyOf::Pair(ELECTOR)).expect("a key"))
-            .expect("somebody listens");
+            .expect("the lease thread listens");
     }
 
     /// Sends a renewal of `run` and then a probe. A grant, if there is one, arrives before the echo.
@@ -86,7 +86,7 @@ impl Peer {
 fn start_elector(port: u16) -> (LeaseHandle, mpsc::Receiver<Observation>, Peer) {
     let identity = Identity { cluster: CLUSTER, me: ELECTOR, incarnation: Incarnation([1; 16]) };
     let networks = BTreeMap::from([("lan".to_owned(), IpAddr::V4(AT))]);
-    let sockets = LeaseSockets::bind(&networks, port).expect("nobody else is there");
+    let sockets = LeaseSockets::bind(&networks, port).expect("the port is free");
     let (lease, observed) = spawn(identity, keys_for(HOLDER), sockets).expect("a thread");
     let timing = Timing::of(Profile::Standard);
     lease.give(Order::Begin(Box::new(LeaseState {
@@ -106,7 +106,7 @@ fn start_elector(port: u16) -> (LeaseHandle, mpsc::Receiver<Observation>, Peer) 
 #[test]
 fn an_elector_grants_nothing_before_others_count_on_its_store() {
     let (lease, _observed, mut peer) = start_elector(7601);
-    assert_eq!(peer.ask(1), None, "its store may have forgotten whom it must not grant any");
+    assert_eq!(peer.ask(1), None, "its store may have lost its fences");
     lease.give(Order::StoreVerified);
     let begun = Instant::now();
     let granted = std::iter::repeat_with(|| peer.ask(1)).find(|g| g.is_some() || begun.elapsed() > PATIENCE);

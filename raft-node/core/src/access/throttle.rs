@@ -1,4 +1,4 @@
-//! Slows down the guessing of passwords. It counts by user and address, so that nobody can lock out a user elsewhere.
+//! Slows down the guessing of passwords. It counts by user and address, so failures at one address delay no other.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
