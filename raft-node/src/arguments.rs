@@ -159,7 +159,7 @@ fn applog(log: &Applog) -> Result<(), Problem> {
     let limits = farm_host::applog::Limits { file_bytes: log.size, files: log.files, ..LOG_LIMITS };
     farm_host::applog::pump(std::io::stdin().lock(), &log.directory, &log.label, &limits).map_err(|error| {
         let fact = format!("{} cannot be written: {error}", log.directory.display());
-        Problem::new("log_failed", fact, format!("df {}", log.directory.display()))
+        Problem::new("log_failed", fact.into(), format!("df {}", log.directory.display()))
     })
 }
 
@@ -182,7 +182,7 @@ fn manual(directory: &Path) -> Result<(), Problem> {
         let page = clap_mangen::Man::new(command).section("8").manual("Farm");
         page.generate_to(directory).map(drop).map_err(|error| {
             let fact = format!("{} cannot be written: {error}", directory.display());
-            Problem::new("output_failed", fact, format!("ls -ld {}", directory.display()))
+            Problem::new("output_failed", fact.into(), format!("ls -ld {}", directory.display()))
         })
     })
 }
@@ -195,14 +195,14 @@ fn check(config: &Path, role: Option<RoleName>, needs: Option<FeatureLevel>) -> 
     };
     if needs > LEVEL {
         let fact = format!("the cluster uses feature level {needs}, but this version supports {LEVEL}");
-        return Err(Problem::new("old_version", fact, "farmd --version"));
+        return Err(Problem::new("old_version", fact.into(), "farmd --version"));
     }
     if config.role == Role::Witness {
         return Ok(());
     }
     farm_dataplane::attach::rehearse().map(drop).map_err(|error| {
         let fact = format!("the filter of this version cannot be used on this machine: {error}");
-        Problem::new("filter_refused", fact, "farmctl node restart")
+        Problem::new("filter_refused", fact.into(), "farmctl node restart")
     })
 }
 

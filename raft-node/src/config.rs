@@ -267,7 +267,7 @@ impl Config {
                 // Do not suggest a command that would overwrite an existing file.
                 _ => format!("ls -l {shown}"),
             };
-            Problem::new("config_missing", format!("cannot read the configuration {shown}: {e}"), cure)
+            Problem::new("config_missing", format!("cannot read the configuration {shown}: {e}").into(), cure)
         })?;
         if let Some(line) = farm_module::unreadable_line(&bytes) {
             let fact = format!("line {line}: its encoding is unknown; save the file as UTF-8");
@@ -342,7 +342,7 @@ impl Config {
 
 fn invalid(path: &Path, fact: &str) -> Problem {
     let path = path.display();
-    Problem::new("config_invalid", format!("{path}: {fact}"), format!("farmd --check --config {path}"))
+    Problem::new("config_invalid", format!("{path}: {fact}").into(), format!("farmd --check --config {path}"))
 }
 
 /// Formats a parse error with the number and the text of its line.

@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::SystemTime;
 
-use farm_core::Problem;
+use farm_core::{Fact, Problem};
 use farm_host::Netlink;
 use farm_host::links::{self, LinkInfo};
 use farm_lease::socket::{LeaseSockets, refused};
@@ -22,7 +22,7 @@ pub async fn check_machine(config: &Config) -> Result<(), Problem> {
         files.ensure_current(&files.load()?, SystemTime::now())?;
     }
     farm_traffic::check_links(&config.links).await?;
-    let unknown = |e: farm_host::Error| Problem::new("unknown_interface", e.to_string(), "ip -brief link");
+    let unknown = |e: farm_host::Error| Problem::new("unknown_interface", Fact::foreign(e), "ip -brief link");
     let netlink = Netlink::open().map_err(unknown)?;
     let all = links::list(&netlink).await.map_err(unknown)?;
     if let Some(ip) = config.addresses.values().find(|ip| !has_address(&all, **ip)) {
@@ -33,7 +33,7 @@ pub async fn check_machine(config: &Config) -> Result<(), Problem> {
     if let Some(ip) = specific.find(|ip| !has_address(&all, *ip)) {
         let fact =
             format!("{ip} is not an address of this machine, but [http] listen in farmd.toml names it");
-        return Err(Problem::new("address_missing", fact, "ip -brief address"));
+        return Err(Problem::new("address_missing", fact.into(), "ip -brief address"));
     }
     let names = config.links.iter().flat_map(|link| [&link.device, &link.filter]);
     let missing = names.into_iter().find(|name| all.iter().all(|link| link.name != **name));

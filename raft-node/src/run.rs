@@ -13,8 +13,8 @@ use axum::extract::{Request, State};
 use axum::middleware::{map_request, map_request_with_state};
 use axum::{BoxError, Extension, Router};
 use farm_auth::access::{Channel, Level, Origin};
-use farm_core::Problem;
 use farm_core::model::Role;
+use farm_core::{Fact, Problem};
 use farm_dataplane::realtime;
 use farm_lease::socket::refused;
 use farm_proto::MESSAGE_MAX;
@@ -56,11 +56,11 @@ pub fn run(config: &Path, role: Option<RoleName>) -> Result<(), Problem> {
     }
     if config.role == Role::Server {
         farm_dataplane::clock::refuse_time_namespace()
-            .map_err(|e| Problem::new("time_namespace", e.to_string(), "systemctl start farmd"))?;
+            .map_err(|e| Problem::new("time_namespace", Fact::foreign(e), "systemctl start farmd"))?;
     }
     let program = Program::running().map_err(|e| {
         let fact = format!("cannot find the program file of farmd: {e}");
-        Problem::new("no_program", fact, "mount -t proc proc /proc")
+        Problem::new("no_program", fact.into(), "mount -t proc proc /proc")
     })?;
     let (grpc, http) = (start_threads("farm-network", 1)?, start_threads("farm-network", 1)?);
     runtime()?.block_on(serve(config, program, grpc.handle(), http.handle()))
@@ -78,7 +78,7 @@ fn start_threads(name: &str, count: usize) -> Result<Runtime, Problem> {
         .enable_all()
         .build();
     runtime.map_err(|e| {
-        Problem::new("no_runtime", format!("cannot start threads: {e}"), "systemctl status farmd")
+        Problem::new("no_runtime", format!("cannot start threads: {e}").into(), "systemctl status farmd")
     })
 }
 
@@ -136,8 +136,9 @@ fn become_program(program: &Program, failed: Replace) {
 fn signals() -> Result<tokio::sync::mpsc::Receiver<&'static str>, Problem> {
     let (tell, told) = tokio::sync::mpsc::channel(1);
     for (kind, name) in [(SignalKind::terminate(), "SIGTERM"), (SignalKind::interrupt(), "SIGINT")] {
-        let failed =
-            |e: std::io::Error| Problem::new("no_signals", format!("cannot wait for {name}: {e}"), "farmd");
+        let failed = |e: std::io::Error| {
+            Problem::new("no_signals", format!("cannot wait for {name}: {e}").into(), "farmd")
+        };
         let mut stream = signal(kind).map_err(failed)?;
         let tell = tell.clone();
         tokio::spawn(async move {

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use farm_core::Problem;
+use farm_core::{Fact, Problem};
 use farm_store::{OpenError, OpenOptions, Store};
 
 use crate::config::Config;
@@ -16,10 +16,10 @@ pub fn open(config: &Config) -> Result<Store, Problem> {
     let dir = config.store_dir();
     if !dir.exists() {
         let fact = format!("{} does not exist: there is nothing to recover", dir.display());
-        return Err(Problem::new("nothing_to_recover", fact, "farmctl node join PEER"));
+        return Err(Problem::new("nothing_to_recover", fact.into(), "farmctl node join PEER"));
     }
     let opened = Store::open(&dir, &options()).map(|(store, _)| store);
-    opened.map_err(|e| Problem::new(e.code(), e.to_string(), store_cure(&e, &dir)))
+    opened.map_err(|e| Problem::new(e.code(), Fact::foreign(&e), store_cure(&e, &dir)))
 }
 
 /// Options for a store that no other process uses.

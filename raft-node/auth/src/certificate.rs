@@ -7,7 +7,7 @@ mod pem_files;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use farm_core::Problem;
+use farm_core::{Problem, fact};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, SanType};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::ring::default_provider;
@@ -114,7 +114,7 @@ fn since_1970(time: SystemTime) -> Duration {
 fn failed(error: impl std::fmt::Display) -> Problem {
     Problem::new(
         "certificate_failed",
-        format!("cannot make a certificate for HTTPS: {error}"),
+        fact!("certificate_failed", "cannot make a certificate for HTTPS: {error}", error),
         "farmctl doctor",
     )
 }

@@ -5,8 +5,8 @@ use std::fmt::Display;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use farm_core::Problem;
 use farm_core::keyring::Roster;
+use farm_core::{Fact, Problem, fact};
 use farm_host::file;
 
 use crate::{PrivateKey, random};
@@ -103,14 +103,15 @@ impl KeyFiles {
     fn failed(&self, name: &str, error: &dyn Display) -> Problem {
         Problem::new(
             "data_dir",
-            format!("{}: {error}", self.0.join(name).display()),
+            Fact::foreign(format!("{}: {error}", self.0.join(name).display())),
             format!("df {}", self.0.display()),
         )
     }
 
     fn damaged(&self, name: &str) -> Problem {
         let path = self.0.join(name);
-        let fact = format!("{} is damaged, or comes from a newer version", path.display());
+        let fact =
+            fact!("key_damaged", "{path} is damaged, or comes from a newer version", path = path.display());
         Problem::new("key_damaged", fact, format!("mv {0} {0}.bad", path.display()))
     }
 }

@@ -9,10 +9,10 @@ use std::fmt;
 use std::str::FromStr;
 
 use data_encoding::BASE32_NOPAD;
-use farm_core::Problem;
 use farm_core::keyring::TlsKey;
 use farm_core::model::Role;
 use farm_core::time::{BootTime, Span};
+use farm_core::{Problem, fact};
 
 use crate::random;
 use crate::tls::Session;
@@ -104,7 +104,10 @@ impl FromStr for JoinToken {
         Self::from_bytes(&bytes).ok_or_else(|| {
             Problem::new(
                 "token_mistyped",
-                "the token is incomplete or mistyped: copy the whole line again",
+                fact!(
+                    "invitation_mistyped",
+                    "the token is incomplete or mistyped: copy the whole line again"
+                ),
                 INVITE,
             )
         })
@@ -156,17 +159,23 @@ impl Invitations {
         self.0.retain(|invitation| now.since(invitation.created) < VALID_FOR);
         let Some(invitation) = self.0.iter_mut().find(|i| i.key.verify(Side::Newcomer, session, proof))
         else {
-            let fact = "the token has expired, or farmd was restarted on the server that created it";
+            let fact = fact!(
+                "invitation_unknown",
+                "the token has expired, or farmd was restarted on the server that created it"
+            );
             return Err(Problem::new("token_unknown", fact, INVITE));
         };
         if invitation.taken_by.is_some_and(|key| key != session.peer) || (invitation.used && !is_member) {
-            let fact = "the token has already been used; if that is unexpected, check the members with farmctl node list";
+            let fact = fact!(
+                "invitation_used",
+                "the token has already been used; if that is unexpected, check the members with farmctl node list"
+            );
             return Err(Problem::new("token_used", fact, INVITE));
         }
         if (invitation.role, role) == (Role::Witness, Role::Server) {
             return Err(Problem::new(
                 "token_for_witness",
-                "the token is for a witness, but this node is a server",
+                fact!("invitation_for_witness", "the token is for a witness, but this node is a server"),
                 INVITE,
             ));
         }

@@ -15,7 +15,7 @@ mod tls_test;
 mod vault;
 
 pub use credentials::{Credentials, LeaseKeys, PairKey};
-use farm_core::Problem;
+use farm_core::{Problem, fact};
 pub use files::KeyFiles;
 pub use key::PrivateKey;
 pub use secret::Secret;
@@ -27,6 +27,10 @@ pub use vault::{Unreadable, Vault};
 /// `no_randomness`.
 pub fn random<const N: usize>() -> Result<[u8; N], Problem> {
     farm_host::random().map_err(|e| {
-        Problem::new("no_randomness", format!("the kernel provides no random numbers: {e}"), "dmesg")
+        Problem::new(
+            "no_randomness",
+            fact!("no_randomness", "the kernel provides no random numbers: {error}", error = e),
+            "dmesg",
+        )
     })
 }

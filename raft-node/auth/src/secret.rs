@@ -5,9 +5,9 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use farm_core::Problem;
 use farm_core::id::NodeId;
 use farm_core::keyring::NodeKey;
+use farm_core::{Problem, fact};
 use farm_host::file;
 
 use crate::invitation::JoinKey;
@@ -39,8 +39,11 @@ impl Secret {
     pub fn load(path: &Path) -> Result<Self, Problem> {
         let shown = path.display();
         let bytes = std::fs::read(path).map_err(|e| {
-            let fact = format!(
-                "cannot read the cluster secret {shown}: {e}; every node needs a copy of the same file"
+            let fact = fact!(
+                "secret_missing",
+                "cannot read the cluster secret {shown}: {error}; every node needs a copy of the same file",
+                shown,
+                error = e
             );
             Problem::new("secret_missing", fact, format!("scp PEER:{shown} {shown}"))
         })?;
@@ -50,16 +53,20 @@ impl Secret {
         let others = if is_credential { 0o037 } else { 0o077 };
         let mode = std::fs::metadata(path).map(|m| m.permissions().mode()).unwrap_or(0);
         if mode & others != 0 {
-            let fact = format!("other users than root can read the cluster secret {shown}");
+            let fact =
+                fact!("secret_open", "other users than root can read the cluster secret {shown}", shown);
             return Err(Problem::new("secret_open", fact, format!("chmod 600 {shown}")));
         }
         // An editor may have saved the file with a byte-order mark, or in UTF-16. A binary secret is not converted.
         let text = farm_module::text(&bytes);
         let trimmed = if text.is_ascii() { text.as_bytes() } else { &bytes[..] }.trim_ascii().to_vec();
         if trimmed.len() < SECRET_MIN {
-            let fact = format!(
-                "the cluster secret {shown} has {} bytes; it needs at least {SECRET_MIN}",
-                trimmed.len()
+            let fact = fact!(
+                "secret_short",
+                "the cluster secret {shown} has {bytes} bytes; it needs at least {least}",
+                shown,
+                bytes = trimmed.len(),
+                least = SECRET_MIN
             );
             return Err(Problem::new("secret_short", fact, format!("scp PEER:{shown} {shown}")));
         }
@@ -75,7 +82,12 @@ impl Secret {
             Ok(()) => Self::load(path),
             Err(e) if e.kind() == ErrorKind::AlreadyExists => Self::load(path),
             Err(e) => {
-                let fact = format!("cannot write the cluster secret {}: {e}", path.display());
+                let fact = fact!(
+                    "secret_not_written",
+                    "cannot write the cluster secret {path}: {error}",
+                    path = path.display(),
+                    error = e
+                );
                 Err(Problem::new(
                     "secret_write",
                     fact,

@@ -1,6 +1,7 @@
 //! Why the gate refuses a message.
 
 use farm_core::id::{Generation, NodeId};
+use farm_core::{Fact, fact};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
@@ -9,17 +10,13 @@ const REFUSAL: &str = "farm-refusal";
 
 /// Why a message or answer is not accepted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{}", self.to_fact())]
 pub enum Denied {
     /// The sender does not know the cluster's secret.
-    #[error("the peer has another secret than this node; copy the secret file from a member")]
     WrongProof,
     /// The key of the connection is not that of the node that the sender claims to be.
-    #[error("the key of the peer does not belong to that member")]
     WrongKey,
     /// The sender belongs to another cluster.
-    #[error(
-        "the peer belongs to cluster {theirs}, this node to {ours}; remove its address here, or let it join this cluster"
-    )]
     WrongCluster {
         /// Its cluster.
         theirs: String,
@@ -28,9 +25,6 @@ pub enum Denied {
     },
     /// The message is for another node, or the answer comes from another node than the one that was asked: a machine left
     /// and rejoined under another id, or has the address of another one.
-    #[error(
-        "the message was for node {meant}, but this is node {ours}: another node has the address now, or the node has rejoined under a new id"
-    )]
     WrongNode {
         /// The node that the message is for.
         meant: NodeId,
@@ -38,15 +32,11 @@ pub enum Denied {
         ours: NodeId,
     },
     /// The node's store may lack votes and entries, because another copy of it has run in the meantime or is running.
-    #[error(
-        "the data directory of node {node} is a copy, or older than what the node had acknowledged: it may have forgotten what it agreed to"
-    )]
     Copied {
         /// The node.
         node: NodeId,
     },
     /// A survivor has taken over since the sender was cut off.
-    #[error("the peer has generation {theirs}, this node has {ours}: the peer must rejoin")]
     LowerGeneration {
         /// Its generation.
         theirs: Generation,
@@ -54,7 +44,6 @@ pub enum Denied {
         ours: Generation,
     },
     /// A survivor has taken over since this node was cut off.
-    #[error("the peer has generation {theirs}, this node has {ours}: this node must rejoin")]
     HigherGeneration {
         /// Its generation.
         theirs: Generation,
@@ -62,11 +51,56 @@ pub enum Denied {
         ours: Generation,
     },
     /// A metadata field is missing or not readable.
-    #[error("{field} is missing or not readable; upgrade the peer")]
     Unreadable {
         /// The field.
         field: &'static str,
     },
+}
+
+impl Denied {
+    /// The message, with its code and values.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        match self {
+            Self::WrongProof => fact!(
+                "peer_wrong_secret",
+                "the peer has another secret than this node; copy the secret file from a member"
+            ),
+            Self::WrongKey => fact!("peer_wrong_key", "the key of the peer does not belong to that member"),
+            Self::WrongCluster { theirs, ours } => fact!(
+                "peer_wrong_cluster",
+                "the peer belongs to cluster {theirs}, this node to {ours}; remove its address here, or let it join this cluster",
+                theirs,
+                ours
+            ),
+            Self::WrongNode { meant, ours } => fact!(
+                "peer_wrong_node",
+                "the message was for node {meant}, but this is node {ours}: another node has the address now, or the node has rejoined under a new id",
+                meant,
+                ours
+            ),
+            Self::Copied { node } => fact!(
+                "peer_copied",
+                "the data directory of node {node} is a copy, or older than what the node had acknowledged: it may have forgotten what it agreed to",
+                node
+            ),
+            Self::LowerGeneration { theirs, ours } => fact!(
+                "peer_lower_generation",
+                "the peer has generation {theirs}, this node has {ours}: the peer must rejoin",
+                theirs,
+                ours
+            ),
+            Self::HigherGeneration { theirs, ours } => fact!(
+                "peer_higher_generation",
+                "the peer has generation {theirs}, this node has {ours}: this node must rejoin",
+                theirs,
+                ours
+            ),
+            Self::Unreadable { field } => {
+                fact!("peer_field_unreadable", "{field} is missing or not readable; upgrade the peer", field)
+            }
+        }
+    }
 }
 
 impl Denied {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use farm_auth::PrivateKey;
 use farm_auth::tls::{self, Alpn, Session};
 use farm_core::keyring::TlsKey;
+use farm_core::{Fact, fact};
 use farm_proto::v1::admission_client::AdmissionClient;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -55,20 +56,32 @@ async fn connect(own: PrivateKey, address: SocketAddr, by: Authentication) -> io
     let Authentication::Key(key) = by else { return Ok(Box::new(stream)) };
     let (stream, session) = timeout(HANDSHAKE_TIMEOUT, tls::connect(&own, Alpn::Peer, stream)).await??;
     if session.peer != key {
-        return Err(io::Error::other("the machine at this address does not have the key of the member"));
+        return Err(io::Error::other(
+            fact!("peer_impostor", "the machine at this address does not have the key of the member").text,
+        ));
     }
     Ok(Box::new(stream))
 }
 
 /// Why there is no connection to `farm.v1.Admission`.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_fact())]
 pub enum DialError {
     /// Nothing answers at the address.
-    #[error("{0}")]
     Unreachable(io::Error),
     /// Something answers, but not with TLS. It may be an earlier version.
-    #[error("the TLS handshake failed: {0}")]
     NoTls(io::Error),
+}
+
+impl DialError {
+    /// The message, with its code and values.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        match self {
+            Self::NoTls(error) => fact!("handshake_failed", "the TLS handshake failed: {error}", error),
+            Self::Unreachable(error) => Fact::foreign(error),
+        }
+    }
 }
 
 /// Connects to `farm.v1.Admission`. The caller must check the key in the session before it uses the client, which never

@@ -55,6 +55,7 @@ use farm_core::command::Command;
 use farm_core::id::{ClusterId, EntryId, FeatureLevel, Generation, Leadership, NodeId};
 use farm_core::state::Snapshot;
 use farm_core::time::UnixTime;
+use farm_core::{Fact, fact};
 use farm_telemetry::journal::now_ms;
 pub use founded::found;
 pub use gate::{Caller, Gate, Stamp};
@@ -127,11 +128,9 @@ pub struct Options {
 
 /// Why Raft did not start.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_fact())]
 pub enum StartError {
     /// The store belongs to another member.
-    #[error(
-        "the store belongs to node {recorded}, not to {given}; move the data directory aside, or start it as that node"
-    )]
     OtherNode {
         /// The owner of the store.
         recorded: NodeId,
@@ -139,14 +138,32 @@ pub enum StartError {
         given: NodeId,
     },
     /// The store belongs to another cluster.
-    #[error("the store belongs to another cluster; move the data directory aside and let the node join")]
     OtherCluster,
     /// The store cannot be read or written, or holds what this version does not know.
-    #[error("the log cannot be used: {0}")]
     Store(#[from] io::Error),
     /// The runtime could not be made, or Raft refused to start.
-    #[error("Raft cannot start: {0}")]
     Raft(String),
+}
+
+impl StartError {
+    /// The message, with its code and values.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        match self {
+            Self::OtherNode { recorded, given } => fact!(
+                "store_of_other_node",
+                "the store belongs to node {recorded}, not to {given}; move the data directory aside, or start it as that node",
+                recorded,
+                given
+            ),
+            Self::OtherCluster => fact!(
+                "store_of_other_cluster",
+                "the store belongs to another cluster; move the data directory aside and let the node join"
+            ),
+            Self::Store(error) => fact!("store_unusable", "the log cannot be used: {error}", error),
+            Self::Raft(error) => fact!("raft_not_started", "Raft cannot start: {error}", error),
+        }
+    }
 }
 
 /// A command that has been applied to the state.
@@ -160,22 +177,40 @@ pub struct Applied {
 
 /// Why a command has no outcome.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_fact())]
 pub enum ProposeError {
     /// Another node is the leader, or there is none; or the leadership is not the one asked for. Nothing was appended.
-    #[error("this node is not the leader; ask {}", leader.map_or("again when there is a leader".to_owned(), |n| format!("node {n}")))]
     NotLeader {
         /// The leader, if known.
         leader: Option<NodeId>,
     },
     /// The command cannot be written in a form that every member reads. Nothing was appended.
-    #[error("the command is malformed: {0}")]
     Malformed(#[from] farm_wire::WireError),
     /// The leadership changed, or no majority answered in time: the command may or may not take effect.
-    #[error("it is not known whether the command takes effect; check the state before you repeat it")]
     Unknown,
     /// Raft has stopped.
-    #[error("Raft has stopped: {0}")]
     Stopped(String),
+}
+
+impl ProposeError {
+    /// The message, with its code and values.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        match self {
+            Self::Malformed(error) => fact!("command_malformed", "the command is malformed: {error}", error),
+            Self::Unknown => fact!(
+                "command_outcome_unknown",
+                "it is not known whether the command takes effect; check the state before you repeat it"
+            ),
+            Self::Stopped(error) => fact!("raft_stopped", "Raft has stopped: {error}", error),
+            Self::NotLeader { leader: Some(leader) } => {
+                fact!("ask_leader", "this node is not the leader; ask node {leader}", leader)
+            }
+            Self::NotLeader { leader: None } => {
+                fact!("ask_later", "this node is not the leader; ask again when there is a leader")
+            }
+        }
+    }
 }
 
 /// The running Raft. Clones share it; it ends with [`Handle::shutdown`] or the last clone.

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use farm_core::id::NodeId;
+use farm_core::{Fact, fact};
 use farm_proto::MESSAGE_MAX;
 use farm_proto::v1::peer_client::PeerClient;
 use tonic::service::interceptor::InterceptedService;
@@ -25,9 +26,9 @@ pub type Client = PeerClient<InterceptedService<Channel, Stamp>>;
 
 /// Why a call to a peer has no answer.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_fact())]
 pub enum CallError {
     /// The peer did not answer in time. It may still have executed the call.
-    #[error("{address} did not answer within {after:?}")]
     Timeout {
         /// The address tried.
         address: SocketAddr,
@@ -35,7 +36,6 @@ pub enum CallError {
         after: Duration,
     },
     /// The peer cannot be reached on this address; the next call tries the next one.
-    #[error("{address} cannot be reached: {reason}")]
     Unreachable {
         /// The address tried.
         address: SocketAddr,
@@ -43,13 +43,10 @@ pub enum CallError {
         reason: String,
     },
     /// The membership names no address for the peer.
-    #[error("the peer has no address; set one with farmctl node set")]
     NoAddress,
     /// The roster has no key for the peer.
-    #[error("the peer has been shut out")]
     NoKey,
     /// The peer's gate refused us.
-    #[error("{address} refused this node ({code}): {reason}")]
     Refused {
         /// The address tried.
         address: SocketAddr,
@@ -59,7 +56,6 @@ pub enum CallError {
         reason: String,
     },
     /// We refuse the peer's answer.
-    #[error("the answer of {address} was not accepted: {denied}")]
     Answer {
         /// The address tried.
         address: SocketAddr,
@@ -67,13 +63,50 @@ pub enum CallError {
         denied: Denied,
     },
     /// The peer answered with an error of its own.
-    #[error("{address} answered: {status}")]
     Status {
         /// The address tried.
         address: SocketAddr,
         /// Its answer.
         status: Box<Status>,
     },
+}
+
+impl CallError {
+    /// The message, with its code and values.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        match self {
+            Self::Timeout { address, after } => fact!(
+                "call_timed_out",
+                "{address} did not answer within {after}",
+                address,
+                after = format!("{after:?}")
+            ),
+            Self::Unreachable { address, reason } => {
+                fact!("call_unreachable", "{address} cannot be reached: {error}", address, error = reason)
+            }
+            Self::NoAddress => {
+                fact!("call_without_address", "the peer has no address; set one with farmctl node set")
+            }
+            Self::NoKey => fact!("call_without_key", "the peer has been shut out"),
+            Self::Refused { address, code, reason } => fact!(
+                "call_refused",
+                "{address} refused this node ({code}): {why}",
+                address,
+                code,
+                why = reason
+            ),
+            Self::Answer { address, denied } => fact!(
+                "call_answer_rejected",
+                "the answer of {address} was not accepted: {why}",
+                address,
+                why = denied
+            ),
+            Self::Status { address, status } => {
+                fact!("call_failed", "{address} answered: {error}", address, error = status)
+            }
+        }
+    }
 }
 
 /// A connection to a peer. Connects when first used; one call at a time.

@@ -14,7 +14,7 @@ use farm_core::id::{Epoch, NodeId};
 use farm_core::lease::{Ask, Expiry};
 use farm_core::model::ModuleName;
 use farm_core::time::{BootTime, Span};
-use farm_core::{Problem, fact};
+use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
 use farm_telemetry::redact::Redact;
 use farm_wire::{Wire, problem_from_wire, problem_to_wire};
@@ -375,7 +375,11 @@ impl Peers {
     pub async fn echoes(&self, node: NodeId, request: v1::EchoesRequest) -> Result<bool, Problem> {
         let answer = ask!(self, node, echoes(request), Purpose::Examine, SELF_TEST_TIMEOUT);
         let v1::EchoesResponse { answered, problem } = answer?;
-        if problem.is_empty() { Ok(answered) } else { Err(Problem::new("tie_break", problem, "ip route")) }
+        if problem.is_empty() {
+            Ok(answered)
+        } else {
+            Err(Problem::new("tie_break", Fact::foreign(problem), "ip route"))
+        }
     }
 
     /// Fetches one piece of the support snapshot from `node`, or the names of all pieces.
@@ -400,7 +404,11 @@ impl Peers {
         answer.map_err(|error| match error {
             CallError::Status { status, .. } if status.code() == Code::DataLoss => {
                 let name = self.cluster.snapshot().state.name_of(node);
-                Problem::new("log_unreadable", status.message(), format!("farmctl doctor --node {name}"))
+                Problem::new(
+                    "log_unreadable",
+                    Fact::foreign(status.message()),
+                    format!("farmctl doctor --node {name}"),
+                )
             }
             error => failed(&error),
         })

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use farm_core::Problem;
 use farm_core::command::{Body, Command, Trait};
 use farm_core::id::FeatureLevel;
+use farm_core::{Problem, fact};
 use farm_store::{DiskPressure, Gauge};
 use farm_telemetry::journal::Journal;
 
@@ -90,7 +90,9 @@ impl Proposer {
         loop {
             match self.propose_and_learn(command.clone()).await {
                 Ok(Proposed { refused: None, .. }) => return,
-                Ok(Proposed { refused: Some(why), .. }) => return self.journal.note(&why.code, why.fact),
+                Ok(Proposed { refused: Some(why), .. }) => {
+                    return self.journal.note(&why.code, why.observed());
+                }
                 Err(error) => tracing::warn!(%error, "the command was not accepted yet; retrying"),
             }
             tokio::time::sleep(RETRY).await;
@@ -120,7 +122,12 @@ impl Proposer {
     pub fn too_early(&self, needs: FeatureLevel) -> Option<Problem> {
         let level = self.raft.state().borrow().state.level;
         (needs > level).then(|| {
-            let fact = format!("the command needs feature level {needs}, but the cluster uses {level}");
+            let fact = fact!(
+                "level_not_final",
+                "the command needs feature level {needs}, but the cluster uses {level}",
+                needs,
+                level
+            );
             Problem::new("level_not_final", fact, "farmctl cluster finalize")
         })
     }
@@ -128,8 +135,10 @@ impl Proposer {
     fn disk_full(&self) -> Option<Problem> {
         // If the free space is unknown, assume that it suffices. A failed write stops the daemon anyway.
         let full = self.disk.pressure().is_ok_and(|p| p == DiskPressure::CommandsRefused);
-        let fact =
-            "the disk with the leader's log is nearly full; the remaining space is reserved for failovers";
+        let fact = fact!(
+            "leader_disk_full",
+            "the disk with the leader's log is nearly full; the remaining space is reserved for failovers"
+        );
         full.then(|| Problem::new("disk_full", fact, "df /var/lib/farm"))
     }
 }

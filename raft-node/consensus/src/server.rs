@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use farm_auth::tls::Session;
-use farm_core::Problem;
+use farm_core::{Problem, fact};
 use farm_proto::v1;
 use farm_wire::{Wire, WireError};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
@@ -130,7 +130,11 @@ fn server<T>(request: &Request<T>) -> Result<Caller, Status> {
 /// The error for what a witness may not do.
 #[must_use]
 pub fn servers_only() -> Problem {
-    Problem::new("witness", "a witness may not do this: run the command on a server", "farmctl node list")
+    Problem::new(
+        "witness",
+        fact!("servers_only", "a witness may not do this: run the command on a server"),
+        "farmctl node list",
+    )
 }
 
 fn malformed(error: WireError) -> Status {

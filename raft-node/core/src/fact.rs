@@ -14,7 +14,8 @@ use std::ops::Deref;
 /// ```
 ///
 /// A code stands for one sentence. A value is a name, a number, foreign text, or another fact. It is never a piece of English,
-/// because that could not be translated. `tests/tests/suite/facts.rs` collects all sentences in `proto/facts.txt`.
+/// because that could not be translated. An error type keeps its code as a value if it has a method `to_fact`.
+/// `tests/tests/suite/facts.rs` collects all sentences in `proto/facts.txt`.
 #[macro_export]
 macro_rules! fact {
     (@value $name:ident) => { $name };
@@ -52,6 +53,12 @@ pub struct FactValue {
 }
 
 impl Fact {
+    /// Text without a code: a message of the operating system or of another program, or what a user wrote.
+    #[must_use]
+    pub fn foreign(text: impl fmt::Display) -> Self {
+        text.to_string().into()
+    }
+
     /// Adds a value, for [`fact!`].
     #[must_use]
     pub fn with(mut self, name: &str, Self { text, code, values }: Self) -> Self {

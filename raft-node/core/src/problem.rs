@@ -21,8 +21,7 @@ pub struct Problem {
 
 impl Problem {
     /// A problem with its three parts.
-    pub fn new(code: impl Into<Cow<'static, str>>, fact: impl Into<Fact>, cure: impl Into<String>) -> Self {
-        let fact: Fact = fact.into();
+    pub fn new(code: impl Into<Cow<'static, str>>, fact: Fact, cure: impl Into<String>) -> Self {
         let coded = (!fact.code.is_empty()).then(|| Box::new(fact.clone()));
         Self { code: code.into(), fact: fact.text, cure: cure.into(), coded }
     }

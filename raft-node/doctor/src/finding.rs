@@ -2,7 +2,8 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use serde::Serialize;
+use farm_core::{Fact, fact};
+use serde::{Serialize, Serializer};
 
 /// How bad it is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize)]
@@ -41,15 +42,21 @@ pub struct Finding {
     /// What it is about: an interface, a directory, a peer and its network.
     pub resource: String,
     /// What was observed, in one sentence.
-    pub fact: String,
+    #[serde(serialize_with = "as_text")]
+    pub fact: Fact,
     /// A command or sentence that mends it; empty where there is nothing to mend.
-    pub remedy: String,
+    #[serde(serialize_with = "as_text")]
+    pub remedy: Fact,
+}
+
+fn as_text<S: Serializer>(fact: &Fact, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(fact)
 }
 
 impl Finding {
     /// All is well.
     #[must_use]
-    pub fn ok(check: &'static str, resource: impl Into<String>, fact: impl Into<String>) -> Self {
+    pub fn ok(check: &'static str, resource: impl Into<String>, fact: Fact) -> Self {
         Self::new(check, Level::Ok, resource, fact, "")
     }
 
@@ -59,10 +66,10 @@ impl Finding {
         check: &'static str,
         level: Level,
         resource: impl Into<String>,
-        fact: impl Into<String>,
-        remedy: impl Into<String>,
+        fact: Fact,
+        remedy: impl Into<Fact>,
     ) -> Self {
-        Self { check, level, resource: resource.into(), fact: fact.into(), remedy: remedy.into() }
+        Self { check, level, resource: resource.into(), fact, remedy: remedy.into() }
     }
 
     /// It is not known.
@@ -71,9 +78,15 @@ impl Finding {
         check: &'static str,
         resource: impl Into<String>,
         why: &str,
-        remedy: impl Into<String>,
+        remedy: impl Into<Fact>,
     ) -> Self {
-        Self::new(check, Level::Advice, resource, format!("could not be checked: {why}"), remedy)
+        Self::new(
+            check,
+            Level::Advice,
+            resource,
+            fact!("doctor_unknown", "could not be checked: {why}", why),
+            remedy,
+        )
     }
 }
 

@@ -4,6 +4,8 @@ mod links;
 mod machine;
 mod network;
 
+use farm_core::fact;
+
 use crate::{Facts, Finding, Level};
 
 /// Everything that is to be said, the worst first.
@@ -21,8 +23,15 @@ pub fn judge(facts: &Facts) -> Vec<Finding> {
 /// The warning for a module that does not say who may read its files.
 #[must_use]
 pub fn readable_module(name: &str) -> Finding {
-    let fact = format!("every user of this server can read the files of {name}, and any passwords in them");
-    let remedy = "set files = \"private\" (or \"public\") at the top of module.toml, then apply and restart the module";
+    let fact = fact!(
+        "doctor_files_readable",
+        "every user of this server can read the files of {name}, and any passwords in them",
+        name
+    );
+    let remedy = fact!(
+        "doctor_set_files",
+        "set files = \"private\" (or \"public\") at the top of module.toml, then apply and restart the module"
+    );
     Finding::new("module_files", Level::Warning, name, fact, remedy)
 }
 

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use farm_core::fact;
 use farm_dataplane::realtime::round_robin;
 
 use crate::Sync;
@@ -35,7 +36,9 @@ pub fn longest_realtime_stall(watch: Duration, priority: u8) -> io::Result<Durat
         round_robin(priority)?;
         Ok(longest_stall(watch))
     })?;
-    thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread ended")))
+    thread
+        .join()
+        .unwrap_or_else(|_| Err(io::Error::other(fact!("doctor_thread_ended", "its thread ended").text)))
 }
 
 /// Up to `count` durable writes into a file of `directory` that has no name: nothing of it is left, however this ends.

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use farm_core::fact;
+
 use crate::{Finding, Level};
 
 /// Wall clocks that differ by more put events in a wrong order.
@@ -50,8 +52,8 @@ pub fn across(nodes: &[Node]) -> Vec<Finding> {
 
 fn silent(node: &Node) -> Option<Finding> {
     let why = node.answered.as_ref().err()?;
-    let fact = format!("it was not checked: {why}");
-    let remedy = "on that machine: systemctl status farmd, and farmd doctor";
+    let fact = fact!("doctor_not_checked", "it was not checked: {why}", why);
+    let remedy = fact!("doctor_run_there", "on that machine: systemctl status farmd, and farmd doctor");
     Some(Finding::new("silent", Level::Fault, &node.name, fact, remedy))
 }
 
@@ -59,12 +61,22 @@ fn versions(nodes: &[(&str, &Answered)]) -> Finding {
     let versions: BTreeSet<&str> = nodes.iter().map(|(_, node)| node.version.as_str()).collect();
     if versions.len() <= 1 {
         let version = versions.into_iter().collect::<String>();
-        return Finding::ok("version", "cluster", format!("every node that responds runs {version}"));
+        return Finding::ok(
+            "version",
+            "cluster",
+            fact!("doctor_same_version", "every node that responds runs {version}", version),
+        );
     }
     let each: Vec<String> = nodes.iter().map(|(name, node)| format!("{name} {}", node.version)).collect();
-    let fact = format!("nodes run different versions: {}", each.join(", "));
-    let remedy =
-        "finish the upgrade: install the newest version everywhere, then run farmctl node restart --all";
+    let fact = fact!(
+        "doctor_versions_differ",
+        "nodes run different versions: {versions}",
+        versions = each.join(", ")
+    );
+    let remedy = fact!(
+        "doctor_finish_upgrade",
+        "finish the upgrade: install the newest version everywhere, then run farmctl node restart --all"
+    );
     Finding::new("version", Level::Warning, "cluster", fact, remedy)
 }
 
@@ -72,18 +84,27 @@ fn clocks(nodes: &[(&str, &Answered)]) -> Finding {
     let mut ahead: Vec<(i64, &str)> = nodes.iter().map(|(name, node)| (node.ahead_ms, *name)).collect();
     ahead.sort_unstable();
     let (Some((early, first)), Some((late, last))) = (ahead.first(), ahead.last()) else {
-        return Finding::unknown("wall_clock", "cluster", "no node responds", "farmctl node list");
+        return Finding::unknown(
+            "wall_clock",
+            "cluster",
+            &fact!("doctor_no_node", "no node responds"),
+            "farmctl node list",
+        );
     };
     let apart = Duration::from_millis(early.abs_diff(*late));
-    let fact = format!("the nodes' clocks differ by at most {} ms", apart.as_millis());
+    let fact =
+        fact!("doctor_clocks_agree", "the nodes' clocks differ by at most {ms} ms", ms = apart.as_millis());
     if apart <= APART {
         return Finding::ok("wall_clock", "cluster", fact);
     }
-    let fact = format!(
-        "the clock of {last} is {:.1} s ahead of that of {first}: leases are not affected, but events may be shown in the wrong order",
-        apart.as_secs_f64()
+    let fact = fact!(
+        "doctor_clocks_differ",
+        "the clock of {last} is {seconds} s ahead of that of {first}: leases are not affected, but events may be shown in the wrong order",
+        last,
+        seconds = format!("{:.1}", apart.as_secs_f64()),
+        first
     );
-    let remedy = "systemctl enable --now chrony on every node";
+    let remedy = fact!("doctor_enable_chrony", "systemctl enable --now chrony on every node");
     Finding::new("wall_clock", Level::Warning, "cluster", fact, remedy)
 }
 
@@ -97,9 +118,16 @@ fn mtus(nodes: &[(&str, &Answered)]) -> Vec<Finding> {
             return None;
         }
         let each: Vec<String> = here.iter().map(|(name, mtu)| format!("{name} {mtu}")).collect();
-        let fact = format!("the nodes' interfaces have different MTUs: {}", each.join(", "));
-        let remedy =
-            format!("use the same MTU on every interface of {network}: ip link set dev DEVICE mtu N");
+        let fact = fact!(
+            "doctor_mtus_differ",
+            "the nodes' interfaces have different MTUs: {mtus}",
+            mtus = each.join(", ")
+        );
+        let remedy = fact!(
+            "doctor_set_mtu",
+            "use the same MTU on every interface of {network}: ip link set dev DEVICE mtu N",
+            network
+        );
         Some(Finding::new("mtu_differs", Level::Warning, network, fact, remedy))
     };
     networks.into_iter().filter_map(differs).collect()
@@ -110,10 +138,16 @@ fn flooding(nodes: &[(&str, &Answered)]) -> Vec<Finding> {
     let Some((most, who)) = most.filter(|(most, _)| *most >= FRAMES) else { return Vec::new() };
     let deaf = nodes.iter().filter(|(_, node)| node.flooded.is_some_and(|seen| seen < most / FRAMES));
     let finding = |(name, _): &(&str, &Answered)| {
-        let fact = format!(
-            "it received almost no packets for virtual IPs in flood mode while {who} received {most}: the switch does not send it packets for the shared MAC address"
+        let fact = fact!(
+            "doctor_not_flooded",
+            "it received almost no packets for virtual IPs in flood mode while {who} received {most}: the switch does not send it packets for the shared MAC address",
+            who,
+            most
         );
-        let remedy = "disable the blocking of unknown unicast on its switch port, or allow forged transmits and promiscuous mode on a hypervisor; otherwise use --mode directed";
+        let remedy = fact!(
+            "doctor_allow_flooding",
+            "disable the blocking of unknown unicast on its switch port, or allow forged transmits and promiscuous mode on a hypervisor; otherwise use --mode directed"
+        );
         Finding::new("flooding", Level::Warning, *name, fact, remedy)
     };
     deaf.map(finding).collect()

@@ -6,6 +6,7 @@ mod network;
 
 use std::time::Duration;
 
+use farm_core::{Fact, fact};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -28,8 +29,11 @@ pub async fn look(plan: &Plan, pairs: Vec<Pair>) -> Facts {
     let directory = plan.data_dir.clone();
     let priority = plan.priority;
     let (stall, sync, links, firewall, mtus, (filter, clock)) = tokio::join!(
-        within("the scheduler", move || measure::longest_realtime_stall(WATCH, priority).map_err(words)),
-        within("the disk", move || {
+        within(fact!("the_scheduler", "the scheduler"), move || measure::longest_realtime_stall(
+            WATCH, priority
+        )
+        .map_err(words)),
+        within(fact!("the_disk", "the disk"), move || {
             measure::durable_writes(machine::existing(&directory), WRITES).map_err(words)
         }),
         links(plan),
@@ -67,7 +71,7 @@ fn words(error: std::io::Error) -> String {
 
 /// What blocks, in a thread of its own. Where the machine hangs the thread stays until it does no more.
 async fn within<T: Send + 'static>(
-    what: &str,
+    what: Fact,
     work: impl FnOnce() -> Looked<T> + Send + 'static,
 ) -> Looked<T> {
     within_limit(LIMIT, what, work).await
@@ -75,13 +79,19 @@ async fn within<T: Send + 'static>(
 
 async fn within_limit<T: Send + 'static>(
     limit: Duration,
-    what: &str,
+    what: Fact,
     work: impl FnOnce() -> Looked<T> + Send + 'static,
 ) -> Looked<T> {
     match timeout(limit, spawn_blocking(work)).await {
         Ok(Ok(looked)) => looked,
-        Ok(Err(_)) => Err("the probe failed".into()),
-        Err(_) => Err(format!("{what} did not answer within {} s", limit.as_secs())),
+        Ok(Err(_)) => Err(fact!("doctor_probe_failed", "the probe failed").text),
+        Err(_) => Err(fact!(
+            "doctor_probe_timed_out",
+            "{what} did not answer within {seconds} s",
+            what,
+            seconds = limit.as_secs()
+        )
+        .text),
     }
 }
 
@@ -90,7 +100,10 @@ async fn own_filter() -> (Result<bool, String>, Result<(), String>) {
     let filter =
         || farm_dataplane::attach::rehearse().and_then(|loaded| loaded.jitted()).map_err(|e| e.to_string());
     let clock = || farm_dataplane::clock::refuse_time_namespace().map_err(|e| e.to_string());
-    tokio::join!(within_limit(LOAD_LIMIT, "the kernel", filter), within("the kernel", clock))
+    tokio::join!(
+        within_limit(LOAD_LIMIT, fact!("the_kernel", "the kernel"), filter),
+        within(fact!("the_kernel", "the kernel"), clock)
+    )
 }
 
 async fn links(plan: &Plan) -> Vec<Link> {
@@ -99,7 +112,7 @@ async fn links(plan: &Plan) -> Vec<Link> {
         let (name, pins, mode) = (filter.clone(), plan.pin_dir.clone(), plan.mode);
         let inspect =
             move || farm_dataplane::attach::inspect(&pins, &name, mode).map_err(|error| error.to_string());
-        let inspected = within("the kernel", inspect).await;
+        let inspected = within(fact!("the_kernel", "the kernel"), inspect).await;
         let arp = farm_host::sysctl::in_force(device).map_err(|error| error.to_string());
         links.push(Link { device: device.clone(), filter: filter.clone(), inspected, arp });
     }

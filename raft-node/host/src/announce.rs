@@ -5,6 +5,7 @@
 use std::io;
 use std::net::IpAddr;
 
+use farm_core::fact;
 use socket2::Socket;
 
 use crate::arp::ArpPacket;
@@ -33,7 +34,8 @@ impl Announcer {
     /// # Errors
     /// [`Error::System`], usually for lack of `CAP_NET_RAW`.
     pub fn open() -> Result<Self, Error> {
-        let socket = packet::sender().map_err(|e| Error::system("open a packet socket", e))?;
+        let socket = packet::sender()
+            .map_err(|e| Error::system(fact!("host_open_packet_socket", "open a packet socket"), e))?;
         Ok(Announcer { socket })
     }
 
@@ -56,7 +58,12 @@ impl Announcer {
     ) -> Result<(), Error> {
         frame(own_mac, vip, claimed_mac, target)
             .and_then(|frame| packet::send(&self.socket, ifindex, &frame))
-            .map_err(|e| Error::system(format!("announce {vip} on interface {ifindex}"), e))
+            .map_err(|e| {
+                Error::system(
+                    fact!("host_announce", "announce {vip} on interface {ifindex}", vip, ifindex),
+                    e,
+                )
+            })
     }
 }
 
@@ -74,7 +81,12 @@ fn frame(own: Mac, vip: IpAddr, claimed: Mac, target: Target) -> io::Result<Vec<
         }
         (IpAddr::V4(_), Target::Unicast(_, ip @ IpAddr::V6(_)))
         | (IpAddr::V6(_), Target::Unicast(_, ip @ IpAddr::V4(_))) => {
-            let text = format!("{ip} cannot ask for it: name the requester's address of the same family");
+            let text = fact!(
+                "host_other_family",
+                "{ip} cannot ask for it: name the requester's address of the same family",
+                ip
+            )
+            .text;
             Err(io::Error::new(io::ErrorKind::InvalidInput, text))
         }
     }

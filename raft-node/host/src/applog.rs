@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
+use farm_core::fact;
 use nix::fcntl::{Flock, FlockArg};
 
 /// The file that is written; older ones have a number behind it.
@@ -72,7 +73,7 @@ pub fn pump(input: impl Read, directory: &Path, label: &str, limits: &Limits) ->
 }
 
 fn too_fast(lines: u64) -> String {
-    format!("{lines} lines were written too fast and are lost")
+    fact!("log_too_fast", "{lines} lines were written too fast and are lost", lines).text
 }
 
 /// A log that may fail for a while.
@@ -94,7 +95,12 @@ impl Log<'_> {
 
     fn tell_lost(&mut self) -> io::Result<()> {
         if self.lost > 0 {
-            let text = format!("{} lines could not be written and are lost", self.lost);
+            let text = fact!(
+                "log_not_written",
+                "{lines} lines could not be written and are lost",
+                lines = self.lost
+            )
+            .text;
             append(self.directory, self.label, &text, self.limits)?;
             self.lost = 0;
         }
@@ -159,7 +165,14 @@ pub fn since(directory: &Path, cursor: Cursor) -> io::Result<(Vec<String>, Curso
     let known = files.last().is_some_and(|(_, id)| *id == cursor.file);
     let mut found = Vec::new();
     if !known && cursor != Cursor::default() && !files.is_empty() {
-        found.push(format!("{} output that was written here has been deleted", CUT.trim_start()));
+        found.push(
+            fact!(
+                "log_deleted",
+                "{mark} output that was written here has been deleted",
+                mark = CUT.trim_start()
+            )
+            .text,
+        );
     }
     let (mut at, mut left) = (cursor, NEWS_BYTES);
     let newest = files.len().saturating_sub(1);

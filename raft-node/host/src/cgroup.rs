@@ -8,6 +8,7 @@ use std::fs;
 use std::io::{self, Read, Seek, Write};
 use std::path::{Component, Path, PathBuf};
 
+use farm_core::fact;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::io::Interest;
@@ -108,7 +109,14 @@ impl Cgroup {
             }
             killed.extend(left);
         }
-        Err(io::Error::other(format!("processes of {} come faster than they end", self.0.display())))
+        Err(io::Error::other(
+            fact!(
+                "cgroup_keeps_growing",
+                "processes of {group} come faster than they end",
+                group = self.0.display()
+            )
+            .text,
+        ))
     }
 
     /// Returns when nothing runs in it any more.
@@ -212,7 +220,9 @@ fn set(file: &Path, value: &str) -> io::Result<()> {
 fn below_mount(name: &str) -> io::Result<PathBuf> {
     let mut parts = Path::new(name).components();
     if name.is_empty() || !parts.all(|part| matches!(part, Component::Normal(_))) {
-        let why = format!("`{name}` is not the name of a control group below the mount");
+        let why =
+            fact!("cgroup_name_invalid", "`{name}` is not the name of a control group below the mount", name)
+                .text;
         return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
     }
     Ok(mount()?.join(name))
@@ -238,7 +248,11 @@ fn mount() -> io::Result<PathBuf> {
     unified.map(PathBuf::from).ok_or_else(|| {
         io::Error::new(
             io::ErrorKind::NotFound,
-            "no cgroup2 file system is mounted; mount -t cgroup2 none /sys/fs/cgroup",
+            fact!(
+                "cgroup_not_mounted",
+                "no cgroup2 file system is mounted; mount -t cgroup2 none /sys/fs/cgroup"
+            )
+            .text,
         )
     })
 }

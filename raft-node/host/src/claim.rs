@@ -4,6 +4,8 @@
 use std::io;
 use std::net::IpAddr;
 
+use farm_core::fact;
+
 use crate::arp::ArpPacket;
 use crate::ndp::NdpPacket;
 use crate::packet::{FRAME_MAX, Tap};
@@ -31,7 +33,12 @@ impl Claims {
     /// # Errors
     /// [`Error::System`]: no `CAP_NET_RAW`, or the link is gone.
     pub fn open(ifindex: u32) -> Result<Self, Error> {
-        let fail = |e| Error::system(format!("listen for claims on interface {ifindex}"), e);
+        let fail = |e| {
+            Error::system(
+                fact!("host_listen_for_claims", "listen for claims on interface {ifindex}", ifindex),
+                e,
+            )
+        };
         let (arp, advertisements) =
             (Tap::arp(ifindex).map_err(fail)?, Tap::advertisements(ifindex).map_err(fail)?);
         Ok(Self { ifindex, arp, advertisements })
@@ -50,7 +57,16 @@ impl Claims {
                     length.map(|length| in_advertisement(&advertisement[..length]))
                 }
             };
-            let fail = |e| Error::system(format!("hear claims on interface {}", self.ifindex), e);
+            let fail = |e| {
+                Error::system(
+                    fact!(
+                        "host_receive_claims",
+                        "hear claims on interface {ifindex}",
+                        ifindex = self.ifindex
+                    ),
+                    e,
+                )
+            };
             if let Some(claim) = received.map_err(fail)? {
                 return Ok(claim);
             }
@@ -66,7 +82,12 @@ impl Claims {
             IpAddr::V4(ip) => self.arp.send(&ArpPacket::probe(own, ip).to_bytes()),
             IpAddr::V6(ip) => self.advertisements.send(&NdpPacket::probe(own, ip).to_bytes()),
         };
-        sent.map_err(|e| Error::system(format!("ask for {ip} on interface {}", self.ifindex), e))
+        sent.map_err(|e| {
+            Error::system(
+                fact!("host_resolve", "ask for {ip} on interface {ifindex}", ip, ifindex = self.ifindex),
+                e,
+            )
+        })
     }
 }
 

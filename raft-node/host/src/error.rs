@@ -2,13 +2,14 @@
 
 use std::io;
 
+use farm_core::{Fact, fact};
 use nix::errno::Errno;
 
 /// The host refused, or does not have, what was asked for.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_fact())]
 pub enum Error {
     /// A system call or netlink request failed.
-    #[error("cannot {action}: {source}{}", remedy(.source))]
     System {
         /// What was attempted, as an infinitive: `add 192.0.2.1 to lo`.
         action: String,
@@ -16,13 +17,8 @@ pub enum Error {
         source: io::Error,
     },
     /// No interface has this name or index in this network namespace.
-    #[error("there is no interface {0} here; `ip -brief link` lists those that exist")]
     NoSuchInterface(String),
     /// IPv6 is disabled on an interface that needs it.
-    #[error(
-        "cannot {action}: IPv6 is disabled on {interface}; \
-         `sysctl -w net.ipv6.conf.{interface}.disable_ipv6=0` enables it"
-    )]
     NoIpv6 {
         /// What was attempted.
         action: String,
@@ -30,7 +26,6 @@ pub enum Error {
         interface: String,
     },
     /// The kernel answered with something else than the interface defines.
-    #[error("cannot {action}: the kernel's answer is not valid ({detail}); is this kernel 5.14 or newer?")]
     Malformed {
         /// What was attempted.
         action: String,
@@ -38,11 +33,53 @@ pub enum Error {
         detail: String,
     },
     /// The task that drives the netlink socket has ended, with its runtime.
-    #[error("cannot {action}: the netlink connection is closed; open a new one")]
     Closed {
         /// What was attempted.
         action: String,
     },
+}
+
+impl Error {
+    /// The message, with its code and values.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        match self {
+            Self::NoSuchInterface(name) => fact!(
+                "host_no_interface",
+                "there is no interface {name} here; `ip -brief link` lists those that exist",
+                name
+            ),
+            Self::NoIpv6 { action, interface } => fact!(
+                "host_no_ipv6",
+                "cannot {action}: IPv6 is disabled on {interface}; \
+         `sysctl -w net.ipv6.conf.{interface}.disable_ipv6=0` enables it",
+                action,
+                interface
+            ),
+            Self::Malformed { action, detail } => fact!(
+                "host_malformed",
+                "cannot {action}: the kernel's answer is not valid ({detail}); is this kernel 5.14 or newer?",
+                action,
+                detail
+            ),
+            Self::Closed { action } => fact!(
+                "host_closed",
+                "cannot {action}: the netlink connection is closed; open a new one",
+                action
+            ),
+            Self::System { action, source: error } if error.kind() == io::ErrorKind::PermissionDenied => {
+                fact!(
+                    "host_denied",
+                    "cannot {action}: {error}; this needs CAP_NET_ADMIN and CAP_NET_RAW: run as root or from farmd's systemd unit",
+                    action,
+                    error
+                )
+            }
+            Self::System { action, source: error } => {
+                fact!("host_failed", "cannot {action}: {error}", action, error)
+            }
+        }
+    }
 }
 
 impl Error {
@@ -68,14 +105,5 @@ impl Error {
             rtnetlink::Error::RequestFailed => Error::Closed { action },
             other => Error::Malformed { action, detail: other.to_string() },
         }
-    }
-}
-
-fn remedy(source: &io::Error) -> &'static str {
-    match source.kind() {
-        io::ErrorKind::PermissionDenied => {
-            "; this needs CAP_NET_ADMIN and CAP_NET_RAW: run as root or from farmd's systemd unit"
-        }
-        _ => "",
     }
 }

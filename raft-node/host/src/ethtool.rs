@@ -1,5 +1,6 @@
 //! ethtool queries: the driver of an interface, and whether it strips VLAN tags.
 
+use farm_core::fact;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 use std::os::fd::{AsRawFd, OwnedFd};
 
@@ -67,7 +68,7 @@ pub(crate) fn takes_tags_off(name: &str) -> Result<bool, Error> {
 
 fn any_socket() -> Result<OwnedFd, Error> {
     socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)
-        .map_err(|e| Error::system("open a socket for ethtool", e))
+        .map_err(|e| Error::system(fact!("host_open_ethtool", "open a socket for ethtool"), e))
 }
 
 fn request(name: &str, data: *mut libc::c_char) -> libc::ifreq {

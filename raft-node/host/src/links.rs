@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use farm_core::fact;
 use futures::{Stream, StreamExt};
 use ipnet::IpNet;
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
@@ -365,9 +366,9 @@ fn address(message: &AddressMessage) -> Option<IpNet> {
 }
 
 fn list_action() -> String {
-    "list the interfaces".into()
+    fact!("host_list_interfaces", "list the interfaces").text
 }
 
 fn addresses_action() -> String {
-    "list the addresses".into()
+    fact!("host_list_addresses", "list the addresses").text
 }

@@ -6,6 +6,7 @@
 
 use std::net::Ipv6Addr;
 
+use farm_core::fact;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::{Error, ndp};
@@ -27,7 +28,12 @@ impl Membership {
     /// # Errors
     /// [`Error::System`]: the link is gone, or has no IPv6.
     pub fn join(ifindex: u32, vip: Ipv6Addr) -> Result<Self, Error> {
-        let fail = |e| Error::system(format!("join the group of {vip} on interface {ifindex}"), e);
+        let fail = |e| {
+            Error::system(
+                fact!("host_join_group", "join the group of {vip} on interface {ifindex}", vip, ifindex),
+                e,
+            )
+        };
         // A socket without address or port receives nothing: it only holds.
         let socket = Socket::new(Domain::IPV6, Type::DGRAM, Some(Protocol::UDP)).map_err(fail)?;
         socket.join_multicast_v6(&ndp::solicited_node(vip), ifindex).map_err(fail)?;

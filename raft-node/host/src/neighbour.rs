@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use farm_core::fact;
 use futures::StreamExt;
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
@@ -29,7 +30,7 @@ pub struct Neighbour {
 /// [`Error::System`] when the dump is refused.
 pub async fn lookup(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<Option<Neighbour>, Error> {
     let entries = move |handle: &Handle| handle.neighbours().get().set_address_family(family(ip)).execute();
-    let entries = netlink.dump(|| "list the neighbours".into(), entries).await?;
+    let entries = netlink.dump(|| fact!("host_list_neighbours", "list the neighbours").text, entries).await?;
     Ok(entries.iter().find_map(|entry| reachable(entry, ifindex, ip)))
 }
 
@@ -58,7 +59,7 @@ pub async fn resolve(
 
 /// As `ip neigh add IP dev X use` does: the kernel resolves as if there were traffic.
 async fn solicit(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<(), Error> {
-    let action = || format!("ask for the neighbour {ip}");
+    let action = || fact!("host_resolve_neighbour", "ask for the neighbour {ip}", ip).text;
     let request = netlink.handle(action)?.neighbours().add(ifindex, ip).replace();
     let asked = request.state(NeighbourState::None).flags(NeighbourFlags::Use).execute().await;
     asked.map_err(|e| Error::rtnetlink(action(), e))
@@ -77,7 +78,7 @@ async fn outcome(watch: &mut Watch, ifindex: u32, ip: IpAddr) -> Result<Option<N
             return Ok(Some(neighbour));
         }
     }
-    Err(Error::Closed { action: format!("wait for the neighbour {ip}") })
+    Err(Error::Closed { action: fact!("host_await_neighbour", "wait for the neighbour {ip}", ip).text })
 }
 
 /// The entry as a neighbour, if it is about `ip` and its hardware address counts.

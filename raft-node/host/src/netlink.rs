@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use farm_core::fact;
 use futures::{TryStream, TryStreamExt};
 use rtnetlink::Handle;
 use tokio::sync::Mutex;
@@ -27,8 +28,8 @@ impl Netlink {
     /// # Errors
     /// [`Error::System`] when the kernel gives no socket.
     pub fn open() -> Result<Self, Error> {
-        let (connection, handle, _unsolicited) =
-            rtnetlink::new_connection().map_err(|e| Error::system("open a routing netlink socket", e))?;
+        let (connection, handle, _unsolicited) = rtnetlink::new_connection()
+            .map_err(|e| Error::system(fact!("host_open_netlink", "open a routing netlink socket"), e))?;
         Ok(Netlink { handle, driver: Driver::spawn(connection), turn: Arc::default() })
     }
 

@@ -385,10 +385,14 @@ impl Group {
 async fn look_at(systemctl: &Path, unit: &str) -> io::Result<Unit> {
     let mut systemctl = tokio::process::Command::new(systemctl);
     systemctl.args(SHOW).arg(unit).stdin(Stdio::null()).kill_on_drop(true);
-    let failed = |why: &str| io::Error::other(format!("systemd does not report the state of {unit}: {why}"));
+    let failed = |why: &str| {
+        io::Error::other(
+            fact!("unit_state_unknown", "systemd does not report the state of {unit}: {why}", unit, why).text,
+        )
+    };
     let output = match timeout(SYSTEMD_LIMIT, systemctl.output()).await {
         Ok(output) => output.map_err(|error| failed(&format!("systemctl: {error}")))?,
-        Err(_) => return Err(failed("it does not respond")),
+        Err(_) => return Err(failed(&fact!("no_response", "it does not respond"))),
     };
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);

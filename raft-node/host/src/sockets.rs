@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use farm_core::fact;
 use futures::{Stream, StreamExt};
 use netlink_packet_sock_diag::SockDiagMessage;
 use netlink_packet_sock_diag::constants::{
@@ -60,7 +61,9 @@ pub struct SockDiag {
     _driver: Driver,
 }
 
-const ACTION: &str = "list the sockets";
+fn action() -> String {
+    fact!("host_list_sockets", "list the sockets").text
+}
 
 impl SockDiag {
     /// Opens the socket. Must be called within a tokio runtime.
@@ -70,7 +73,7 @@ impl SockDiag {
     pub fn open() -> Result<Self, Error> {
         let (connection, handle, _unsolicited) =
             rtnetlink::proto::new_connection_with_socket::<_, TokioSocket>(NETLINK_SOCK_DIAG)
-                .map_err(|e| Error::system("open a sock_diag socket", e))?;
+                .map_err(|e| Error::system(fact!("host_open_sock_diag", "open a sock_diag socket"), e))?;
         Ok(SockDiag { handle, _driver: Driver::spawn(connection) })
     }
 
@@ -155,9 +158,7 @@ impl SockDiag {
     ) -> Result<impl Stream<Item = NetlinkMessage<SockDiagMessage>> + use<>, Error> {
         let mut message = NetlinkMessage::from(SockDiagMessage::InetRequest(request));
         message.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
-        self.handle
-            .request(message, NetlinkAddr::new(0, 0))
-            .map_err(|_| Error::Closed { action: ACTION.into() })
+        self.handle.request(message, NetlinkAddr::new(0, 0)).map_err(|_| Error::Closed { action: action() })
     }
 }
 
@@ -184,8 +185,8 @@ fn tcp_states() -> StateFlags {
 fn header(payload: NetlinkPayload<SockDiagMessage>) -> Result<InetResponseHeader, Error> {
     match payload {
         NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(answer)) => Ok(answer.header),
-        NetlinkPayload::Error(e) => Err(Error::system(ACTION, e.to_io())),
-        NetlinkPayload::Overrun(_) => Err(malformed("answers were lost")),
+        NetlinkPayload::Error(e) => Err(Error::system(action(), e.to_io())),
+        NetlinkPayload::Overrun(_) => Err(malformed(fact!("host_answers_lost", "answers were lost"))),
         other => Err(malformed(format!("{other:?}"))),
     }
 }
@@ -219,5 +220,5 @@ fn state(code: u8) -> Option<State> {
 }
 
 fn malformed(detail: impl Into<String>) -> Error {
-    Error::Malformed { action: ACTION.into(), detail: detail.into() }
+    Error::Malformed { action: action(), detail: detail.into() }
 }

@@ -11,6 +11,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use farm_core::fact;
 use nix::net::if_::if_nametoindex;
 
 use crate::Error;
@@ -114,7 +115,7 @@ fn read(path: &Path) -> Result<u32, Error> {
     let text = fs::read_to_string(path).map_err(|e| failed("read", path, e))?;
     text.trim().parse().map_err(|_| Error::Malformed {
         action: format!("read {}", path.display()),
-        detail: format!("`{}` is not a number", text.trim()),
+        detail: fact!("host_not_a_number", "`{text}` is not a number", text = text.trim()).text,
     })
 }
 

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use farm_core::fact;
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -122,7 +123,9 @@ pub fn full_name(unit: &str) -> String {
 /// What it prints.
 async fn run(command: &mut Command) -> io::Result<String> {
     let output = timeout(LIMIT, command.stdin(Stdio::null()).kill_on_drop(true).output());
-    let output = output.await.map_err(|_| io::Error::other("systemd does not respond"))??;
+    let output = output
+        .await
+        .map_err(|_| io::Error::other(fact!("systemd_silent", "systemd does not respond").text))??;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }

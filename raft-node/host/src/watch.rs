@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use farm_core::fact;
 use futures::channel::mpsc::UnboundedReceiver;
 use futures::{Stream, StreamExt};
 use netlink_packet_route::RouteNetlinkMessage;
@@ -32,7 +33,7 @@ impl Watch {
     /// Must be called within a tokio runtime.
     pub(crate) fn open(groups: &[MulticastGroup]) -> Result<Self, Error> {
         let (connection, _handle, messages) = rtnetlink::new_multicast_connection(groups)
-            .map_err(|e| Error::system("subscribe to changes of the network", e))?;
+            .map_err(|e| Error::system(fact!("host_subscribe", "subscribe to changes of the network"), e))?;
         Ok(Watch { messages, _driver: Driver::spawn(connection) })
     }
 }

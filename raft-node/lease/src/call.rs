@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use farm_core::fact;
 use farm_core::id::NodeId;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
@@ -27,7 +28,9 @@ pub async fn answers(
 ) -> Result<Result<(), String>, String> {
     match exchange(own, to, node, sealer).await {
         Ok(true) => Ok(Ok(())),
-        Ok(false) => Ok(Err(format!("no answer to {TRIES} datagrams"))),
+        Ok(false) => {
+            Ok(Err(fact!("lease_call_unanswered", "no answer to {count} datagrams", count = TRIES).text))
+        }
         Err(error) if is_network_error(&error) => Ok(Err(error.to_string())),
         Err(error) => Err(error.to_string()),
     }
@@ -44,7 +47,9 @@ async fn exchange(own: IpAddr, to: SocketAddr, node: NodeId, sealer: &Sealer) ->
     socket.connect(to).await?;
     let nonce: Nonce = farm_host::random()?;
     let call = sealer.seal(&LeaseMessage::Call(nonce), sealer.key_for(node));
-    let call = call.ok_or_else(|| io::Error::other("the node has been shut out"))?;
+    let call = call.ok_or_else(|| {
+        io::Error::other(fact!("lease_call_without_key", "the node has been shut out").text)
+    })?;
     for _ in 0..TRIES {
         socket.send(&call).await?;
         if let Ok(heard) = timeout(WAIT, echo(&socket, sealer, nonce)).await {

@@ -6,8 +6,8 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
-use farm_core::Problem;
 use farm_core::time::{BootTime, Span};
+use farm_core::{Problem, fact};
 use nix::libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W, SKF_NET_OFF};
 use socket2::{Domain, SockFilter, SockRef, Socket, Type};
 
@@ -145,19 +145,34 @@ pub fn refused(ip: IpAddr, port: u16, protocol: &str, error: &io::Error) -> Prob
     match error.kind() {
         io::ErrorKind::AddrInUse => Problem::new(
             "port_in_use",
-            format!(
-                "{protocol} port {port} of {ip} is in use by another process; stop it, or choose another port in [ports] of farmd.toml"
+            fact!(
+                "port_in_use",
+                "{protocol} port {port} of {ip} is in use by another process; stop it, or choose another port in [ports] of farmd.toml",
+                protocol,
+                port,
+                ip
             ),
             format!("ss -lnp sport = :{port}"),
         ),
         io::ErrorKind::AddrNotAvailable => Problem::new(
             "address_missing",
-            format!("{ip} is not an address of this machine, but [[address]] in farmd.toml says so"),
+            fact!(
+                "address_missing",
+                "{ip} is not an address of this machine, but [[address]] in farmd.toml says so",
+                ip
+            ),
             "ip -brief address",
         ),
         _ => Problem::new(
             "bind_failed",
-            format!("cannot listen on {protocol} {ip}:{port}: {error}"),
+            fact!(
+                "bind_failed",
+                "cannot listen on {protocol} {ip}:{port}: {error}",
+                protocol,
+                ip,
+                port,
+                error
+            ),
             "farmctl cluster status",
         ),
     }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use farm_auth::access::{Channel, Credential, Origin};
-use farm_core::Problem;
 use farm_core::access::{Caller, Denial, Level, UserRole};
 use farm_core::time::UnixTime;
+use farm_core::{Problem, fact};
 use farm_host::quota::{Quota, Slot};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
@@ -91,7 +91,10 @@ impl Api {
     fn count_stream(&self, origin: &Origin) -> Result<Option<Slot>, Status> {
         let Origin::Network { channel: Channel::Grpc, address, .. } = origin else { return Ok(None) };
         self.streams.take(*address).map(Some).ok_or_else(|| {
-            let fact = "this node has too many open streams: close one, or use another node";
+            let fact = fact!(
+                "too_many_streams",
+                "this node has too many open streams: close one, or use another node"
+            );
             status(Code::ResourceExhausted, &Problem::new("too_many_streams", fact, "farmctl node list"))
         })
     }

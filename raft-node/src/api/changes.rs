@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use farm_consensus::Proposed;
 use farm_core::command::{Body, Command};
-use farm_core::fact;
 use farm_core::id::NodeId;
 use farm_core::model::{Maintenance, Mode, ModuleName, Node, Profile, Service, VirtualIp, Weight};
 use farm_core::restart::RESTART_LEASE;
 use farm_core::time::{Span, UnixTime};
+use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_wire::{Wire, WireError};
@@ -26,7 +26,7 @@ const STALE_RETRIES: u32 = 20;
 const STALE_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 fn parsed<T>(result: Result<T, WireError>, cure: &str) -> Result<T, Status> {
-    result.map_err(|e| invalid("bad_request", e.to_string(), cure))
+    result.map_err(|e| invalid("bad_request", Fact::foreign(e), cure))
 }
 
 /// Proposes `body` without a base epoch and answers with the epoch after it.
@@ -131,7 +131,12 @@ pub(super) async fn node_set(handles: &Handles, request: v1::NodeSetRequest) -> 
     let has =
         |network: &String| snapshot.state.nodes.get(&id).is_some_and(|n| n.addresses.contains_key(network));
     if let Some(network) = request.no_networks.iter().find(|network| !has(network)) {
-        let fact = format!("{} has no address on the network {network}", request.node);
+        let fact = fact!(
+            "unknown_network",
+            "{node} has no address on the network {network}",
+            node = request.node,
+            network
+        );
         return Err(invalid("unknown_network", fact, "farmctl node list"));
     }
     let set = |node: &mut Node| {

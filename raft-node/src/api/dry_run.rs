@@ -1,5 +1,6 @@
 //! The dry run of calls whose only effect is one command: the handler runs as usual, and its command is checked but not proposed.
 
+use farm_core::fact;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
@@ -30,8 +31,12 @@ tokio::task_local! {
 pub(super) fn is_requested(call: &str, metadata: &MetadataMap) -> Result<bool, Status> {
     let requested = metadata.get(farm_proto::DRY_RUN).is_some_and(|value| value != "false");
     if requested && !CALLS.contains(&call) {
-        let fact =
-            format!("{call} does not support the metadata {}: nothing was changed", farm_proto::DRY_RUN);
+        let fact = fact!(
+            "no_dry_run",
+            "{call} does not support the metadata {key}: nothing was changed",
+            call,
+            key = farm_proto::DRY_RUN
+        );
         return Err(invalid("no_dry_run", fact, "farmctl help no_dry_run"));
     }
     Ok(requested)

@@ -12,6 +12,7 @@ use farm_core::id::NodeId;
 use farm_core::model::{BucketState, Criterion, Phase, Protocol, VirtualIp, Vlan};
 use farm_core::state::ClusterState;
 use farm_core::table::bucket_of;
+use farm_core::{Fact, fact};
 use farm_dataplane::attach::Port;
 use farm_dataplane::clock::boot_now;
 use farm_dataplane::explain::{Payload, SYN, synthetic_frame, tagged};
@@ -55,7 +56,7 @@ fn answer(
     let client: IpAddr = parse("client", &request.client)?;
     let vip = VirtualIp { ip: parse("service", &request.vip)?, vlan: parse_vlan(&request.vlan)? };
     let protocol = Protocol::from_wire(request.protocol).map_err(|e| {
-        invalid("bad_request", e.to_string(), "farmctl explain 192.0.2.7:40000 192.0.2.100:80/tcp")
+        invalid("bad_request", Fact::foreign(e), "farmctl explain 192.0.2.7:40000 192.0.2.100:80/tcp")
     })?;
     let port = u16::try_from(request.port).unwrap_or(0);
     let client = SocketAddr::new(client, u16::try_from(request.client_port).unwrap_or(0));
@@ -64,7 +65,11 @@ fn answer(
     let Some(assigned) = state.modules.get(&found.module).and_then(|m| m.assignment.get(bucket)) else {
         return Err(invalid(
             "no_assignment",
-            format!("no clients have been assigned to the nodes of module {} yet", found.module),
+            fact!(
+                "no_assignment",
+                "no clients have been assigned to the nodes of module {module} yet",
+                module = found.module
+            ),
             "farmctl cluster status",
         ));
     };
@@ -100,7 +105,7 @@ fn find_service(
             return Ok(ServiceMatch { module: name.clone(), criterion: settings.criterion });
         }
     }
-    let fact = format!("no service at {}", vip.at(port));
+    let fact = fact!("no_service_at", "no service at {at}", at = vip.at(port));
     Err(invalid("unknown_service", fact, "farmctl service list"))
 }
 
@@ -121,7 +126,11 @@ fn verdicts(
     protocol: Protocol,
 ) -> Result<Option<Verdicts>, Status> {
     let failed = |e: &dyn std::fmt::Display| {
-        invalid("explain_failed", format!("the filter could not be queried: {e}"), "farmctl events")
+        invalid(
+            "explain_failed",
+            fact!("explain_failed", "the filter could not be queried: {error}", error = e),
+            "farmctl events",
+        )
     };
     let service = SocketAddr::new(vip.ip, port);
     let Some(Port { config, proof }) = handles.host.port_for(vip) else { return Ok(None) };
@@ -183,14 +192,14 @@ fn why(state: &ClusterState, bucket: &BucketState) -> String {
 fn parse_vlan(text: &str) -> Result<Vlan, Status> {
     let vlan = if text.is_empty() { Ok(Vlan::NONE) } else { text.parse() };
     vlan.map_err(|error| {
-        let fact = format!("vlan {text:?}: {error}");
+        let fact = fact!("bad_vlan", "vlan {text}: {error}", text = format!("{text:?}"), error);
         invalid("bad_request", fact, "farmctl explain --vlan 30 192.0.2.7:40000 192.0.2.100:80/tcp")
     })
 }
 
 fn parse(what: &str, text: &str) -> Result<IpAddr, Status> {
     text.parse().map_err(|_| {
-        let fact = format!("{what}: {text} is not an IP address");
+        let fact = fact!("bad_address_of", "{what}: {text} is not an IP address", what, text);
         invalid("bad_address", fact, "farmctl explain 192.0.2.7:40000 192.0.2.100:80/tcp")
     })
 }

@@ -11,7 +11,7 @@ use farm_core::condition::Absence;
 use farm_core::id::NodeId;
 use farm_core::keyring::{KeyChange, NodeKey, SecretUse};
 use farm_core::model::Role;
-use farm_core::{Problem, fact};
+use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
 use farm_wire::Wire;
 use futures::future::join_all;
@@ -32,7 +32,7 @@ pub(super) fn invite(handles: &Handles, request: &v1::InviteRequest) -> Result<v
     let role = match request.role {
         0 => Role::Server,
         role => Role::from_wire(role)
-            .map_err(|e| invalid("bad_request", e.to_string(), "farmctl node invite --help"))?,
+            .map_err(|e| invalid("bad_request", Fact::foreign(e), "farmctl node invite --help"))?,
     };
     let own = handles.cluster.snapshot().state.nodes.get(&handles.cluster.me()).map(Endpoint::of);
     let address = own.and_then(|own| own.0.first().copied()).ok_or_else(not_member)?;
@@ -153,9 +153,10 @@ async fn collect_keys(handles: &Handles) -> Result<BTreeMap<NodeId, NodeKey>, St
     let mut keys = BTreeMap::new();
     for node in handles.cluster.snapshot().state.nodes.values() {
         let key = ask_for_key(handles, node.id).await.ok_or_else(|| {
-            let fact = format!(
-                "{} does not report its key: all members must run; start it, or remove it",
-                node.name
+            let fact = fact!(
+                "key_not_reported",
+                "{name} does not report its key: all members must run; start it, or remove it",
+                name = node.name
             );
             refused(&Problem::new("node_silent", fact, "farmctl node list"))
         })?;
@@ -211,8 +212,10 @@ async fn await_saved(
         }
         if Instant::now() > deadline {
             let names = handles.cluster.snapshot().state.names(&missing).join(", ");
-            let fact = format!(
-                "the change of keys is not confirmed by {names}; it reaches a node when that node responds again"
+            let fact = fact!(
+                "keys_unconfirmed",
+                "the change of keys is not confirmed by {names}; it reaches a node when that node responds again",
+                names
             );
             return Err(refused(&Problem::new("keys_unconfirmed", fact, cure)));
         }

@@ -1,6 +1,7 @@
 //! Feature levels: members of different versions use the lowest one until an operator finalizes the next.
 
 use farm_core::command::Body;
+use farm_core::fact;
 use farm_core::id::FeatureLevel;
 use farm_proto::v1;
 use futures::future::join_all;
@@ -21,7 +22,8 @@ pub(super) async fn finalize(handles: &Handles) -> Result<v1::Done, Status> {
     let mut lowest = u32::MAX;
     for (name, level) in join_all(snapshot.state.nodes.values().map(ask)).await {
         let level = level.ok_or_else(|| {
-            let fact = format!("{name} does not report the feature level that it supports");
+            let fact =
+                fact!("level_unknown", "{name} does not report the feature level that it supports", name);
             invalid("level_unknown", fact, "farmctl node list")
         })?;
         lowest = lowest.min(level);

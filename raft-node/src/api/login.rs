@@ -158,7 +158,7 @@ fn login_of(caller: &Caller) -> Result<(&str, UnixTime), Status> {
         Caller::Rejected(denial) => Err(denied(*denial)),
         Caller::Anonymous | Caller::Token { .. } | Caller::Root => Err(invalid(
             "bad_request",
-            "this call is for a user who has logged in with a password",
+            fact!("needs_password_login", "this call is for a user who has logged in with a password"),
             "farmctl user --help",
         )),
     }

@@ -245,7 +245,13 @@ fn unknown_revision(name: &ModuleName, revisions: &[Revision]) -> Status {
 fn unpacked(handles: &Handles, name: &ModuleName, revision: &Revision) -> Result<Files, Status> {
     handles.cluster.ensure_server().map_err(|p| refuse::refused(&p))?;
     handles.cluster.vault().files(revision).map_err(|error| {
-        let fact = format!("revision {} of {name} cannot be read: {error}", revision.number);
+        let fact = fact!(
+            "revision_unreadable",
+            "revision {number} of {name} cannot be read: {error}",
+            number = revision.number,
+            name,
+            error
+        );
         status(Code::DataLoss, &Problem::new("bad_revision", fact, format!("farmctl module apply {name}")))
     })
 }
@@ -301,7 +307,12 @@ pub(super) fn template(
 ) -> Result<v1::ModuleFiles, Status> {
     let level = handles.map_or(LEVEL, |handles| handles.cluster.snapshot().state.level);
     let files = farm_module::template_for(&request.template, level).ok_or_else(|| {
-        let fact = format!("there is no template {:?}; there are {}", request.template, TEMPLATES.join(", "));
+        let fact = fact!(
+            "unknown_template",
+            "there is no template {name}; there are {known}",
+            name = format!("{:?}", request.template),
+            known = TEMPLATES.join(", ")
+        );
         invalid("unknown_template", fact, "farmctl module new NAME --template nginx")
     })?;
     let files = files::to_wire(&files);
@@ -339,7 +350,7 @@ pub(super) async fn control(
     let name = ModuleName(request.module.clone());
     if request.action() == v1::ModuleAction::Kill {
         // A drill first verifies that other nodes can take over.
-        let fact = "only a drill can kill an application";
+        let fact = fact!("kill_outside_drill", "only a drill can kill an application");
         return Err(invalid("bad_request", fact, format!("farmctl drill app {name}")));
     }
     let snapshot = handles.cluster.snapshot();
@@ -389,7 +400,11 @@ pub(super) async fn script(
     request: &v1::ScriptRequest,
 ) -> Result<v1::ScriptResponse, Status> {
     let verb = Verb::parse(request).ok_or_else(|| {
-        refuse::invalid("bad_request", "the request has no known verb", "farmctl script --help")
+        refuse::invalid(
+            "bad_request",
+            fact!("unknown_verb", "the request has no known verb"),
+            "farmctl script --help",
+        )
     })?;
     handles.modules.said(&request.token, verb).await.map_err(|p| status(Code::PermissionDenied, &p))
 }

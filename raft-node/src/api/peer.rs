@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use farm_auth::tls::Session;
 use farm_consensus::{Caller, Handle, PeerHandler, ProposeError, Proposed, Proposer, servers_only};
-use farm_core::Problem;
 use farm_core::command::Command;
 use farm_core::controller::DrainState;
 use farm_core::id::{Epoch, FeatureLevel, Leadership, NodeId};
 use farm_core::lease::{Ask, Expiry};
 use farm_core::model::{BucketSet, ModuleName, Role};
 use farm_core::state::Snapshot;
+use farm_core::{Problem, fact};
 use farm_module::{Definition, Files};
 use farm_proto::v1;
 use farm_wire::{Wire, WireError, problem_to_wire};
@@ -141,7 +141,9 @@ impl PeerHandler for PeerApi {
         let draft = Files::unpack(&request.files)
             .ok()
             .and_then(|files| Definition::parse(&request.module, files).ok());
-        let draft = draft.ok_or_else(|| Status::invalid_argument("this version cannot read the draft"))?;
+        let draft = draft.ok_or_else(|| {
+            Status::invalid_argument(fact!("draft_unreadable", "this version cannot read the draft"))
+        })?;
         Ok(self.report.modules.probe(&draft, self.snapshot().state.modules.get(&draft.name)).await)
     }
 
@@ -244,5 +246,5 @@ fn not_proposed(error: &ProposeError) -> Status {
         ProposeError::NotLeader { .. } | ProposeError::Malformed(_) => Code::FailedPrecondition,
         ProposeError::Unknown | ProposeError::Stopped(_) => Code::Aborted,
     };
-    status(code, &Problem::new("not_proposed", error.to_string(), "farmctl cluster status"))
+    status(code, &Problem::new("not_proposed", error.to_fact(), "farmctl cluster status"))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use farm_core::fact;
 use farm_core::id::NodeId;
 use farm_core::model::{ModuleName, Role};
 use farm_core::preview::{Consequences, PlannedAction, Shares};
@@ -57,7 +58,11 @@ fn parse(
             PlannedAction::Leave { node, drain }
         }
         PreviewAction::Unspecified => {
-            return Err(invalid("bad_request", "the request has no known action", "farmctl preview --help"));
+            return Err(invalid(
+                "bad_request",
+                fact!("unknown_action", "the request has no known action"),
+                "farmctl preview --help",
+            ));
         }
     })
 }

@@ -2,7 +2,7 @@
 
 use farm_consensus::{ProposeError, no_leader};
 use farm_core::access::Denial;
-use farm_core::{Fact, Problem};
+use farm_core::{Fact, Problem, fact};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
@@ -36,14 +36,17 @@ pub fn refused(problem: &Problem) -> Status {
 
 /// The request itself is wrong.
 #[must_use]
-pub fn invalid(code: &'static str, fact: impl Into<Fact>, cure: impl Into<String>) -> Status {
+pub fn invalid(code: &'static str, fact: Fact, cure: impl Into<String>) -> Status {
     status(Code::InvalidArgument, &Problem::new(code, fact, cure))
 }
 
 /// This daemon belongs to no cluster yet.
 #[must_use]
 pub fn not_member() -> Status {
-    let fact = "this node belongs to no cluster yet: create one (farmctl cluster init), or join one";
+    let fact = fact!(
+        "not_a_member",
+        "this node belongs to no cluster yet: create one (farmctl cluster init), or join one"
+    );
     status(Code::FailedPrecondition, &Problem::new("not_a_member", fact, "farmctl node join PEER"))
 }
 
@@ -53,9 +56,9 @@ pub fn not_proposed(error: &ProposeError) -> Status {
     let cure = "farmctl cluster status";
     match error {
         ProposeError::NotLeader { .. } => status(Code::Unavailable, &no_leader()),
-        ProposeError::Malformed(_) => invalid("bad_request", error.to_string(), "farmctl help"),
+        ProposeError::Malformed(_) => invalid("bad_request", error.to_fact(), "farmctl help"),
         ProposeError::Unknown | ProposeError::Stopped(_) => {
-            status(Code::Unknown, &Problem::new("outcome_unknown", error.to_string(), cure))
+            status(Code::Unknown, &Problem::new("outcome_unknown", error.to_fact(), cure))
         }
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
-use farm_core::Problem;
+use farm_core::{Problem, fact};
 use farm_host::file;
 use futures::Stream;
 use futures::stream::unfold;
@@ -26,11 +26,11 @@ pub async fn bind(path: &Path) -> Result<UnixListener, Problem> {
     let shown = path.display();
     wait_for_own_listener(path).await;
     if UnixStream::connect(path).await.is_ok() {
-        let fact = format!("another farmd answers at {shown}");
+        let fact = fact!("already_running", "another farmd answers at {shown}", shown);
         return Err(Problem::new("already_running", fact, "systemctl stop farmd"));
     }
     let failed = |e: io::Error| {
-        let fact = format!("cannot listen on {shown}: {e}");
+        let fact = fact!("socket_failed", "cannot listen on {shown}: {error}", shown, error = e);
         Problem::new("socket_failed", fact, format!("mkdir -p {}", path.parent().unwrap_or(path).display()))
     };
     if let Some(parent) = path.parent() {

@@ -1,6 +1,6 @@
 //! The standard gRPC health and reflection services on the API's TCP port, for load balancers and generic tools.
 
-use farm_core::Problem;
+use farm_core::{Problem, fact};
 use tonic::service::interceptor::InterceptedService;
 use tonic::service::{Interceptor, RoutesBuilder};
 use tonic_health::ServingStatus;
@@ -36,7 +36,7 @@ impl Standard {
         may_read: impl Interceptor + Clone + Send + Sync + 'static,
     ) -> Result<(), Problem> {
         let unreadable = |e: &dyn std::fmt::Display| {
-            let fact = format!("the API cannot describe itself: {e}");
+            let fact = fact!("no_reflection", "the API cannot describe itself: {error}", error = e);
             Problem::new("no_reflection", fact, "farmd --version")
         };
         let described = || {

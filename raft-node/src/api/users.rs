@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use farm_auth::access::token;
-use farm_core::Problem;
 use farm_core::access::{AccessChange, ApiToken, User, UserRole};
 use farm_core::command::Body;
 use farm_core::time::{Span, UnixTime};
+use farm_core::{Problem, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_wire::Wire;
@@ -34,7 +34,7 @@ pub(super) async fn change(handles: &Handles, change: AccessChange) -> Result<v1
 }
 
 fn parse_role(role: i32) -> Result<UserRole, Status> {
-    let fact = "the role must be monitor, control or admin";
+    let fact = fact!("unknown_role", "the role must be monitor, control or admin");
     UserRole::from_wire(role).map_err(|_| invalid("bad_request", fact, "farmctl user add --help"))
 }
 
@@ -65,7 +65,11 @@ pub(super) async fn set(
         (Some(password), _) => Some(passwords.seal(&handles.cluster, &name, password).await?),
         (None, Some(_)) => None,
         (None, None) => {
-            return Err(invalid("bad_request", "give a new role or a new password", "farmctl user --help"));
+            return Err(invalid(
+                "bad_request",
+                fact!("user_change_empty", "give a new role or a new password"),
+                "farmctl user --help",
+            ));
         }
     };
     change(handles, AccessChange::SetUser { name, role, password }).await
@@ -126,8 +130,10 @@ pub(super) async fn authority(handles: &Handles) -> Result<v1::AuthorityResponse
     let created = states.wait_for(|snapshot| snapshot.state.access.authority.is_some());
     drop(tokio::time::timeout(AUTHORITY_TIMEOUT, created).await);
     let authority = handles.cluster.snapshot().state.access.authority.clone().ok_or_else(|| {
-        let fact =
-            "the farm has no certificate authority yet: a server creates one as soon as there is a quorum";
+        let fact = fact!(
+            "no_authority",
+            "the farm has no certificate authority yet: a server creates one as soon as there is a quorum"
+        );
         refused(&Problem::new("no_authority", fact, "farmctl cluster status"))
     })?;
     Ok(v1::AuthorityResponse { certificate: authority.certificate })

@@ -3,6 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use farm_core::fact;
 use farm_telemetry::redact::excerpt;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -39,7 +40,9 @@ impl Command {
         let mut command = tokio::process::Command::new(&self.0[0]);
         command.args(&self.0[1..]).env("FARM_SUBJECT", subject).process_group(0);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
-        let mut child = command.spawn().map_err(|error| format!("{} cannot be run: {error}", self.0[0]))?;
+        let mut child = command.spawn().map_err(|error| {
+            fact!("program_not_run", "{path} cannot be run: {error}", path = self.0[0], error).text
+        })?;
         let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         let input = child.stdin.take();
         let text = format!("{subject}\n\n{body}");
@@ -55,8 +58,16 @@ impl Command {
             // Kill leftover child processes, which would otherwise run forever. Usually there are none.
             let _ = killpg(group, Signal::SIGKILL);
         }
-        let output =
-            ended.map_err(|_| format!("it did not end within {TIMEOUT:?}"))?.map_err(|e| e.to_string())?;
+        let output = ended
+            .map_err(|_| {
+                fact!(
+                    "notify_command_timed_out",
+                    "it did not end within {limit}",
+                    limit = format!("{TIMEOUT:?}")
+                )
+                .text
+            })?
+            .map_err(|e| e.to_string())?;
         if output.status.success() {
             return Ok(());
         }

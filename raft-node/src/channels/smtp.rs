@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use farm_core::fact;
 use farm_telemetry::redact::redact;
 use futures::{StreamExt, stream};
 use lettre::address::Envelope;
@@ -150,7 +151,7 @@ impl Smtp {
         let each = missed.iter().map(|(why, to)| match missed.len() {
             // The error is about the server, not about a recipient.
             1 if all_failed => (*why).to_owned(),
-            _ => format!("not delivered to {}: {why}", to.join(", ")),
+            _ => fact!("mail_not_delivered", "not delivered to {to}: {why}", to = to.join(", "), why).text,
         });
         let why = format!("{}: {}", self.server, each.collect::<Vec<_>>().join("; "));
         let later = (!later.is_empty()).then(|| Box::new(Self { to: later, ..self.clone() }));
@@ -167,7 +168,12 @@ impl Smtp {
         let envelope = envelope.map_err(|error| Refusal { why: error.to_string(), transient: false })?;
         let sent = timeout(SEND_TIMEOUT, transport.send_raw(&envelope, mail)).await;
         let late = |_| Refusal {
-            why: format!("it did not accept the mail within {SEND_TIMEOUT:?}"),
+            why: fact!(
+                "mail_timed_out",
+                "it did not accept the mail within {limit}",
+                limit = format!("{SEND_TIMEOUT:?}")
+            )
+            .text,
             transient: true,
         };
         sent.map_err(late)?.map(drop).map_err(|error| Refusal {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use farm_auth::random;
 use farm_common::layout;
 use farm_consensus::Handle;
-use farm_core::Problem;
 use farm_core::apply::LEVEL;
 use farm_core::id::Incarnation;
 use farm_core::model::ModuleName;
+use farm_core::{Fact, Problem, fact};
 use farm_dataplane::realtime;
 use farm_lease::socket::{LeaseSockets, refused};
 use farm_lease::{LeaseHandle, Observation, Order};
@@ -27,7 +27,7 @@ pub(super) fn new_host(setup: &Setup) -> Result<FilterHost, Problem> {
     let identity =
         layout::Identity { cluster: cluster.0, node: node.0, layout: layout::LAYOUT_VERSION, reserved: 0 };
     FilterHost::new(&setup.config.traffic(), identity)
-        .map_err(|e| Problem::new("no_netlink", e.to_string(), "systemctl start farmd"))
+        .map_err(|e| Problem::new("no_netlink", Fact::foreign(e), "systemctl start farmd"))
 }
 
 pub(super) fn bind_peers(config: &Config) -> Result<Vec<TcpListener>, Problem> {
@@ -52,7 +52,7 @@ pub(super) fn start_lease(
     farm_lease::spawn(identity, setup.credentials.lease_keys(), sockets).map_err(|e| {
         Problem::new(
             "no_lease_thread",
-            format!("cannot start the lease thread: {e}"),
+            fact!("no_lease_thread", "cannot start the lease thread: {error}", error = e),
             "systemctl status farmd",
         )
     })
@@ -79,7 +79,7 @@ pub(super) async fn start_raft(setup: &Setup, watch: Arc<Fencing>) -> Result<Han
     };
     let raft = Handle::start(options)
         .await
-        .map_err(|e| Problem::new("raft_failed", e.to_string(), "farmctl node join PEER"))?;
+        .map_err(|e| Problem::new("raft_failed", e.to_fact(), "farmctl node join PEER"))?;
     lease.give(Order::Generation(raft.gate().generation()));
     if let Some(own) = raft.gate().runs().own() {
         // This is set only once per lease thread. A node that rejoins starts a new thread.

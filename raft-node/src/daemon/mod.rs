@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_auth::{KeyFiles, Secret, Vault, random};
-use farm_core::Problem;
 use farm_core::apply::LEVEL;
 use farm_core::command::{Body, Command};
 use farm_core::id::{ClusterId, Generation, NodeId};
 use farm_core::keyring::{Roster, SecretUse};
 use farm_core::model::{HashKey, Link, Node, Profile};
 use farm_core::state::ClusterState;
+use farm_core::{Fact, Problem, fact};
 use farm_dataplane::realtime;
 use farm_host::{Netlink, file, links};
 use farm_lease::Order;
@@ -70,7 +70,12 @@ impl Daemon {
     /// `data_dir` when its directory cannot be made.
     pub fn new(config: Config, program: Program, replace: mpsc::Sender<Replace>) -> Result<Self, Problem> {
         file::create_directories(&config.data_dir, file::TRAVERSABLE_DIRECTORY).map_err(|e| {
-            let fact = format!("cannot create the data directory {}: {e}", config.data_dir.display());
+            let fact = fact!(
+                "data_dir_not_created",
+                "cannot create the data directory {path}: {error}",
+                path = config.data_dir.display(),
+                error = e
+            );
             Problem::new("data_dir", fact, format!("mkdir -p {}", config.data_dir.display()))
         })?;
         let journal = Journal::open(&config.data_dir, &config.name);
@@ -140,7 +145,11 @@ impl Daemon {
         // Check that this node can start before the cluster counts it as a member.
         let store = self.open_store()?;
         if farm_consensus::owner(&store).is_some() {
-            let fact = format!("{} has the log of a previous membership", self.store_dir().display());
+            let fact = fact!(
+                "old_log",
+                "{path} has the log of a previous membership",
+                path = self.store_dir().display()
+            );
             return Err(Problem::new("old_log", fact, set_aside(&self.store_dir())));
         }
         let node = Node { name: name.to_owned(), ..self.describe().await? };
@@ -149,8 +158,11 @@ impl Daemon {
         let join = Join { peer, request, files: self.key_files(), secret_file: &self.config.secret_file };
         let answer = join.run(cause).await?;
         let malformed = |what: &dyn std::fmt::Display| bad_answer(peer, what);
-        let cluster: [u8; 16] =
-            answer.cluster.as_ref().try_into().map_err(|_| malformed(&"no cluster id"))?;
+        let cluster: [u8; 16] = answer
+            .cluster
+            .as_ref()
+            .try_into()
+            .map_err(|_| malformed(&fact!("no_cluster_id", "no cluster id")))?;
         let member_id = MemberId { cluster: ClusterId(cluster), node: NodeId(answer.node) };
         let generation =
             answer.generation.map(Generation::from_wire).transpose().map_err(|e| malformed(&e))?;
@@ -240,26 +252,36 @@ impl Daemon {
             self.retry_until_done(|| rejoin.save(&self.config.data_dir).map_err(|problem| problem.fact))
                 .await;
         }
-        self.set_rejoining(
-            rejoin.map(|rejoin| rejoin.condition(&self.name(), "its old membership is being ended")),
-        );
+        self.set_rejoining(rejoin.map(|rejoin| {
+            rejoin.condition(&self.name(), &fact!("membership_ending", "its old membership is being ended"))
+        }));
         self.member.send_replace(None);
         member.stop().await;
         drop(member);
-        let (kind, why) = rejoin.map_or(("left", "this node left the cluster"), |r| ("rejoining", &r.why));
-        let failed = |error| format!("the log of the previous membership cannot be set aside: {error}");
-        let aside = self.retry_until_done(|| farm_store::quarantine(&self.store_dir()).map_err(failed)).await;
+        let (kind, why) = match rejoin {
+            Some(rejoin) => ("rejoining", Fact::from(&rejoin.why)),
+            None => ("left", fact!("left_cluster", "this node left the cluster")),
+        };
+        let failed = |error: &dyn std::fmt::Display| {
+            fact!(
+                "log_not_set_aside",
+                "the log of the previous membership cannot be set aside: {error}",
+                error
+            )
+        };
+        let aside =
+            self.retry_until_done(|| farm_store::quarantine(&self.store_dir()).map_err(|e| failed(&e))).await;
         if rejoin.is_none() {
-            self.retry_until_done(|| self.key_files().forget().map_err(|problem| problem.fact)).await;
+            self.retry_until_done(|| self.key_files().forget().map_err(|problem| problem.observed())).await;
         }
-        let text = format!("{why}; its log is kept in {}", aside.display());
+        let text = fact!("log_kept", "{why}; its log is kept in {path}", why, path = aside.display());
         self.journal.note(kind, text);
         true
     }
 
     /// Retries `step` until it succeeds, and reports the first failure. A full disk may get free space again, and
     /// nothing else would resume the work then.
-    async fn retry_until_done<T>(&self, mut step: impl FnMut() -> Result<T, String>) -> T {
+    async fn retry_until_done<T>(&self, mut step: impl FnMut() -> Result<T, Fact>) -> T {
         let mut told = false;
         loop {
             match step() {
@@ -277,12 +299,19 @@ impl Daemon {
     fn ensure_not_member(&self) -> Result<(), Problem> {
         let Some(member) = self.member() else { return Ok(()) };
         let snapshot = member.handles.cluster.snapshot();
-        let fact = format!("{} is already a member of cluster {}", self.config.name, snapshot.state.name);
+        let fact = fact!(
+            "already_member",
+            "{name} is already a member of cluster {cluster}",
+            name = self.config.name,
+            cluster = snapshot.state.name
+        );
         if snapshot.state.nodes.len() > 1 {
             return Err(Problem::new("already_member", fact, "farmctl node leave"));
         }
-        let fact = format!(
-            "{fact}, as its only node; to give up the cluster, stop farmd, set its log aside and start farmd again"
+        let fact = fact!(
+            "already_only_member",
+            "{fact}, as its only node; to give up the cluster, stop farmd, set its log aside and start farmd again",
+            fact
         );
         Err(Problem::new("already_member", fact, set_aside(&self.store_dir())))
     }
@@ -307,14 +336,14 @@ impl Daemon {
         let opened = Store::open(&self.store_dir(), &options);
         opened
             .map(|(store, _)| store)
-            .map_err(|e| Problem::new(e.code(), e.to_string(), store_cure(&e, &self.store_dir())))
+            .map_err(|e| Problem::new(e.code(), Fact::foreign(&e), store_cure(&e, &self.store_dir())))
     }
 
     async fn choose_profile(&self, asked: i32) -> Result<(Profile, Vec<String>), Problem> {
         if asked != v1::Profile::Unspecified as i32 {
             let profile = Profile::from_wire(asked);
             return profile.map(|p| (p, vec!["as asked".into()])).map_err(|e| {
-                Problem::new("bad_request", e.to_string(), "farmctl cluster init --profile fast")
+                Problem::new("bad_request", Fact::foreign(e), "farmctl cluster init --profile fast")
             });
         }
         let dir = self.config.data_dir.clone();
@@ -323,12 +352,14 @@ impl Daemon {
             Ok(Ok(measured)) => Ok(measured.propose()),
             Ok(Err(e)) => Err(Problem::new(
                 "data_dir",
-                format!("cannot measure the disk: {e}"),
+                fact!("disk_not_measured", "cannot measure the disk: {error}", error = e),
                 format!("df {}", self.config.data_dir.display()),
             )),
-            Err(e) => {
-                Err(Problem::new("measure_failed", e.to_string(), "farmctl cluster init --profile standard"))
-            }
+            Err(e) => Err(Problem::new(
+                "measure_failed",
+                Fact::foreign(e),
+                "farmctl cluster init --profile standard",
+            )),
         }
     }
 
@@ -339,7 +370,8 @@ impl Daemon {
 
     async fn links(&self) -> Result<Vec<Link>, Problem> {
         let unknown = |name: &str, e: &dyn std::fmt::Display| {
-            let fact = format!("service interface {name}: {e}");
+            let fact =
+                fact!("service_interface_failed", "service interface {name}: {error}", name, error = e);
             Problem::new("unknown_interface", fact, "ip -brief link")
         };
         let netlink = Netlink::open().map_err(|e| unknown("", &e))?;
@@ -416,7 +448,7 @@ fn parse_peer(text: &str) -> Result<SocketAddr, Problem> {
     let with_port = text.parse::<SocketAddr>();
     let alone = || text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, DEFAULT_PEER_PORT));
     with_port.or_else(|_| alone()).map_err(|_| {
-        let fact = format!("{text} is not an address of a member (IP or IP:PORT)");
+        let fact = fact!("bad_peer", "{text} is not an address of a member (IP or IP:PORT)", text);
         Problem::new("bad_peer", fact, "farmctl node join 192.0.2.11:7601")
     })
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use farm_core::Problem;
 use farm_core::id::NodeId;
+use farm_core::{Problem, fact};
 use futures::future::BoxFuture;
 
 use super::Daemon;
@@ -19,7 +19,9 @@ impl Daemon {
     pub(crate) fn rejoin(self: Arc<Self>, rejoin: Rejoin) -> BoxFuture<'static, ()> {
         // Boxed because it is recursive: the new membership may end in another rejoin.
         Box::pin(async move {
-            self.set_rejoining(Some(rejoin.condition(&self.name(), "no member has been asked yet")));
+            self.set_rejoining(Some(
+                rejoin.condition(&self.name(), &fact!("rejoin_not_asked", "no member has been asked yet")),
+            ));
             while let Err(last) = self.ask_all(&rejoin).await {
                 self.set_rejoining(Some(rejoin.condition(&self.name(), &last)));
                 tokio::time::sleep(ASK_EVERY).await;
@@ -29,7 +31,8 @@ impl Daemon {
 
     /// Asks each peer once. Returns the last error if none adds this node.
     async fn ask_all(self: &Arc<Self>, rejoin: &Rejoin) -> Result<(), String> {
-        let mut last = "it knows no other member: run farmctl node invite on one".to_owned();
+        let mut last =
+            fact!("rejoin_without_peers", "it knows no other member: run farmctl node invite on one").text;
         for peer in &rejoin.peers {
             let mut asked = self.join_as(&self.name(), *peer, NodeId(rejoin.former), JoinCause::Rejoin).await;
             // The node may have been renamed in farmd.toml, so retry with the name that the cluster knows. This does

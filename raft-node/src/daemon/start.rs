@@ -4,10 +4,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use farm_auth::{Credentials, KeyFiles, Secret};
 use farm_consensus::{Cluster, Endpoint, Handle, PeerHandler, Peers, Proposer};
-use farm_core::Problem;
 use farm_core::command::Command;
 use farm_core::id::{ClusterId, Generation, NodeId};
 use farm_core::model::{Node, Role};
+use farm_core::{Problem, fact};
 use farm_lease::{LastRenewals, Observation, Order};
 use farm_store::Store;
 use farm_telemetry::journal::Journal;
@@ -138,7 +138,11 @@ impl Member {
         });
         h.peers.answer_with(&peer_api);
         raft.serve(listeners, peer_api).await.map_err(|e| {
-            Problem::new("bind_failed", format!("cannot answer peers: {e}"), "farmctl cluster status")
+            Problem::new(
+                "bind_failed",
+                fact!("peers_not_served", "cannot answer peers: {error}", error = e),
+                "farmctl cluster status",
+            )
         })?;
 
         let stop = watch::Sender::new(false);
@@ -320,7 +324,7 @@ impl Member {
         let failed = |e: &dyn std::fmt::Display| {
             Problem::new(
                 "init_failed",
-                format!("the cluster could not be created: {e}"),
+                fact!("init_failed", "the cluster could not be created: {error}", error = e),
                 "farmctl cluster status",
             )
         };

@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use farm_core::Problem;
+use farm_core::{Problem, fact};
 use farm_dataplane::realtime;
 use futures::FutureExt;
 use tokio::runtime::Runtime;
@@ -56,7 +56,11 @@ fn control_runtime() -> Result<Runtime, Problem> {
         .enable_all()
         .build();
     runtime.map_err(|e| {
-        Problem::new("no_runtime", format!("cannot start threads: {e}"), "systemctl status farmd")
+        Problem::new(
+            "no_runtime",
+            fact!("no_runtime", "cannot start threads: {error}", error = e),
+            "systemctl status farmd",
+        )
     })
 }
 

@@ -6,7 +6,6 @@ use farm_auth::Secret;
 use farm_auth::invitation::{Invitations, JoinKey, JoinToken, Side};
 use farm_auth::tls::Session;
 use farm_consensus::{Cluster, Handle, Proposer};
-use farm_core::Problem;
 use farm_core::command::{Body, Command};
 use farm_core::controller::Patience;
 use farm_core::id::{FeatureLevel, NodeId};
@@ -14,6 +13,7 @@ use farm_core::keyring::{Newcomer, NodeKey, Ticket};
 use farm_core::model::{Membership, Node, Role};
 use farm_core::state::ClusterState;
 use farm_core::time::BootTime;
+use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
 use farm_wire::{Wire, WireError, problem_to_wire, required};
 
@@ -89,7 +89,7 @@ impl Admission {
         };
         let roster = self.raft.gate().credentials().roster();
         if roster.owner(&session.peer).is_none_or(|(listed, _)| listed != id) {
-            return Err(not_joined(&"this member lags behind the leader"));
+            return Err(not_joined(&fact!("member_lags", "this member lags behind the leader")));
         }
         let proof = join_key.map(|key| key.prove(Side::Member, session)).unwrap_or_default();
         Ok(v1::AdmitResponse {
@@ -120,8 +120,13 @@ impl Admission {
                     .as_ref()
                     .map(Secret::join_key)
                     .filter(|key| key.verify(Side::Newcomer, session, proof));
-                let wrong =
-                    || Problem::new("wrong_proof", "the shared secrets differ", "farmctl node invite");
+                let wrong = || {
+                    Problem::new(
+                        "wrong_proof",
+                        fact!("secrets_differ", "the shared secrets differ"),
+                        "farmctl node invite",
+                    )
+                };
                 key.map(Some).ok_or_else(wrong)
             }
         }
@@ -157,7 +162,11 @@ impl Admission {
         }
         // A former id that the cluster does not know, for example after a recovery, is treated as a new node.
         if state.fences.contains_key(&NodeId(request.former)) && state.node_named(&node.name).is_none() {
-            let fact = format!("{} was removed from the cluster while it was away", node.name);
+            let fact = fact!(
+                "removed_while_away",
+                "{name} was removed from the cluster while it was away",
+                name = node.name
+            );
             return Err(Problem::new("let_go", fact, "farmctl node join PEER"));
         }
         if let Some(lost) = self.find_lost_store(state, node) {
@@ -221,14 +230,14 @@ fn refusal(problem: Problem) -> v1::JoinResponse {
 }
 
 fn malformed(error: WireError) -> Problem {
-    Problem::new("bad_request", error.to_string(), "farmctl version")
+    Problem::new("bad_request", Fact::foreign(error), "farmctl version")
 }
 
 /// The outcome of the join is unknown.
 fn not_joined(why: &dyn std::fmt::Display) -> Problem {
     Problem::new(
         "not_joined",
-        format!("the cluster could not add this node: {why}"),
+        fact!("not_joined", "the cluster could not add this node: {why}", why),
         "farmctl cluster status",
     )
 }

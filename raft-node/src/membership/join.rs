@@ -9,9 +9,9 @@ use farm_auth::invitation::{JoinKey, JoinToken, Side};
 use farm_auth::tls::Session;
 use farm_auth::{Credentials, KeyFiles, PrivateKey, Secret};
 use farm_consensus::{CallError, Client, Denied, DialError, Gate, Link, dial_admission};
-use farm_core::Problem;
 use farm_core::apply::LEVEL;
 use farm_core::keyring::{Roster, SecretUse, Ticket};
+use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
 use farm_proto::v1::admission_client::AdmissionClient;
 use farm_wire::{Wire, problem_from_wire, required};
@@ -74,7 +74,9 @@ impl Join<'_> {
         let key = self.files.next_key()?;
         let connection = dial_admission(&key, self.peer).await.map_err(|e| self.not_dialled(&e))?;
         if !token.is_from(&connection.1.peer) {
-            return Err(self.wrong_peer("is not the server that created the token"));
+            return Err(
+                self.wrong_peer(&fact!("peer_not_inviter", "is not the server that created the token"))
+            );
         }
         self.ask(connection, &key, Ticket::Invitation, Some(token.join_key())).await
     }
@@ -83,9 +85,10 @@ impl Join<'_> {
         let key = self.files.key()?;
         let connection = dial_admission(&key, self.peer).await.map_err(|e| self.not_dialled(&e))?;
         if roster.owner(&connection.1.peer).is_none() {
-            return Err(
-                self.wrong_peer("has a key that this node does not know: this node needs an invitation")
-            );
+            return Err(self.wrong_peer(&fact!(
+                "peer_key_unknown",
+                "has a key that this node does not know: this node needs an invitation"
+            )));
         }
         self.ask(connection, &key, Ticket::OwnKey, None).await
     }
@@ -123,7 +126,9 @@ impl Join<'_> {
         let answer = answer.map_err(|status| self.unreachable(&status.message()))?.into_inner();
         let joined = accepted(answer.joined.unwrap_or_default())?;
         if join_key.is_some_and(|key| !key.verify(Side::Member, &session, &answer.proof)) {
-            return Err(self.wrong_peer("cannot prove that it belongs to the cluster"));
+            return Err(
+                self.wrong_peer(&fact!("peer_unproven", "cannot prove that it belongs to the cluster"))
+            );
         }
         self.files
             .save(&required("AdmitResponse.roster", answer.roster).map_err(|e| bad_answer(self.peer, &e))?)?;
@@ -142,12 +147,23 @@ impl Join<'_> {
             link.call(JOIN_TIMEOUT, |mut client: Client| async move { client.join(request).await }).await;
         let joined = accepted(answer.map_err(|error| match error {
             CallError::Status { status, .. } => {
-                let fact = format!("{peer} could not add this node: {}", status.message());
+                let fact = fact!(
+                    "join_failed",
+                    "{peer} could not add this node: {error}",
+                    peer,
+                    error = status.message()
+                );
                 Problem::new("not_joined", fact, format!("farmctl node join {peer}"))
             }
             CallError::Refused { code, .. } if code == Denied::WrongProof.code() => self.wrong_secret(),
             CallError::Refused { code, reason, .. } => {
-                let fact = format!("{peer} refuses this node ({code}): {reason}");
+                let fact = fact!(
+                    "join_refused",
+                    "{peer} refuses this node ({code}): {why}",
+                    peer,
+                    code,
+                    why = reason
+                );
                 Problem::new("peer_refused", fact, format!("farmctl help {code}"))
             }
             other => self.unreachable(&other),
@@ -163,10 +179,11 @@ impl Join<'_> {
 
     fn load_secret(&self) -> Result<Secret, Problem> {
         if !self.has_secret() {
-            let fact = format!(
-                "this node has neither a token nor the shared secret {}: create an invitation on {}",
-                self.secret_file.display(),
-                self.peer.ip()
+            let fact = fact!(
+                "join_without_proof",
+                "this node has neither a token nor the shared secret {path}: create an invitation on {peer}",
+                path = self.secret_file.display(),
+                peer = self.peer.ip()
             );
             return Err(Problem::new("secret_missing", fact, INVITE));
         }
@@ -181,27 +198,34 @@ impl Join<'_> {
 
     fn wrong_secret(&self) -> Problem {
         let shown = self.secret_file.display();
-        let fact = format!("{} refuses this node: {shown} differs from the cluster's secret", self.peer);
+        let fact = fact!(
+            "join_wrong_secret",
+            "{peer} refuses this node: {shown} differs from the cluster's secret",
+            peer = self.peer,
+            shown
+        );
         Problem::new("peer_refused", fact, format!("scp {}:{shown} {shown}", self.host()))
     }
 
-    fn wrong_peer(&self, why: &str) -> Problem {
-        Problem::new("wrong_peer", format!("{} {why}", self.peer), INVITE)
+    fn wrong_peer(&self, fault: &Fact) -> Problem {
+        Problem::new("wrong_peer", fact!("with_fault", "{name} {fault}", name = self.peer, fault), INVITE)
     }
 
     fn not_dialled(&self, error: &DialError) -> Problem {
         match error {
             DialError::Unreachable(error) => self.unreachable(error),
-            DialError::NoTls(_) => {
-                self.wrong_peer(&format!("is not the peer port of a cluster that uses keys: {error}"))
-            }
+            DialError::NoTls(_) => self.wrong_peer(&fact!(
+                "peer_without_keys",
+                "is not the peer port of a cluster that uses keys: {error}",
+                error
+            )),
         }
     }
 
     fn unreachable(&self, why: &dyn Display) -> Problem {
         Problem::new(
             "peer_unreachable",
-            format!("no member responds at {}: {why}", self.peer),
+            fact!("join_unreachable", "no member responds at {peer}: {why}", peer = self.peer, why),
             "farmd doctor",
         )
     }
@@ -213,6 +237,6 @@ fn accepted(mut answer: v1::JoinResponse) -> Result<v1::JoinResponse, Problem> {
 
 /// `peer` has accepted this node, but its answer is invalid.
 pub fn bad_answer(peer: SocketAddr, what: &dyn Display) -> Problem {
-    let fact = format!("{peer} sent an answer that this version cannot read: {what}");
+    let fact = fact!("bad_answer", "{peer} sent an answer that this version cannot read: {what}", peer, what);
     Problem::new("bad_answer", fact, "farmctl version")
 }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use farm_auth::{Credentials, KeyFiles, Secret};
 use farm_consensus::{Cluster, Handle, Proposer, StoredState};
-use farm_core::Problem;
 use farm_core::command::{Body, Command};
 use farm_core::id::{ClusterId, NodeId};
 use farm_core::keyring::{KeyChange, Roster, SecretUse};
+use farm_core::{Problem, fact};
 use farm_lease::{LeaseHandle, Order};
 use farm_store::Store;
 use farm_telemetry::journal::Journal;
@@ -34,9 +34,10 @@ pub fn load(config: &Config, store: &Store, cluster: ClusterId, me: NodeId) -> R
     if roster.secret != SecretUse::Required
         && roster.members.get(&me).is_some_and(|(listed, _)| *listed != key.public())
     {
-        let fact = format!(
-            "{} does not have the node.key of this member: put that file back, or set the log aside and invite this node again",
-            config.data_dir.display()
+        let fact = fact!(
+            "key_lost",
+            "{path} does not have the node.key of this member: put that file back, or set the log aside and invite this node again",
+            path = config.data_dir.display()
         );
         return Err(Problem::new("key_lost", fact, set_aside(&config.store_dir())));
     }
@@ -94,7 +95,7 @@ impl SavedRoster {
                 }
                 Err(problem) => {
                     if !std::mem::replace(&mut failing, true) {
-                        journal.note("data_dir", problem.fact);
+                        journal.note("data_dir", problem.observed());
                     }
                     rosters.mark_changed();
                     sleep(RETRY).await;

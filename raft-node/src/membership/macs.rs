@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use farm_core::command::{Body, Command};
 use farm_core::model::Node;
+use farm_core::{Fact, fact};
 use farm_dataplane::guard::format_mac;
 use farm_host::links::LinkInfo;
 use farm_traffic::LinkChanges;
@@ -42,9 +43,9 @@ impl Presence {
         // A missing link is reported with the state of the filter.
         let Ok(links) = self.host.service_links().await else { return };
         let Some((now, text)) = changed_macs(known, &links) else { return reported.clear() };
-        if *reported != text {
-            self.journal.note_about("link_changed", &known.name, &text, "");
-            *reported = text;
+        if *reported != text.text {
+            self.journal.note_about("link_changed", &known.name, text.clone(), "");
+            *reported = text.text;
         }
         // Conditional on this epoch, so that it does not undo a concurrent change of this node.
         let command = Command::at(snapshot.state.epoch, Body::NodeUpdate(now));
@@ -59,19 +60,22 @@ impl Presence {
 }
 
 /// The node with its current MACs, and a description of the changes; `None` if nothing has changed.
-fn changed_macs(known: &Node, links: &[LinkInfo]) -> Option<(Node, String)> {
+fn changed_macs(known: &Node, links: &[LinkInfo]) -> Option<(Node, Fact)> {
     let (mut now, mut texts) = (known.clone(), Vec::new());
     for link in &mut now.links {
         let there = links.iter().find(|there| there.name == link.name && there.mac != link.mac);
         let Some(there) = there.filter(|there| there.mac != [0; 6]) else { continue };
         let [old, new] = [link.mac, there.mac].map(|mac| format_mac(&mac));
-        texts.push(format!(
-            "{} has the MAC address {new} instead of {old}; the cluster is being informed",
-            link.name
+        texts.push(fact!(
+            "mac_changed",
+            "{link} has the MAC address {new} instead of {old}; the cluster is being informed",
+            link = link.name,
+            new,
+            old
         ));
         link.mac = there.mac;
     }
-    (!texts.is_empty()).then(|| (now, texts.join("; ")))
+    (!texts.is_empty()).then(|| (now, Fact::sequence(texts)))
 }
 
 #[cfg(test)]

@@ -6,10 +6,10 @@ use std::time::Duration;
 use farm_consensus::{Cluster, Proposer};
 use farm_core::command::Body;
 use farm_core::condition::Absence;
-use farm_core::fact;
 use farm_core::id::NodeId;
 use farm_core::model::{Membership, Node, Role};
 use farm_core::state::Snapshot;
+use farm_core::{Fact, fact};
 use farm_lease::LeaseHandle;
 use farm_telemetry::journal::{Journal, now_ms};
 use farm_traffic::HostView;
@@ -37,10 +37,10 @@ const UNNEEDED_MAX: Duration = Duration::from_secs(15);
 const ALONE_MAX: Duration = Duration::from_secs(5);
 
 /// A role with its article.
-const fn with_article(role: Role) -> &'static str {
+fn with_article(role: Role) -> Fact {
     match role {
-        Role::Server => "a server",
-        Role::Witness => "a witness",
+        Role::Server => fact!("a_server", "a server"),
+        Role::Witness => fact!("a_witness", "a witness"),
     }
 }
 
@@ -72,16 +72,21 @@ impl Presence {
     async fn update_own_entry(&self, now: Node) -> Option<()> {
         let known = self.own_entry(|_| true).await?;
         if known.name != now.name {
-            let text = format!(
-                "farmd.toml has the name {}, but the cluster knows this node as {}: the cluster's name is used until the node leaves",
-                now.name, known.name
+            let text = fact!(
+                "name_changed",
+                "farmd.toml has the name {configured}, but the cluster knows this node as {known}: the cluster's name is used until the node leaves",
+                configured = now.name,
+                known = known.name
             );
             self.journal.note_about("name_changed", &known.name, text, "");
         }
         if known.role != now.role {
             let (told, known) = (with_article(now.role), with_article(known.role));
-            let text = format!(
-                "this daemon was started as {told}, but the cluster knows it as {known}: it keeps that role until it leaves"
+            let text = fact!(
+                "role_changed",
+                "this daemon was started as {told}, but the cluster knows it as {known}: it keeps that role until it leaves",
+                told,
+                known
             );
             self.journal.note_about("role_changed", &now.name, text, "");
         }

@@ -12,6 +12,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use farm_core::id::FeatureLevel;
+use farm_core::{Fact, fact};
 
 /// Timeout of `--check`. The check also loads the filter as a self-test, which takes seconds on a busy machine. The
 /// running daemon keeps working meanwhile.
@@ -49,7 +50,7 @@ impl Program {
     ///
     /// # Errors
     /// The program's error output, or why it could not be run.
-    pub async fn check(&self, needs: FeatureLevel) -> Result<(), String> {
+    pub async fn check(&self, needs: FeatureLevel) -> Result<(), Fact> {
         let mut command = tokio::process::Command::new(&self.path);
         command
             .args(&self.arguments)
@@ -58,13 +59,28 @@ impl Program {
             .kill_on_drop(true);
         let output = tokio::time::timeout(CHECK_WAIT, command.output()).await;
         let output = output
-            .map_err(|_| format!("{} --check did not end within {CHECK_WAIT:?}", self.path.display()))?
-            .map_err(|error| format!("{} cannot be run: {error}", self.path.display()))?;
+            .map_err(|_| {
+                fact!(
+                    "program_check_timed_out",
+                    "{path} --check did not end within {limit}",
+                    path = self.path.display(),
+                    limit = format!("{CHECK_WAIT:?}")
+                )
+            })?
+            .map_err(|error| {
+                fact!("program_not_run", "{path} cannot be run: {error}", path = self.path.display(), error)
+            })?;
         if output.status.success() {
             return Ok(());
         }
         let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        Err(format!("{} --check failed ({}): {said}", self.path.display(), output.status))
+        Err(fact!(
+            "program_check_failed",
+            "{path} --check failed ({status}): {error}",
+            path = self.path.display(),
+            status = output.status,
+            error = said
+        ))
     }
 
     /// Executes the installed program. All other threads end abruptly, which is safe because everything on disk and in

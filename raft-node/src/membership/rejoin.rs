@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use farm_consensus::{Cluster, Denied, Endpoint};
-use farm_core::{Problem, fact};
+use farm_core::{Fact, Problem, fact};
 use farm_host::file;
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
@@ -95,7 +95,11 @@ fn path(data_dir: &Path) -> PathBuf {
 }
 
 fn unusable(path: &Path, error: &dyn std::fmt::Display) -> Problem {
-    Problem::new("data_dir", format!("{}: {error}", path.display()), format!("df {}", path.display()))
+    Problem::new(
+        "data_dir",
+        Fact::foreign(format!("{}: {error}", path.display())),
+        format!("df {}", path.display()),
+    )
 }
 
 #[cfg(test)]

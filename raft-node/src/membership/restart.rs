@@ -11,9 +11,9 @@ use std::io;
 use std::time::Duration;
 
 use farm_core::command::Body;
-use farm_core::fact;
 use farm_core::restart::Restart;
 use farm_core::time::{BootTime, Span};
+use farm_core::{Fact, fact};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -65,11 +65,15 @@ impl Restarts {
         open.state.restarting(self.presence.cluster.me()).copied()
     }
 
-    async fn carry_out(&self, restart: &Restart) -> Result<Infallible, String> {
+    async fn carry_out(&self, restart: &Restart) -> Result<Infallible, Fact> {
         self.program.check(self.presence.cluster.snapshot().state.level).await?;
         let least = Span(restart.lease.0 / 2);
         if timeout(LEASE_WAIT, self.wait_for_lease(least)).await.is_err() {
-            return Err(format!("no majority of the electors grants a lease of {}", restart.lease));
+            return Err(fact!(
+                "long_lease_refused",
+                "no majority of the electors grants a lease of {lease}",
+                lease = restart.lease
+            ));
         }
         // A node that does not request the longer lease in time accepts no clients while this elector is away. That
         // does not prevent the restart.
@@ -84,9 +88,14 @@ impl Restarts {
             fact!("daemon_replaced", "becomes {program}", program = self.program.path().display()),
         );
         let (failed, told) = oneshot::channel();
-        self.main.send(failed).await.map_err(|_| "the daemon is stopping".to_owned())?;
-        let error = told.await.map_err(|_| "the daemon is stopping".to_owned())?;
-        Err(format!("{} cannot be run: {error}", self.program.path().display()))
+        self.main.send(failed).await.map_err(|_| fact!("daemon_stopping", "the daemon is stopping"))?;
+        let error = told.await.map_err(|_| fact!("daemon_stopping", "the daemon is stopping"))?;
+        Err(fact!(
+            "program_not_run",
+            "{path} cannot be run: {error}",
+            path = self.program.path().display(),
+            error
+        ))
     }
 
     /// Returns when the lease remains valid for at least `least`.

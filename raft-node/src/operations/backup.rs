@@ -10,9 +10,9 @@ use std::{fs, io};
 
 use farm_auth::Vault;
 use farm_consensus::Cluster;
-use farm_core::Problem;
 use farm_core::id::EntryId;
 use farm_core::state::ClusterState;
+use farm_core::{Fact, Problem, fact};
 use farm_host::file;
 use farm_proto::v1;
 use farm_store::Gauge;
@@ -121,7 +121,7 @@ impl Backup {
     /// `no_backup`, naming the file.
     pub fn read(path: &Path) -> Result<Self, Problem> {
         let refused = |why: &dyn std::fmt::Display| {
-            Problem::new("no_backup", format!("{}: {why}", path.display()), "farmctl backup")
+            Problem::new("no_backup", Fact::foreign(format!("{}: {why}", path.display())), "farmctl backup")
         };
         let bytes = fs::read(path).map_err(|e| refused(&e))?;
         Self::from_bytes(&bytes).map_err(|e| refused(&e))
@@ -206,7 +206,11 @@ impl DailyBackups {
         if rest.is_zero() {
             if !disk.has_room() {
                 return Err(io::Error::other(
-                    "the disk is almost full: the remaining space is reserved for the log",
+                    fact!(
+                        "backup_disk_full",
+                        "the disk is almost full: the remaining space is reserved for the log"
+                    )
+                    .text,
                 ));
             }
             let path = self.write(backup)?;
@@ -231,7 +235,12 @@ impl DailyBackups {
             let rest = match result.map_err(io::Error::other).flatten() {
                 Ok(rest) => rest,
                 Err(error) => {
-                    let text = format!("no backup was written to {}: {error}", self.directory.display());
+                    let text = fact!(
+                        "backup_failed",
+                        "no backup was written to {path}: {error}",
+                        path = self.directory.display(),
+                        error
+                    );
                     journal.note("backup_failed", text);
                     CHECK_INTERVAL
                 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use farm_auth::Credentials;
+use farm_core::fact;
 use farm_core::id::NodeId;
 use farm_core::lease::Timing;
 use farm_core::model::{Mode, Node, Role};
@@ -133,7 +134,10 @@ impl Doctor {
         let lease = SocketAddr::new(peer.ip, peer.ports.lease);
         let mtu = async {
             let own = facts.mtus.get(&peer.network).cloned();
-            let own = own.unwrap_or_else(|| Err(format!("this node is not on {}", peer.network)))?;
+            let own = own.unwrap_or_else(|| {
+                Err(fact!("doctor_not_on_network", "this node is not on {network}", network = peer.network)
+                    .text)
+            })?;
             Ok((own, farm_doctor::carried(peer.ip, own).await?))
         };
         let (peer_port, lease_port, mtu) = tokio::join!(
@@ -227,7 +231,9 @@ pub fn wire(finding: Finding, node: &str) -> v1::DoctorFinding {
         level: level.into(),
         node: node.into(),
         resource: finding.resource,
-        fact: finding.fact,
-        remedy: finding.remedy,
+        coded_fact: farm_wire::coded(&finding.fact),
+        coded_remedy: farm_wire::coded(&finding.remedy),
+        fact: finding.fact.text,
+        remedy: finding.remedy.text,
     }
 }

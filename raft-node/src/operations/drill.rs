@@ -51,7 +51,13 @@ pub async fn ask(
     request: v1::DrillRequest,
 ) -> Result<v1::DrillResponse, Problem> {
     let (answer, answered) = oneshot::channel();
-    let gone = || Problem::new("no_leader", "this node is stopping", "farmctl cluster status");
+    let gone = || {
+        Problem::new(
+            "no_leader",
+            fact!("this_node_stopping", "this node is stopping"),
+            "farmctl cluster status",
+        )
+    };
     drills.send(Call { request, answer }).await.map_err(|_| gone())?;
     answered.await.map_err(|_| gone())?
 }
@@ -90,7 +96,7 @@ impl Drills {
 
     async fn decide(&self, request: &v1::DrillRequest) -> Result<v1::DrillResponse, Problem> {
         if !self.cluster.leads() {
-            let fact = "the leader has just changed";
+            let fact = fact!("leader_changed", "the leader has just changed");
             return Err(Problem::new("no_leader", fact, "farmctl cluster status"));
         }
         let length = length(request.for_ms)?;
@@ -222,7 +228,7 @@ pub fn freeze(journal: &Journal, name: &str, order: &v1::PauseRequest) -> Result
             ),
         }
     });
-    let failed = |e: std::io::Error| Problem::new("no_runtime", e.to_string(), "systemctl status farmd");
+    let failed = |e: std::io::Error| Problem::new("no_runtime", Fact::foreign(e), "systemctl status farmd");
     paused.map(drop).map_err(failed)
 }
 

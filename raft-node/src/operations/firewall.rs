@@ -7,7 +7,7 @@ use farm_core::event::protocol_name;
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Node};
 use farm_core::state::ClusterState;
-use farm_core::{Problem, fact};
+use farm_core::{Fact, Problem, fact};
 use farm_host::{Netlink, links};
 use farm_proto::v1;
 use farm_view::firewall::{Manager, Ports, Rule, Side};
@@ -42,7 +42,7 @@ impl Firewall {
         let wanted = if module.is_empty() {
             cluster_rules(config, state)
                 .await
-                .map_err(|error| Problem::new("firewall_failed", error.to_string(), "ip address"))?
+                .map_err(|error| Problem::new("firewall_failed", Fact::foreign(error), "ip address"))?
         } else {
             let known = state.nodes.get(&me).zip(state.modules.get(&ModuleName(module.into())));
             known.map(|(node, module)| service_rules(node, module)).unwrap_or_default()
@@ -165,7 +165,9 @@ async fn run(words: &[impl AsRef<std::ffi::OsStr>]) -> Result<String, String> {
         .env_remove("LANGUAGE")
         .stdin(Stdio::null())
         .kill_on_drop(true);
-    let ended = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await.map_err(|_| "it timed out")?;
+    let ended = tokio::time::timeout(COMMAND_TIMEOUT, command.output())
+        .await
+        .map_err(|_| fact!("timed_out", "it timed out").text)?;
     let ended = ended.map_err(|error| error.to_string())?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if ended.status.success() {

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use farm_auth::{KeyFiles, random};
 use farm_consensus::{StoredState, TakeOver};
-use farm_core::Problem;
 use farm_core::id::NodeId;
+use farm_core::{Fact, Problem};
 use farm_telemetry::journal::Journal;
 
 use crate::config::Config;
@@ -28,16 +28,16 @@ pub fn recover(config: &Path, assume_yes: bool) -> Result<(), Problem> {
     let stored = stored.ok_or_else(|| {
         let fact =
             format!("{} belongs to no cluster: there is nothing to recover", config.store_dir().display());
-        Problem::new("nothing_to_recover", fact, "farmctl node join PEER")
+        Problem::new("nothing_to_recover", fact.into(), "farmctl node join PEER")
     })?;
     if !stored.state.nodes.contains_key(&stored.me) {
         let fact = format!("{} has joined, but has not received the state of the cluster yet", config.name);
-        return Err(Problem::new("nothing_to_recover", fact, "farmctl restore FILE"));
+        return Err(Problem::new("nothing_to_recover", fact.into(), "farmctl restore FILE"));
     }
     let decision = stored.alone(u64::from_le_bytes(random()?));
     if stored.votes() && decision.overruled.is_empty() {
         let fact = format!("{} is already the only voter: it can continue without recovery", config.name);
-        return Err(Problem::new("nothing_to_recover", fact, "systemctl start farmd"));
+        return Err(Problem::new("nothing_to_recover", fact.into(), "systemctl start farmd"));
     }
     refuse_if_peer_responds(config, &stored, &decision)?;
     println!("{}", summary(config, &stored, &decision));
@@ -65,19 +65,20 @@ fn refuse_if_peer_responds(
         matches!(farm_doctor::port_open(ip, node.peer_port).await, Ok(Ok(()))).then_some((&node.name, ip))
     });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|e| Problem::new("no_runtime", e.to_string(), "systemctl status farmd"))?;
+    let runtime =
+        runtime.map_err(|e| Problem::new("no_runtime", Fact::foreign(e), "systemctl status farmd"))?;
     let answers = runtime.block_on(futures::future::join_all(asked));
     let Some((name, ip)) = answers.into_iter().flatten().next() else { return Ok(()) };
     let fact = format!(
         "farmd responds on {name} ({ip}): the other servers may be serving, and {0} may be the one that is cut off. In that case, start farmd here and repair its network. If no server serves clients, stop farmd on {name}, recover {0}, and start both; {name} then rejoins automatically",
         config.name
     );
-    Err(Problem::new("peer_answers", fact, "systemctl start farmd"))
+    Err(Problem::new("peer_answers", fact.into(), "systemctl start farmd"))
 }
 
 fn unreadable(config: &Config, error: &std::io::Error) -> Problem {
     let dir = config.store_dir();
-    Problem::new("data_dir", format!("{}: {error}", dir.display()), set_aside(&dir))
+    Problem::new("data_dir", format!("{}: {error}", dir.display()).into(), set_aside(&dir))
 }
 
 /// Everything that the operator must know for this decision.
@@ -128,7 +129,7 @@ pub(crate) fn confirm(assume_yes: bool, cure: &str) -> Result<(), Problem> {
     if assume_yes || confirmed() {
         return Ok(());
     }
-    Err(Problem::new("not_confirmed", "not confirmed: nothing was changed", cure))
+    Err(Problem::new("not_confirmed", "not confirmed: nothing was changed".into(), cure))
 }
 
 fn confirmed() -> bool {

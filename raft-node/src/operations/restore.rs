@@ -72,7 +72,7 @@ fn refuse_member(config: &Config) -> Result<(), Problem> {
         return Ok(());
     }
     let fact = format!("{} already belongs to a cluster, which a restore does not overwrite", config.name);
-    Err(Problem::new("already_member", fact, set_aside(&dir)))
+    Err(Problem::new("already_member", fact.into(), set_aside(&dir)))
 }
 
 /// Everything that the operator must know for this decision.
@@ -102,7 +102,7 @@ fn create_store(config: &Config, me: NodeId, state: &ClusterState, seed: &[u8; 3
     let failed = |e: &dyn std::fmt::Display| {
         Problem::new(
             "data_dir",
-            format!("{}: {e}", dir.display()),
+            format!("{}: {e}", dir.display()).into(),
             format!("df {}", config.data_dir.display()),
         )
     };

@@ -9,13 +9,13 @@ use std::time::Duration;
 use farm_auth::random;
 use farm_consensus::TakeOver;
 use farm_core::condition::Absence;
-use farm_core::fact;
 use farm_core::id::{Decided, NodeId};
 use farm_core::lease::Timing;
 use farm_core::model::Role;
 use farm_core::tiebreak::decide::{Decider, Kind, Loss, Phase, Rules};
 use farm_core::tiebreak::{Mac, TieBreak};
 use farm_core::time::Span;
+use farm_core::{Fact, fact};
 use farm_host::router::{Place, Plain, Port};
 use farm_host::{Netlink, links};
 use farm_lease::{Order, PeerWatch};
@@ -66,9 +66,7 @@ pub async fn link_to(router: IpAddr) -> io::Result<(u32, Mac)> {
     let all = links::list(&netlink).await.map_err(io::Error::other)?;
     let link = all.iter().find(|link| link.addresses.iter().any(|a| a.contains(&router)));
     link.map(|link| (link.ifindex, link.mac)).ok_or_else(|| {
-        io::Error::other(format!(
-            "{router} is in no network of this machine; a router of the tie-break must be on one of its links"
-        ))
+        io::Error::other(fact!("router_not_on_link", "{router} is in no network of this machine; a router of the tie-break must be on one of its links", router).text)
     })
 }
 
@@ -134,7 +132,7 @@ fn open_router(route: &Route) -> io::Result<Router> {
 /// The router is not on a local link, or an address is not IPv4.
 pub async fn place(address: IpAddr, router: IpAddr, router_mac: Mac) -> io::Result<Place> {
     let (IpAddr::V4(address), IpAddr::V4(v4)) = (address, router) else {
-        return Err(io::Error::other("only IPv4 addresses can be claimed"));
+        return Err(io::Error::other(fact!("claim_needs_ipv4", "only IPv4 addresses can be claimed").text));
     };
     let (ifindex, own) = link_to(router).await?;
     Ok(Place { ifindex, own, address, router: v4, router_mac })
@@ -323,12 +321,12 @@ impl TieBreaker {
     }
 
     /// Makes the decision to continue without `peer` durable. Answers to the peer must already be muted.
-    pub(super) async fn record_decision(&self, peer: NodeId, by: Decided) -> Result<TakeOver, String> {
-        self.raft.eligible(peer).await.map_err(|e| e.to_string())?;
-        let nonce = u64::from_le_bytes(random().map_err(|p| p.fact)?);
+    pub(super) async fn record_decision(&self, peer: NodeId, by: Decided) -> Result<TakeOver, Fact> {
+        self.raft.eligible(peer).await.map_err(|e| e.to_fact())?;
+        let nonce = u64::from_le_bytes(random().map_err(|p| p.observed())?);
         let generation = self.raft.gate().generation().next(by, self.cluster.me(), nonce);
         let decision = TakeOver { generation, overruled: BTreeSet::from([peer]) };
-        self.raft.record(&decision).await.map_err(|e| e.to_string())?;
+        self.raft.record(&decision).await.map_err(Fact::foreign)?;
         Ok(decision)
     }
 
@@ -338,13 +336,13 @@ impl TieBreaker {
         let mut begun = false;
         while phases.changed().await.is_ok() {
             let phase = *phases.borrow_and_update();
-            let peer = |id: NodeId| self.cluster.snapshot().state.name_of(id);
+            let peer = |id: NodeId| Fact::from(self.cluster.snapshot().state.name_of(id));
             let other = self
                 .cluster
                 .snapshot()
                 .state
                 .peer_of(self.cluster.me())
-                .map_or_else(|| "its peer".into(), peer);
+                .map_or_else(|| fact!("its_peer", "its peer"), peer);
             // A tie-break may be over before this task sees that it has begun.
             if phase != Phase::Together && !begun {
                 self.journal.note(

@@ -95,10 +95,14 @@ async fn mac_mismatch(router: IpAddr, pinned: Mac) -> Option<String> {
             return shared_address_error(router, &found).text;
         }
         let now = found.first().map(format_mac).unwrap_or_default();
-        format!(
-            "{now} answers for {router}, but {} did when the tie-break was set: set it again",
-            format_mac(&pinned)
+        fact!(
+            "router_replaced",
+            "{now} answers for {router}, but {before} did when the tie-break was set: set it again",
+            now,
+            router,
+            before = format_mac(&pinned)
         )
+        .text
     })
 }
 
@@ -141,7 +145,7 @@ async fn refuse_used(address: IpAddr) -> Result<(), Problem> {
             );
             Err(Problem::new("tie_break", fact, format!("ip neigh show {address}")))
         }
-        Err(error) => Err(Problem::new("tie_break", error.to_string(), CURE)),
+        Err(error) => Err(Problem::new("tie_break", Fact::foreign(error), CURE)),
     }
 }
 
@@ -189,7 +193,9 @@ impl RouterTest {
     pub async fn run(&self, raft: &Handle) -> io::Result<bool> {
         if raft.gate().is_muted() {
             // A self-test must not take the lock from a real tie-break.
-            return Err(io::Error::other("it is deciding whether to continue alone"));
+            return Err(io::Error::other(
+                fact!("self_test_during_contest", "it is deciding whether to continue alone").text,
+            ));
         }
         let mut states = raft.state();
         let known = states.wait_for(|s| {
@@ -197,11 +203,15 @@ impl RouterTest {
             tie_break.as_ref() == Some(&self.tie_break) && s.state.profile == self.profile
         });
         if !tokio::time::timeout(LEARNT_WITHIN, known).await.is_ok_and(|known| known.is_ok()) {
-            return Err(io::Error::other("it does not know this tie-break or timing profile yet"));
+            return Err(io::Error::other(
+                fact!("self_test_too_early", "it does not know this tie-break or timing profile yet").text,
+            ));
         }
         let (Some(address), Some(mac)) = (self.tie_break.address, self.tie_break.routers.get(&self.router))
         else {
-            return Err(io::Error::other("the tie-break has no address to claim"));
+            return Err(io::Error::other(
+                fact!("no_claim_address", "the tie-break has no address to claim").text,
+            ));
         };
         let port = Port::open(place(address, self.router, *mac).await?)?;
         if !self.claim {
@@ -310,19 +320,12 @@ async fn test_router(
     for node in servers.iter().chain(servers.first()) {
         // Retry once, because occasional loss on a busy link does not make a router unfit.
         if !asked(*node, true).await? && !asked(*node, true).await? {
-            return Err(format!(
-                "{router} does not answer {} at {address} as steadily as a failover needs: it is down or slow, ignores the claim, or limits pings",
-                name(*node)
-            ));
+            return Err(fact!("router_unsteady", "{router} does not answer {node} at {address} as steadily as a failover needs: it is down or slow, ignores the claim, or limits pings", router, node = name(*node), address).text);
         }
         if let Some(before) = before.filter(|before| before != node)
             && asked(before, false).await?
         {
-            return Err(format!(
-                "{router} still answers {} after {} has claimed {address}: it cannot decide between servers",
-                name(before),
-                name(*node)
-            ));
+            return Err(fact!("router_answers_both", "{router} still answers {before} after {node} has claimed {address}: it cannot decide between servers", router, before = name(before), node = name(*node), address).text);
         }
         before = Some(*node);
     }

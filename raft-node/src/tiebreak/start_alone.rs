@@ -53,8 +53,9 @@ struct Locks {
 
 impl Locks {
     async fn open(tie_break: &TieBreak) -> io::Result<Self> {
-        let address =
-            tie_break.address.ok_or_else(|| io::Error::other("the tie-break has no address to claim"))?;
+        let address = tie_break.address.ok_or_else(|| {
+            io::Error::other(fact!("no_claim_address", "the tie-break has no address to claim").text)
+        })?;
         let mut ports = Vec::new();
         for (router, mac) in tie_break.fit() {
             // Skip a router that is no longer on any link; the others may be enough to decide.
@@ -67,7 +68,9 @@ impl Locks {
         let (answered, all) = (vec![false; ports.len()], tie_break.routers.len());
         if !Kind::Exclusive.suffices(ports.len(), all) {
             // The caller retries, because a link may still come up.
-            return Err(io::Error::other("too few routers are on a link of this machine"));
+            return Err(io::Error::other(
+                fact!("too_few_routers", "too few routers are on a link of this machine").text,
+            ));
         }
         Ok(Self { ports, all, number: 0, answered })
     }
@@ -97,7 +100,9 @@ impl Locks {
                     Heard::Asked(question) if claims => port.answer(&question)?,
                     Heard::Asked(_) => {}
                     Heard::Foreign(_) => {
-                        return Err(io::Error::other("another host has claimed the address"));
+                        return Err(io::Error::other(
+                            fact!("claimed_by_other_host", "another host has claimed the address").text,
+                        ));
                     }
                 }
             }
@@ -245,7 +250,11 @@ impl TieBreaker {
 
     async fn locks(&self) -> io::Result<Locks> {
         let tie_break = self.cluster.snapshot().state.tie_break.clone();
-        Locks::open(&tie_break.ok_or_else(|| io::Error::other("there is no tie-break"))?).await
+        Locks::open(
+            &tie_break
+                .ok_or_else(|| io::Error::other(fact!("no_tie_break", "there is no tie-break").text))?,
+        )
+        .await
     }
 
     /// A server that starts alone in the meantime must not hold the lock of any router for long. It may not know yet which
@@ -308,7 +317,10 @@ impl TieBreaker {
         match self.record_decision(peer, Decided::StartAlone).await {
             Ok(_) if now().since(held) > WRITTEN_WITHIN => {
                 self.withdraw_decision().await;
-                let text = "writing the decision to disk took too long: another server may have claimed the address by now";
+                let text = fact!(
+                    "decision_written_late",
+                    "writing the decision to disk took too long: another server may have claimed the address by now"
+                );
                 self.journal.note("take_over_refused", text);
             }
             Ok(decision) => {

@@ -23,10 +23,10 @@ use std::time::Duration;
 
 pub use context::{Context, Network, Settings};
 use farm_consensus::Cluster;
-use farm_core::Problem;
 use farm_core::life::{By, Request};
 use farm_core::model::{Membership, Module, ModuleName, Node, Readiness, Role};
 use farm_core::time::UnixTime;
+use farm_core::{Fact, Problem, fact};
 use farm_host::applog::{self, Cursor};
 use farm_module::Action;
 use farm_proto::v1;
@@ -92,7 +92,11 @@ impl Want {
             Ok(v1::ModuleAction::CheckOn) => Self::On(resource()),
             Ok(v1::ModuleAction::Kill) => Self::Kill,
             Ok(v1::ModuleAction::Unspecified) | Err(_) => {
-                let fact = format!("{} is not an action for modules", request.action);
+                let fact = fact!(
+                    "unknown_module_action",
+                    "{action} is not an action for modules",
+                    action = request.action
+                );
                 return Err(Problem::new("bad_request", fact, "farmctl module --help"));
             }
         })
@@ -116,7 +120,7 @@ pub async fn log(data_dir: &Path, request: v1::LogRequest) -> Result<v1::ModuleL
         file => applog::since(&directory, Cursor { file, offset }),
     });
     let failed = |error: &dyn std::fmt::Display| {
-        Problem::new("log_unreadable", format!("{shown}: {error}"), format!("df {shown}"))
+        Problem::new("log_unreadable", Fact::foreign(format!("{shown}: {error}")), format!("df {shown}"))
     };
     let (lines, Cursor { file, offset }) = read.await.map_err(|e| failed(&e))?.map_err(|e| failed(&e))?;
     Ok(v1::ModuleLogLines { lines, file, offset })
@@ -226,11 +230,12 @@ impl Modules {
         let name = ModuleName(request.module.clone());
         let want = Want::parse(request)?;
         let calls = self.calls(&name).await.ok_or_else(|| {
-            let fact = format!("{name} has no scripts: there is nothing to start or stop");
+            let fact =
+                fact!("no_application", "{name} has no scripts: there is nothing to start or stop", name);
             Problem::new("no_application", fact, format!("farmctl module show {name}"))
         })?;
         let gone = || {
-            let fact = format!("{name} is no longer managed on this node");
+            let fact = fact!("module_gone", "{name} is no longer managed on this node", name);
             Problem::new("module_gone", fact, format!("farmctl module show {name}"))
         };
         let (answer, answered) = oneshot::channel();
@@ -259,7 +264,8 @@ impl Modules {
     /// `bad_token` if the token belongs to no module.
     pub async fn said(&self, token: &[u8], verb: Verb) -> Result<v1::ScriptResponse, Problem> {
         let refused = || {
-            let fact = "FARM_TOKEN does not belong to a script that this daemon runs";
+            let fact =
+                fact!("script_token_unknown", "FARM_TOKEN does not belong to a script that this daemon runs");
             Problem::new("bad_token", fact, "farmctl script --help")
         };
         let calls = self
@@ -302,7 +308,7 @@ impl Modules {
                     pause = if ended.is_ok() { Duration::ZERO } else { AFTER_PANIC };
                     if let Some(name) = names.remove(&id) {
                         if let Err(error) = ended {
-                            let fact = format!("the task that manages {name} failed, and is being restarted: {error}");
+                            let fact = fact!("keeper_failed", "the task that manages {name} failed, and is being restarted: {error}", name, error);
                             context.journal.note_about("keeper_failed", &name.0, fact, "");
                         }
                         self.lock().remove(&name);

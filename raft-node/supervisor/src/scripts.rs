@@ -100,7 +100,11 @@ impl ScriptRunner {
         let starts = run.script == Which::StartBoth;
         let taken = if starts { taken_port(definition, self.cgroup.clone()).await } else { None };
         if let Some(holder) = &taken {
-            self.log_line(LABEL, &format!("before {name}: {holder}"), definition);
+            self.log_line(
+                LABEL,
+                &fact!("before_script", "before {name}: {cause}", name, cause = holder.fact()),
+                definition,
+            );
         }
         let output = self.pump(name, definition).map_err(|e| {
             fact!("script_log_failed", "{name}: its log cannot be written: {error}", name, error = e)

@@ -192,19 +192,19 @@ impl Journal {
     }
 
     /// Records an event about this node.
-    pub fn note(&self, kind: &str, text: impl Into<Fact>) {
+    pub fn note(&self, kind: &str, text: Fact) {
         self.note_about(kind, &self.name, text, "");
     }
 
     /// Records an event about `resource`. Returns its id, which later events can name as their `cause`.
-    pub fn note_about(&self, kind: &str, resource: &str, text: impl Into<Fact>, cause: &str) -> String {
+    pub fn note_about(&self, kind: &str, resource: &str, text: Fact, cause: &str) -> String {
         self.add(Record {
             time_unix_ms: now_ms(),
             node: self.node.0,
             kind: kind.into(),
             resource: resource.into(),
             cause: cause.into(),
-            ..Record::saying(text.into())
+            ..Record::saying(text)
         })
     }
 
@@ -339,8 +339,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("tempdir");
         let cause = {
             let journal = Journal::open(dir.path(), "node1");
-            let cause = journal.note_about("node_silent", "node2", "node2 is silent", "");
-            journal.note_about("buckets_moved", "web", "its buckets move", &cause);
+            let cause = journal.note_about("node_silent", "node2", "node2 is silent".into(), "");
+            journal.note_about("buckets_moved", "web", "its buckets move".into(), &cause);
             cause
         };
         let (records, _) = Journal::open(dir.path(), "node1").tail(10);

@@ -94,7 +94,7 @@ mod tests {
         let at = dir.path().join("socket");
         let socket = UnixDatagram::bind(&at).expect("bound");
         let journal = Journal::open_to(dir.path(), "node2", Journald::at(&at)).of(farm_core::id::NodeId(2));
-        let id = journal.note_about("process_down", "shop", "nginx ran once,\nPRIORITY=0", "");
+        let id = journal.note_about("process_down", "shop", "nginx ran once,\nPRIORITY=0".into(), "");
         let event = received(&socket);
         let expected = [
             "MESSAGE=nginx ran once, PRIORITY=0",

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use farm_core::Problem;
+use farm_core::{Problem, fact};
 use farm_dataplane::attach;
 use farm_dataplane::guard::Guard;
 use farm_host::{Netlink, address};
@@ -17,7 +17,11 @@ use crate::sysctls::Sysctls;
 /// If something cannot be removed. The virtual IPs then remain blocked.
 pub async fn cleanup(pin_dir: &Path, table: &str, socket: &Path) -> Result<(), Problem> {
     let failed = |fact: String, cure| {
-        Problem::new("cleanup_failed", format!("not everything was removed: {fact}"), cure)
+        Problem::new(
+            "cleanup_failed",
+            fact!("cleanup_failed", "not everything was removed: {fact}", fact),
+            cure,
+        )
     };
     remove(pin_dir, table).await.map_err(|error| failed(error.to_string(), error.cure()))?;
     Sysctls::beside(socket).restore().map_err(|error| failed(error.to_string(), "farmd doctor".into()))

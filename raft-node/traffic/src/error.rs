@@ -2,10 +2,13 @@
 
 use std::net::IpAddr;
 
+use farm_core::{Fact, fact};
+
 use crate::network::LinkMismatch;
 
 /// Why the host could not be brought into the wanted state.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_fact())]
 pub enum HostError {
     /// The guard.
     #[error(transparent)]
@@ -14,7 +17,6 @@ pub enum HostError {
     #[error(transparent)]
     Attach(#[from] farm_dataplane::attach::AttachError),
     /// The table cannot be rendered from the state.
-    #[error("cannot render the filter's table: {0}")]
     Table(#[from] farm_core::table::RenderError),
     /// Links and addresses.
     #[error(transparent)]
@@ -23,19 +25,39 @@ pub enum HostError {
     #[error(transparent)]
     Sysctl(farm_host::Error),
     /// The last attempt to attach the filter failed for this reason, and the next one is not due yet.
-    #[error("{0}")]
     Paused(String),
     /// A link does not match the configuration.
-    #[error("{0}; see: {cure}", cure = .0.cure())]
     Link(LinkMismatch),
     /// A virtual IP was configured on this node outside of Farm.
-    #[error("{vip} is configured on {device}; remove it there: ip address del {vip} dev {device}")]
     HeldElsewhere {
         /// The virtual IP.
         vip: IpAddr,
         /// The device.
         device: String,
     },
+}
+
+impl HostError {
+    /// The message, with its code and values.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        match self {
+            Self::Table(error) => {
+                fact!("table_not_rendered", "cannot render the filter's table: {error}", error)
+            }
+            Self::HeldElsewhere { vip, device } => fact!(
+                "vip_configured_here",
+                "{vip} is configured on {device}; remove it there: ip address del {vip} dev {device}",
+                vip,
+                device
+            ),
+            Self::Link(cause) => fact!("see_command", "{cause}; see: {cure}", cause, cure = cause.cure()),
+            Self::Host(error) | Self::Sysctl(error) => error.to_fact(),
+            Self::Guard(error) => Fact::foreign(error),
+            Self::Attach(error) => Fact::foreign(error),
+            Self::Paused(cause) => cause.into(),
+        }
+    }
 }
 
 impl HostError {

@@ -8,6 +8,7 @@ use std::sync::{Arc, PoisonError};
 use farm_common::layout;
 use farm_core::id::Epoch;
 use farm_core::model::{Mode, Role, VirtualIp};
+use farm_core::{Fact, fact};
 use farm_dataplane::attach::{self, AttachError, Filter, Loaded, Options};
 use farm_dataplane::bpffs;
 use farm_dataplane::guard::{Guard, GuardError, GuardState, Rules};
@@ -285,7 +286,7 @@ impl FilterHost {
     /// guard was replaced in the meantime. If the state is unknown, Farm relies on the filter alone: the virtual IPs are
     /// open only if both are lost.
     #[must_use]
-    pub fn evaluate_guard(&self, asked: &Guard, state: Result<GuardState, GuardError>) -> Option<String> {
+    pub fn evaluate_guard(&self, asked: &Guard, state: Result<GuardState, GuardError>) -> Option<Fact> {
         if self.guard.as_ref().is_none_or(|guard| guard.rules() != asked.rules()) {
             return None;
         }
@@ -293,27 +294,29 @@ impl FilterHost {
         *self.view.guard_error.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
         let found = match state {
             Ok(GuardState::Intact { .. }) | Err(_) => return None,
-            Ok(GuardState::Missing) => "the guard's nftables table is gone".to_owned(),
-            Ok(GuardState::Altered { what }) => format!("the guard's nftables table was changed: {what}"),
+            Ok(GuardState::Missing) => fact!("guard_missing", "the guard's nftables table is gone"),
+            Ok(GuardState::Altered { what }) => {
+                fact!("guard_altered", "the guard's nftables table was changed: {what}", what)
+            }
         };
-        tracing::warn!(found, "the guard is not in place");
+        tracing::warn!(found = found.text, "the guard is not in place");
         self.view.sound.store(false, Ordering::Relaxed);
         Some(found)
     }
 
     /// Describes what is wrong with the filter and the links. The filter is skipped if the alarm concerns only nftables.
-    pub async fn inspect(&self, alarm: Alarm) -> Vec<String> {
+    pub async fn inspect(&self, alarm: Alarm) -> Vec<Fact> {
         let mut found = Vec::new();
         match self.view.filter().as_ref() {
             _ if alarm == Alarm::Ruleset => {}
-            Some(filter) => found.extend(filter.verify().iter().map(ToString::to_string)),
-            None if self.attached_once => found.push("the filter is not attached".into()),
+            Some(filter) => found.extend(filter.verify().iter().map(Fact::foreign)),
+            None if self.attached_once => found.push(fact!("filter_detached", "the filter is not attached")),
             None => {}
         }
         // Verifying the filter already reports an interface that cannot be queried.
         let mismatches =
             if self.attached_once { self.view.mismatches().await.unwrap_or_default() } else { Vec::new() };
-        found.extend(mismatches.iter().map(ToString::to_string));
+        found.extend(mismatches.iter().map(crate::network::LinkMismatch::to_fact));
         if !found.is_empty() {
             tracing::warn!(?alarm, ?found, "the filter is not in place");
             self.view.sound.store(false, Ordering::Relaxed);

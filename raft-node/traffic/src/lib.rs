@@ -37,10 +37,10 @@ pub use desired::{Carried, carried, handed_over, is_local, lease_state, routes, 
 pub use drains::{Drains, SurveyContext, draining, leaves, survey};
 pub use duplicates::{Duplicates, Watcher as DuplicatesWatcher};
 pub use error::HostError;
-use farm_core::fact;
 use farm_core::id::{ClusterId, Epoch, NodeId};
 use farm_core::model::{ModuleName, VirtualIp};
 use farm_core::state::{ClusterState, Snapshot};
+use farm_core::{Fact, fact};
 use farm_host::sockets::SockDiag;
 use farm_lease::{LeaseHandle, Order};
 use farm_telemetry::journal::Journal;
@@ -339,10 +339,11 @@ impl Follower {
         self.journal.note_about(kind, "filter", text, "");
     }
 
-    fn shut_for(&mut self, findings: &[String]) {
+    fn shut_for(&mut self, findings: &[Fact]) {
         if !findings.is_empty() && self.shut.is_none() {
             self.lease.give(Order::Shut(true));
-            self.shut = Some(self.journal.note_about("filter_lost", "filter", findings.join("; "), ""));
+            self.shut =
+                Some(self.journal.note_about("filter_lost", "filter", Fact::sequence(findings.to_vec()), ""));
         }
     }
 
@@ -399,7 +400,7 @@ impl Follower {
     fn report_error(&mut self, kind: &str, error: &HostError) {
         let text = error.to_string();
         if self.last_error.as_ref() != Some(&text) {
-            self.journal.note_about(kind, "filter", text.clone(), "");
+            self.journal.note_about(kind, "filter", error.to_fact(), "");
             self.last_error = Some(text);
         }
     }

@@ -1,7 +1,7 @@
 //! Checks the links against the configuration: the VLAN of each interface, and whether the filter sees the tags.
 
-use farm_core::Problem;
 use farm_core::model::Vlan;
+use farm_core::{Fact, Problem, fact};
 use farm_host::links::LinkInfo;
 use farm_host::{Netlink, links};
 
@@ -9,9 +9,9 @@ use crate::LinkConfig;
 
 /// A difference between a link and its configuration.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.to_fact())]
 pub enum LinkMismatch {
     /// The interface belongs to another VLAN.
-    #[error("{device} belongs to VLAN {is}, but [[link]] says {configured}")]
     OtherVlan {
         /// The interface.
         device: String,
@@ -21,7 +21,6 @@ pub enum LinkMismatch {
         configured: Vlan,
     },
     /// The filter is configured on an interface that is not the base of this VLAN interface.
-    #[error("{device} is a VLAN of {below}, but [[link]] has the filter on {filter}")]
     OtherFilter {
         /// The interface.
         device: String,
@@ -31,12 +30,8 @@ pub enum LinkMismatch {
         filter: String,
     },
     /// The network card strips the tags, so the filter cannot tell VLANs apart.
-    #[error("{0} removes VLAN tags before the filter sees them")]
     TagsTakenOff(String),
     /// The kernel strips the tags before it passes frames from a port to its bond, team or bridge.
-    #[error(
-        "{filter} ({driver}) gets its packets without VLAN tags; remove filter = \"{filter}\" from the [[link]] of {device}"
-    )]
     NeverTagged {
         /// The interface.
         device: String,
@@ -46,13 +41,51 @@ pub enum LinkMismatch {
         driver: String,
     },
     /// A port of a bond, a team or a bridge, which gets all its frames.
-    #[error("{device} is a port of {master}, which gets its packets; use {master} in farmd.toml instead")]
     Port {
         /// The interface.
         device: String,
         /// The bond, team or bridge.
         master: String,
     },
+}
+
+impl LinkMismatch {
+    /// The message, with its code and values.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        match self {
+            Self::OtherVlan { device, is, configured } => fact!(
+                "link_other_vlan",
+                "{device} belongs to VLAN {is}, but [[link]] says {configured}",
+                device,
+                is,
+                configured
+            ),
+            Self::OtherFilter { device, below, filter } => fact!(
+                "link_other_filter",
+                "{device} is a VLAN of {below}, but [[link]] has the filter on {filter}",
+                device,
+                below,
+                filter
+            ),
+            Self::TagsTakenOff(device) => {
+                fact!("link_strips_tags", "{device} removes VLAN tags before the filter sees them", device)
+            }
+            Self::NeverTagged { device, filter, driver } => fact!(
+                "link_never_tagged",
+                "{filter} ({driver}) gets its packets without VLAN tags; remove filter = \"{filter}\" from the [[link]] of {device}",
+                filter,
+                driver,
+                device
+            ),
+            Self::Port { device, master } => fact!(
+                "link_is_port",
+                "{device} is a port of {master}, which gets its packets; use {master} in farmd.toml instead",
+                device,
+                master
+            ),
+        }
+    }
 }
 
 /// Drivers of interfaces whose frames come from other interfaces, by way of the stack: `__netif_receive_skb_core` moves the
@@ -76,12 +109,12 @@ impl LinkMismatch {
     fn problem(&self) -> Problem {
         match self {
             Self::OtherVlan { .. } | Self::OtherFilter { .. } => {
-                Problem::new("vlan_mismatch", self.to_string(), self.cure())
+                Problem::new("vlan_mismatch", self.to_fact(), self.cure())
             }
             Self::TagsTakenOff(_) | Self::NeverTagged { .. } => {
-                Problem::new("vlan_tags_taken_off", self.to_string(), self.cure())
+                Problem::new("vlan_tags_taken_off", self.to_fact(), self.cure())
             }
-            Self::Port { .. } => Problem::new("interface_is_port", self.to_string(), self.cure()),
+            Self::Port { .. } => Problem::new("interface_is_port", self.to_fact(), self.cure()),
         }
     }
 }
@@ -91,7 +124,7 @@ impl LinkMismatch {
 /// # Errors
 /// The first mismatch, with its fix.
 pub async fn check_links(configured: &[LinkConfig]) -> Result<(), Problem> {
-    let unknown = |e: farm_host::Error| Problem::new("unknown_interface", e.to_string(), "ip -brief link");
+    let unknown = |e: farm_host::Error| Problem::new("unknown_interface", e.to_fact(), "ip -brief link");
     let netlink = Netlink::open().map_err(unknown)?;
     let all = links::list(&netlink).await.map_err(unknown)?;
     for link in configured {

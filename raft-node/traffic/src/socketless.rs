@@ -17,6 +17,7 @@ use farm_common::layout::MAP_IDENTITY;
 use farm_core::id::NodeId;
 use farm_core::model::{Protocol, VirtualIp};
 use farm_core::state::{ClusterState, Snapshot};
+use farm_core::{Fact, fact};
 use farm_dataplane::memory::{Memory, Remembered, Service};
 use farm_host::sockets::SockDiag;
 use farm_lease::LeaseHandle;
@@ -30,13 +31,26 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why a scan failed.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_fact())]
 pub enum SocketlessError {
     /// The sockets cannot be listed.
     #[error(transparent)]
     Sockets(#[from] farm_host::Error),
     /// The filter's memory cannot be used.
-    #[error("the filter cannot remember connections: {0}")]
     Memory(#[from] std::io::Error),
+}
+
+impl SocketlessError {
+    /// The message, with its code and values.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        match self {
+            Self::Memory(error) => {
+                fact!("flows_not_remembered", "the filter cannot remember connections: {error}", error)
+            }
+            Self::Sockets(error) => error.to_fact(),
+        }
+    }
 }
 
 /// The result of the last scan, shared with other tasks.
@@ -132,21 +146,30 @@ fn report_scan(
     socketless: &SocketlessServices,
     scanned: Result<[BTreeSet<Service>; 2], SocketlessError>,
 ) {
-    let trouble = scanned.as_ref().err().map(ToString::to_string);
-    let former = std::mem::replace(&mut socketless.last_scan().trouble, trouble.clone());
-    if let Some(text) = trouble.filter(|text| former.as_ref() != Some(text)) {
+    let trouble = scanned.as_ref().err().map(SocketlessError::to_fact);
+    let former = std::mem::replace(&mut socketless.last_scan().trouble, trouble.clone().map(String::from));
+    if let Some(text) = trouble.filter(|text| former.as_ref() != Some(&text.text)) {
         journal.note_about("sockets_unknown", "filter", text, "");
     }
     let [gone, here] = scanned.unwrap_or_default();
-    let note = |kind, services: BTreeSet<Service>, text: &str| {
-        services.iter().for_each(|service| drop(journal.note_about(kind, &service.to_string(), text, "")));
+    let note = |kind, services: BTreeSet<Service>, text: Fact| {
+        services
+            .iter()
+            .for_each(|service| drop(journal.note_about(kind, &service.to_string(), text.clone(), "")));
     };
     note(
         "sockets_elsewhere",
         gone,
-        "no socket on this node serves it, so the filter remembers its connections",
+        fact!(
+            "sockets_elsewhere",
+            "no socket on this node serves it, so the filter remembers its connections"
+        ),
     );
-    note("sockets_here", here, "sockets on this node serve it, and show its connections");
+    note(
+        "sockets_here",
+        here,
+        fact!("sockets_here", "sockets on this node serve it, and show its connections"),
+    );
 }
 
 async fn without_socket(served: &BTreeSet<Service>) -> Result<BTreeSet<Service>, farm_host::Error> {

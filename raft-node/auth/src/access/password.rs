@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use argon2::{Algorithm, Argon2, Params, Version};
-use farm_core::Problem;
+use farm_core::{Problem, fact};
 
 use crate::{Vault, random};
 
@@ -27,7 +27,12 @@ type Salt = [u8; 16];
 /// `bad_password`, `no_randomness`, `hash_failed`.
 pub fn seal(vault: &Vault, name: &str, password: &str) -> Result<Option<Arc<[u8]>>, Problem> {
     if !LENGTH.contains(&password.chars().count()) {
-        let fact = format!("a password must have {} to {} characters", LENGTH.start(), LENGTH.end());
+        let fact = fact!(
+            "bad_password",
+            "a password must have {least} to {most} characters",
+            least = LENGTH.start(),
+            most = LENGTH.end()
+        );
         return Err(Problem::new("bad_password", fact, "farmctl help bad_password"));
     }
     let salt: Salt = random()?;
@@ -52,7 +57,13 @@ fn purpose(name: &str) -> String {
 
 /// The type of the result compares in constant time.
 fn hash(password: &str, salt: &Salt) -> Result<blake3::Hash, Problem> {
-    let failed = |error| Problem::new("hash_failed", format!("cannot hash the password: {error}"), "free -m");
+    let failed = |error: argon2::Error| {
+        Problem::new(
+            "hash_failed",
+            fact!("hash_failed", "cannot hash the password: {error}", error),
+            "free -m",
+        )
+    };
     let params = Params::new(MEMORY_KIB, PASSES, 1, None).map_err(failed)?;
     let (argon2, mut hash) = (Argon2::new(Algorithm::Argon2id, Version::V0x13, params), [0; 32]);
     argon2.hash_password_into(password.as_bytes(), salt, &mut hash).map_err(failed)?;

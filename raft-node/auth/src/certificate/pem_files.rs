@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use farm_core::Problem;
+use farm_core::{Fact, Problem, fact};
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -43,7 +43,10 @@ impl PemFiles {
         let key = any_supported_type(&private_key(&self.key)?).map_err(|_| {
             invalid(
                 &self.key,
-                "has an unsupported key; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519",
+                &fact!(
+                    "pem_key_unsupported",
+                    "has an unsupported key; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"
+                ),
             )
         })?;
         let has_key = |one: &CertificateDer<'static>| {
@@ -51,8 +54,15 @@ impl PemFiles {
         };
         let Some(own) = chain.iter().position(has_key) else {
             let fault = match ParsedCertificate::try_from(&chain[0]) {
-                Ok(_) => format!("has no certificate for the key in {}", self.key.display()),
-                Err(_) => "is damaged, or not X.509 version 3; issue it with a subjectAltName".into(),
+                Ok(_) => fact!(
+                    "pem_key_mismatch",
+                    "has no certificate for the key in {path}",
+                    path = self.key.display()
+                ),
+                Err(_) => fact!(
+                    "pem_not_x509",
+                    "is damaged, or not X.509 version 3; issue it with a subjectAltName"
+                ),
             };
             return Err(invalid(&self.certificate, &fault));
         };
@@ -69,14 +79,14 @@ impl PemFiles {
         // The dates are checked before the issuer, which is unknown here.
         let fault = match verify(loaded, &[], &ServerNames::default(), now) {
             Err(Error::InvalidCertificate(CertificateError::ExpiredContext { .. })) => {
-                "has expired; renew it"
+                fact!("pem_expired", "has expired; renew it")
             }
             Err(Error::InvalidCertificate(CertificateError::NotValidYetContext { .. })) => {
-                "is not valid yet; check the clock"
+                fact!("pem_not_yet_valid", "is not valid yet; check the clock")
             }
             _ => return Ok(()),
         };
-        Err(invalid(&self.certificate, fault))
+        Err(invalid(&self.certificate, &fault))
     }
 }
 
@@ -89,30 +99,38 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Problem> {
     let fault = match CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>() {
         Ok(chain) if !chain.is_empty() => return Ok(chain),
         Ok(_) if text.contains("CERTIFICATE REQUEST") => {
-            "is a signing request; use the certificate that was issued for it"
+            fact!("pem_signing_request", "is a signing request; use the certificate that was issued for it")
         }
-        Ok(_) if text.contains("PRIVATE KEY") => "has only a key; set [http] certificate to the certificate",
+        Ok(_) if text.contains("PRIVATE KEY") => {
+            fact!("pem_only_key", "has only a key; set [http] certificate to the certificate")
+        }
         Ok(_) => {
-            "has no PEM certificate; convert .pfx and .p12 with openssl pkcs12 -nodes, and .p7b with openssl pkcs7 -print_certs"
+            fact!(
+                "pem_no_certificate",
+                "has no PEM certificate; convert .pfx and .p12 with openssl pkcs12 -nodes, and .p7b with openssl pkcs7 -print_certs"
+            )
         }
-        Err(_) => "is incomplete or damaged; copy it again",
+        Err(_) => fact!("pem_damaged", "is incomplete or damaged; copy it again"),
     };
-    Err(invalid(path, fault))
+    Err(invalid(path, &fault))
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Problem> {
     let bytes = read(path)?;
     let text = tidy(&bytes);
     // The errors of the parser are not shown, because they may quote the key.
-    let fault = match PrivateKeyDer::try_from(bytes)
-        .or_else(|_| PrivateKeyDer::from_pem_slice(text.as_bytes()))
-    {
-        Ok(key) => return Ok(key),
-        Err(_) if text.contains("ENCRYPTED") => "is protected by a passphrase; remove that with openssl pkey",
-        Err(pem::Error::NoItemsFound) => "has no PEM private key; set [http] key to the file of the key",
-        Err(_) => "is incomplete or damaged; copy it again",
-    };
-    Err(invalid(path, fault))
+    let fault =
+        match PrivateKeyDer::try_from(bytes).or_else(|_| PrivateKeyDer::from_pem_slice(text.as_bytes())) {
+            Ok(key) => return Ok(key),
+            Err(_) if text.contains("ENCRYPTED") => {
+                fact!("pem_encrypted", "is protected by a passphrase; remove that with openssl pkey")
+            }
+            Err(pem::Error::NoItemsFound) => {
+                fact!("pem_no_key", "has no PEM private key; set [http] key to the file of the key")
+            }
+            Err(_) => fact!("pem_damaged", "is incomplete or damaged; copy it again"),
+        };
+    Err(invalid(path, &fault))
 }
 
 /// Undoes what editors and `cat` do to PEM: other encodings, indentation, and files that were joined without a line break.
@@ -122,16 +140,21 @@ fn tidy(bytes: &[u8]) -> String {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Problem> {
-    let unreadable = |error| invalid(path, &format!("cannot be read: {error}"));
+    let unreadable =
+        |error: std::io::Error| invalid(path, &fact!("pem_unreadable", "cannot be read: {error}", error));
     let metadata = fs::metadata(path).map_err(unreadable)?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES {
-        return Err(invalid(path, "is not a regular file of at most 1 MiB"));
+        return Err(invalid(path, &fact!("pem_not_a_file", "is not a regular file of at most 1 MiB")));
     }
     fs::read(path).map_err(unreadable)
 }
 
-fn invalid(path: &Path, fault: &str) -> Problem {
-    Problem::new("certificate_invalid", format!("{} {fault}", path.display()), "farmd --check")
+fn invalid(path: &Path, fault: &Fact) -> Problem {
+    Problem::new(
+        "certificate_invalid",
+        fact!("with_fault", "{name} {fault}", name = path.display(), fault),
+        "farmd --check",
+    )
 }
 
 #[cfg(test)]

@@ -133,30 +133,40 @@ impl Denial {
         let socket = "farmctl --socket /run/farm/farmd.sock cluster status";
         match self {
             Self::ReadOnly => {
-                let fact = "this address is read-only without a login or an API token; use one, or the Unix socket of a node";
+                let fact = fact!(
+                    "read_only",
+                    "this address is read-only without a login or an API token; use one, or the Unix socket of a node"
+                );
                 Problem::new("read_only", fact, socket)
             }
             Self::LoginRequired => Problem::new(
                 "login_required",
-                "this farm needs a login or an API token",
+                fact!("login_required", "this farm needs a login or an API token"),
                 new_token(Level::Monitor),
             ),
             Self::LoginExpired => {
-                let fact = "the login has ended, or began at another address: log in again";
+                let fact =
+                    fact!("login_expired", "the login has ended, or began at another address: log in again");
                 Problem::new("login_expired", fact, "farmctl help login_expired")
             }
             Self::TokenInvalid => {
-                let fact = "the API token is incomplete, was revoked, or belongs to another farm";
+                let fact = fact!(
+                    "api_token_invalid",
+                    "the API token is incomplete, was revoked, or belongs to another farm"
+                );
                 Problem::new("api_token_invalid", fact, "farmctl token list")
             }
             Self::TokenExpired { at } => Problem::new(
                 "api_token_expired",
-                format!("the API token expired at {at}"),
+                fact!("api_token_expired", "the API token expired at {at}", at),
                 "farmctl token list",
             ),
             Self::TlsRequired => {
-                let fact = "without TLS, logins are refused and an API token can only read: use TLS on the same port, \
-                            and replace the password or token that was sent unencrypted";
+                let fact = fact!(
+                    "tls_required",
+                    "without TLS, logins are refused and an API token can only read: use TLS on the same port, \
+                            and replace the password or token that was sent unencrypted"
+                );
                 Problem::new("tls_required", fact, "farmctl access certificate")
             }
             Self::Forbidden { role, needed } => {
@@ -168,9 +178,16 @@ impl Denial {
                 );
                 Problem::new("forbidden", fact, new_token(needed))
             }
-            Self::LocalOnly => Problem::new("local_only", "only root on the node itself can do this", socket),
+            Self::LocalOnly => Problem::new(
+                "local_only",
+                fact!("local_only", "only root on the node itself can do this"),
+                socket,
+            ),
             Self::NotMember => {
-                let fact = "this node belongs to no cluster yet, or is joining or stopping: it answers only on its Unix socket";
+                let fact = fact!(
+                    "only_socket_answers",
+                    "this node belongs to no cluster yet, or is joining or stopping: it answers only on its Unix socket"
+                );
                 Problem::new("not_a_member", fact, socket)
             }
         }

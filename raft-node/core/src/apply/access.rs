@@ -159,13 +159,20 @@ fn check_new(what: &str, name: &str, count: usize) -> Result<(), Problem> {
     let is_name = name.starts_with(is_plain) && name.chars().all(|c| is_plain(c) || "._-@".contains(c));
     let list = format!("farmctl {what} list");
     ensure(is_name && name.len() <= limits::NAME, || {
-        let fact = format!(
-            "{name:?} is not a valid name for a {what}: use 1 to {} characters of a-z, 0-9 and . _ - @, with a letter or digit first",
-            limits::NAME
+        let fact = fact!(
+            "account_name_invalid",
+            "{name} is not a valid name for a {what}: use 1 to {most} characters of a-z, 0-9 and . _ - @, with a letter or digit first",
+            name = format!("{name:?}"),
+            what,
+            most = limits::NAME
         );
         Problem::new("bad_name", fact, &list)
     })?;
     ensure(count < limits::ACCOUNTS, || {
-        Problem::new("access_full", format!("the farm has {count} {what}s, which is the limit"), &list)
+        Problem::new(
+            "access_full",
+            fact!("too_many_accounts", "the farm has {count} {what}s, which is the limit", count, what),
+            &list,
+        )
     })
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::{Done, ensure};
-use crate::Problem;
 use crate::assignment::{At, Batch, BatchError, Step, batch_losers};
 use crate::command::{Evidence, ModuleBuckets, Transfer};
 use crate::event::{Event, Kind};
 use crate::id::{EntryId, NodeId};
 use crate::model::{BucketSet, ModuleName, Pending, Role};
 use crate::state::ClusterState;
+use crate::{Problem, fact};
 
 impl ClusterState {
     pub(super) fn prepare(&mut self, transfers: &[Transfer], entry: EntryId) -> Done {
@@ -103,7 +103,8 @@ impl ClusterState {
         for transfer in transfers {
             let node = self.member(transfer.to)?;
             ensure(node.role == Role::Server, || {
-                let fact = format!("{} is a witness and serves no clients", node.name);
+                let fact =
+                    fact!("witness_weight", "{name} is a witness and serves no clients", name = node.name);
                 Problem::new("witness", fact, "farmctl node list")
             })?;
         }
@@ -118,7 +119,12 @@ impl ClusterState {
         ensure(named.len() == losers.len() && lose.is_subset(&named) && named.is_subset(&may), || {
             Problem::new(
                 "wrong_losers",
-                format!("the step names the previous owners {losers:?} instead of {lose:?}"),
+                fact!(
+                    "step_wrong_losers",
+                    "the step names the previous owners {losers} instead of {lose}",
+                    losers = format!("{losers:?}"),
+                    lose = format!("{lose:?}")
+                ),
                 "farmctl cluster status",
             )
         })
@@ -160,7 +166,11 @@ impl ClusterState {
 }
 
 fn nothing() -> Problem {
-    Problem::new("nothing_to_do", "the step names no client buckets", "farmctl cluster status")
+    Problem::new(
+        "nothing_to_do",
+        fact!("step_without_buckets", "the step names no client buckets"),
+        "farmctl cluster status",
+    )
 }
 
 fn misfit(error: &BatchError) -> Problem {
@@ -169,5 +179,5 @@ fn misfit(error: &BatchError) -> Problem {
         BatchError::NoBucket { .. } | BatchError::Twice { .. } => "bad_buckets",
         BatchError::Misstep { .. } => "misstep",
     };
-    Problem::new(code, error.to_string(), "farmctl cluster status")
+    Problem::new(code, error.to_fact(), "farmctl cluster status")
 }

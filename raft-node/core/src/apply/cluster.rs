@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use super::{Done, ensure, happened};
-use crate::Problem;
 use crate::electors::Electors;
 use crate::event::Kind;
 use crate::id::{ClusterId, EntryId, FeatureLevel, Generation, NodeId};
@@ -11,6 +10,7 @@ use crate::keyring::Keyring;
 use crate::lease::Timing;
 use crate::model::{HashKey, Membership, Node, Profile, Role};
 use crate::state::ClusterState;
+use crate::{Problem, fact};
 
 /// Identity of a new cluster.
 pub(super) struct Founding<'a> {
@@ -32,20 +32,30 @@ impl ClusterState {
         entry: EntryId,
     ) -> Done {
         ensure(!self.is_founded(), || {
-            let fact = format!("this node is already part of cluster {}", self.name);
+            let fact = fact!(
+                "already_founded",
+                "this node is already part of cluster {cluster}",
+                cluster = self.name
+            );
             Problem::new("already_founded", fact, "farmctl cluster status")
         })?;
         super::nodes::check_name("cluster", founding.name)?;
         ensure(node.role == Role::Server, || {
-            let fact = format!("{} is a witness: only a server can create a cluster", node.name);
+            let fact = fact!(
+                "witness_cannot_found",
+                "{name} is a witness: only a server can create a cluster",
+                name = node.name
+            );
             Problem::new("witness", fact, "farmctl node join PEER")
         })?;
         // The founder's Raft id was needed before there was a log; later ids are log indexes and thus higher.
         let id = if node.id == NodeId(0) { NodeId(entry.index) } else { node.id };
         ensure(id.0 > 0 && id.0 <= entry.index, || {
-            let fact = format!(
-                "node id {id} is not from 1 to the log index {}, so it could be assigned twice",
-                entry.index
+            let fact = fact!(
+                "node_id_out_of_range",
+                "node id {id} is not from 1 to the log index {index}, so it could be assigned twice",
+                id,
+                index = entry.index
             );
             Problem::new("bad_node_id", fact, "farmctl cluster init")
         })?;
@@ -81,7 +91,12 @@ impl ClusterState {
 
     pub(super) fn finalize_level(&mut self, level: FeatureLevel) -> Done {
         ensure(level > self.level, || {
-            let fact = format!("feature level {level} is not above {}, which the cluster uses", self.level);
+            let fact = fact!(
+                "level_not_higher",
+                "feature level {level} is not above {current}, which the cluster uses",
+                level,
+                current = self.level
+            );
             Problem::new("bad_level", fact, "farmctl cluster status")
         })?;
         self.level = level;

@@ -124,7 +124,7 @@ impl ClusterState {
         let application = module.application_mut().ok_or_else(|| {
             Problem::new(
                 "no_application",
-                format!("{name} has no scripts"),
+                fact!("no_scripts", "{name} has no scripts", name),
                 format!("farmctl module show {name}"),
             )
         })?;
@@ -175,8 +175,11 @@ fn check_unchanged(name: &ModuleName, module: &Module, service: &Service, mode: 
     let cure = || format!("farmctl module apply {name}");
     if let Some(setting) = module.services.get(&service.key()).and_then(|old| old.conflict(&service.settings))
     {
-        let fact = format!(
-            "the {setting} of {at} cannot change while it is served: remove the service, apply, add it again and apply"
+        let fact = fact!(
+            "service_setting_is_fixed",
+            "the {setting} of {at} cannot change while it is served: remove the service, apply, add it again and apply",
+            setting,
+            at
         );
         return Err(Problem::new("criterion_conflict", fact, cure()));
     }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use super::nodes::busy;
 use super::{Done, NO_EVENT, ensure, happened};
-use crate::Problem;
 use crate::event::Kind;
 use crate::id::{EntryId, NodeId};
 use crate::keyring::{DataKeys, KeyChange, Newcomer, NodeKey, SecretUse, Ticket};
 use crate::model::{Membership, ModuleName, Node, Role};
 use crate::state::ClusterState;
+use crate::{Problem, fact};
 
 impl ClusterState {
     /// Refuses what is unsafe while nodes accept the shared secret.
@@ -93,8 +93,10 @@ impl ClusterState {
         let mut seen = BTreeSet::new();
         if let Some((id, _)) = keys.iter().find(|(_, key)| !seen.insert(key.tls)) {
             let name = self.name_of(*id);
-            let fact = format!(
-                "{name} has the same key as another node: delete node.key in its data directory, and restart it"
+            let fact = fact!(
+                "key_not_unique",
+                "{name} has the same key as another node: delete node.key in its data directory, and restart it",
+                name
             );
             return Err(Problem::new("key_taken", fact, format!("farmctl node restart {name}")));
         }
@@ -145,10 +147,10 @@ impl ClusterState {
         }
         let name = self.name_of(id);
         let leaves = self.member(id)?.membership == Membership::Leaving;
-        ensure(leaves, || busy(&name, format!("{name} was not told to leave")))?;
+        ensure(leaves, || busy(&name, fact!("not_leaving", "{name} was not told to leave", name)))?;
         let has_key = |elector| elector != id && self.keyring.nodes.contains_key(&elector);
         ensure(self.electors.majority(has_key), || {
-            busy(&name, format!("the other nodes have no quorum without {name}"))
+            busy(&name, fact!("no_quorum_without", "the other nodes have no quorum without {name}", name))
         })?;
         self.keyring.nodes.remove(&id);
         happened(Kind::NodeShutOut { name })
@@ -156,16 +158,23 @@ impl ClusterState {
 }
 
 fn secret_in_use() -> Problem {
-    let fact = "the nodes of this cluster still use a shared secret instead of their own keys";
+    let fact = fact!(
+        "keys_not_in_use",
+        "the nodes of this cluster still use a shared secret instead of their own keys"
+    );
     Problem::new("secret_in_use", fact, "farmctl cluster secure")
 }
 
 fn not_invited(node: &Node) -> Problem {
-    let fact = format!("{} needs an invitation: create one on a server of the cluster", node.name);
+    let fact = fact!(
+        "not_invited",
+        "{name} needs an invitation: create one on a server of the cluster",
+        name = node.name
+    );
     Problem::new("not_invited", fact, "farmctl node invite")
 }
 
 pub(super) fn keys_changed() -> Problem {
-    let fact = "the members or their keys changed in the meantime: repeat the command";
+    let fact = fact!("keys_changed", "the members or their keys changed in the meantime: repeat the command");
     Problem::new("keys_changed", fact, "farmctl node list")
 }

@@ -47,7 +47,8 @@ impl ClusterState {
             return Err(Problem::new("no_maintenance", fact, "farmctl node list"));
         };
         ensure(due.is_none() || maintenance.until == due, || {
-            let fact = format!("the end of the maintenance of {name} has changed");
+            let fact =
+                fact!("maintenance_end_changed", "the end of the maintenance of {name} has changed", name);
             Problem::new("no_maintenance", fact, "farmctl node list")
         })?;
         self.maintenance.remove(&id);

@@ -16,11 +16,11 @@ mod tiebreak;
 
 pub use restore::NewCluster;
 
-use crate::Problem;
 use crate::command::{Body, Command, Trait};
 use crate::event::{Event, Kind};
 use crate::id::{EntryId, Epoch, FeatureLevel, NodeId};
 use crate::state::ClusterState;
+use crate::{Fact, Problem, fact};
 
 /// The highest feature level that this build supports. After a command above it, the node cannot take part until it is
 /// upgraded.
@@ -29,12 +29,24 @@ pub const LEVEL: FeatureLevel = FeatureLevel(3);
 /// The log holds a command that this build does not support. The state is unchanged and now out of date: the node must stop
 /// applying the log and stop accepting clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the log needs feature level {needs}, but this version supports {knows}; upgrade farmd on this node")]
+#[error("{}", self.to_fact())]
 pub struct UnknownLevel {
     /// Level of the command.
     pub needs: FeatureLevel,
     /// [`LEVEL`].
     pub knows: FeatureLevel,
+}
+
+impl UnknownLevel {
+    fn to_fact(self) -> Fact {
+        let Self { needs, knows } = self;
+        fact!(
+            "log_level_unknown",
+            "the log needs feature level {needs}, but this version supports {knows}; upgrade farmd on this node",
+            needs,
+            knows
+        )
+    }
 }
 
 /// The result of applying a command.
@@ -123,18 +135,24 @@ impl ClusterState {
     pub(crate) fn suppose(&mut self, command: &Command) -> Result<(), Problem> {
         let next = EntryId { index: u64::MAX, ..EntryId::default() };
         let outcome = self.apply(command, next);
-        outcome.map_err(|e| Problem::new("old_version", e.to_string(), "farmd --version"))?.result.map(drop)
+        outcome.map_err(|e| Problem::new("old_version", e.to_fact(), "farmd --version"))?.result.map(drop)
     }
 
     fn admit(&self, command: &Command) -> Result<(), Problem> {
         let founds = matches!(command.body, Body::Found { .. });
         ensure(self.is_founded() || founds, || {
-            Problem::new("not_founded", "the cluster has not been created yet", "farmctl cluster init")
+            Problem::new(
+                "not_founded",
+                fact!("not_founded", "the cluster has not been created yet"),
+                "farmctl cluster init",
+            )
         })?;
         ensure(founds || command.level <= self.level, || {
-            let fact = format!(
-                "the command needs feature level {}, but the cluster uses {}",
-                command.level, self.level
+            let fact = fact!(
+                "level_not_final",
+                "the command needs feature level {needs}, but the cluster uses {level}",
+                needs = command.level,
+                level = self.level
             );
             Problem::new("level_not_final", fact, "farmctl cluster finalize")
         })?;
@@ -146,7 +164,7 @@ impl ClusterState {
             None => ensure(!command.has(Trait::Step), || {
                 Problem::new(
                     "base_missing",
-                    "a step of a change must name its base epoch",
+                    fact!("base_missing", "a step of a change must name its base epoch"),
                     "farmctl cluster status",
                 )
             }),
@@ -155,9 +173,11 @@ impl ClusterState {
 
     fn check_base(&self, base: Epoch) -> Result<(), Problem> {
         ensure(base == self.epoch || planted!(NoBaseCheck), || {
-            let fact = format!(
-                "the command was made for epoch {base}, but the cluster is at {}: nothing was changed",
-                self.epoch
+            let fact = fact!(
+                "epoch_outdated",
+                "the command was made for epoch {base}, but the cluster is at {epoch}: nothing was changed",
+                base,
+                epoch = self.epoch
             );
             Problem::new("stale_epoch", fact, "farmctl cluster status")
         })

@@ -65,7 +65,7 @@ impl ClusterState {
             None => (false, self.new_module(name, ModuleKind::Farm)?),
         };
         ensure(module.kind.has_traffic(), || {
-            let fact = format!("{name} is a light module: it has no virtual IP");
+            let fact = fact!("light_without_vip", "{name} is a light module: it has no virtual IP", name);
             Problem::new("module_kind", fact, "farmctl service list")
         })?;
         let module = self.modules.entry(name.clone()).or_insert(module);
@@ -88,7 +88,8 @@ impl ClusterState {
     fn check_undefined(&self, name: &ModuleName) -> Result<(), Problem> {
         let defined = self.modules.get(name).is_some_and(|m| m.definition.is_some());
         ensure(!defined, || {
-            let fact = format!("the services of {name} are part of its definition");
+            let fact =
+                fact!("services_are_defined", "the services of {name} are part of its definition", name);
             Problem::new("module_defined", fact, format!("farmctl module export {name} DIR"))
         })
     }
@@ -97,7 +98,14 @@ impl ClusterState {
         let module = self.modules.get_mut(name).ok_or_else(|| unknown_module(name))?;
         let (vip, protocol, port) = key;
         ensure(module.services.remove(&key).is_some(), || {
-            let fact = format!("{name} has no service {vip} {} port {port}", protocol_name(protocol));
+            let fact = fact!(
+                "unknown_service",
+                "{name} has no service {vip} {protocol} port {port}",
+                name,
+                vip,
+                protocol = protocol_name(protocol),
+                port
+            );
             Problem::new("unknown_service", fact, "farmctl service list")
         })?;
         if !module.services.keys().any(|(ip, _, _)| *ip == vip) {
@@ -159,7 +167,11 @@ impl ClusterState {
     fn check_service(&self, name: &ModuleName, service: &Service, mode: Mode) -> Result<(), Problem> {
         let vip = service.vip;
         ensure(service.port > 0, || {
-            Problem::new("port_zero", "port 0 cannot be served", "farmctl service add --help")
+            Problem::new(
+                "port_zero",
+                fact!("port_zero", "port 0 cannot be served"),
+                "farmctl service add --help",
+            )
         })?;
         self.check_vip(vip)?;
         if let Some((owner, module)) = self.module_of(vip) {
@@ -267,14 +279,22 @@ fn check_same_vip(module: &Module, service: &Service, mode: Mode) -> Result<(), 
     let vip = service.vip;
     let has = module.vips.get(&vip).copied();
     ensure(has.is_none_or(|m| m == mode), || {
-        let fact = format!("{vip} uses {} mode, not {}", has.map_or("no", mode_name), mode_name(mode));
+        let fact = fact!(
+            "mode_conflict",
+            "{vip} uses {has} mode, not {mode}",
+            vip,
+            has = has.map_or("no", mode_name),
+            mode = mode_name(mode)
+        );
         Problem::new("mode_conflict", fact, "farmctl service list")
     })?;
     ensure(!module.services.contains_key(&service.key()), || {
-        let fact = format!(
-            "there is already a service {vip} {} port {}",
-            protocol_name(service.protocol),
-            service.port
+        let fact = fact!(
+            "service_exists",
+            "there is already a service {vip} {protocol} port {port}",
+            vip,
+            protocol = protocol_name(service.protocol),
+            port = service.port
         );
         Problem::new("service_exists", fact, "farmctl service list")
     })

@@ -5,17 +5,20 @@ use core::net::IpAddr;
 use super::{Done, ensure, happened};
 use crate::event::Kind;
 use crate::id::{Decided, EntryId, Generation, NodeId};
-use crate::limits;
 use crate::model::{Membership, Node, Readiness, Role, is_name};
 use crate::state::ClusterState;
+use crate::{Fact, limits};
 use crate::{Problem, fact};
 
 /// A DNS label (RFC 1123 §2.1) in lower case that starts with a letter.
 pub(super) fn check_name(what: &str, name: &str) -> Result<(), Problem> {
     ensure(is_name(name), || {
-        let fact = format!(
-            "{name:?} is not a valid {what} name: use 1 to {} characters of a-z, 0-9 and -, with a letter first and no - at the end",
-            limits::NAME
+        let fact = fact!(
+            "name_invalid",
+            "{name} is not a valid {what} name: use 1 to {most} characters of a-z, 0-9 and -, with a letter first and no - at the end",
+            name = format!("{name:?}"),
+            what,
+            most = limits::NAME
         );
         Problem::new("bad_name", fact, "farmctl help")
     })
@@ -24,14 +27,22 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), Problem> {
 impl ClusterState {
     pub(super) fn node_join(&mut self, node: &Node, entry: EntryId) -> Done {
         ensure(node.id == NodeId(0), || {
-            let fact =
-                format!("{} asks to join as node {}, but the cluster assigns the ids", node.name, node.id);
+            let fact = fact!(
+                "node_id_given",
+                "{name} asks to join as node {id}, but the cluster assigns the ids",
+                name = node.name,
+                id = node.id
+            );
             Problem::new("bad_node_id", fact, "farmctl node join PEER")
         })?;
         ensure(self.nodes.len() < limits::NODES, || {
             Problem::new(
                 "too_many_nodes",
-                format!("the cluster has {} nodes, which is the limit", limits::NODES),
+                fact!(
+                    "too_many_nodes",
+                    "the cluster has {limit} nodes, which is the limit",
+                    limit = limits::NODES
+                ),
                 "farmctl node list",
             )
         })?;
@@ -88,8 +99,10 @@ impl ClusterState {
         let follows = |n: &Node| n.membership == Membership::Member && n.id != self.generation.survivor;
         ensure(!doubted || !self.nodes.values().any(follows), || {
             // Those nodes and the node that starts the new generation would reject each other.
-            let fact = format!(
-                "{name} may have changed the cluster while this server served alone, and other nodes have joined this one since: stop farmd here, and recover this server"
+            let fact = fact!(
+                "histories_diverged",
+                "{name} may have changed the cluster while this server served alone, and other nodes have joined this one since: stop farmd here, and recover this server",
+                name
             );
             Problem::new("served_alone", fact, "farmctl recover")
         })?;
@@ -108,10 +121,12 @@ impl ClusterState {
         let node = self.member(id)?;
         let name = node.name.clone();
         ensure(node.membership == Membership::Leaving, || {
-            busy(&name, format!("{name} was not told to leave"))
+            busy(&name, fact!("not_leaving", "{name} was not told to leave", name))
         })?;
         self.ensure_free(id)?;
-        ensure(self.electors.change.is_none(), || busy(&name, "the electors are being changed".into()))?;
+        ensure(self.electors.change.is_none(), || {
+            busy(&name, fact!("electors_changing", "the electors are being changed"))
+        })?;
         self.forget(id);
         happened(Kind::NodeRemoved { node: id, name })
     }
@@ -134,13 +149,18 @@ impl ClusterState {
         self.ensure_no_elector(id)?;
         let name = self.name_of(id);
         ensure(!self.is_party(id), || {
-            busy(&name, format!("clients of {name} are still being moved to other nodes"))
+            busy(
+                &name,
+                fact!("clients_still_moving", "clients of {name} are still being moved to other nodes", name),
+            )
         })
     }
 
     pub(super) fn ensure_no_elector(&self, id: NodeId) -> Result<(), Problem> {
         let name = self.name_of(id);
-        ensure(!self.electors.all().contains(&id), || busy(&name, format!("{name} still grants leases")))
+        ensure(!self.electors.all().contains(&id), || {
+            busy(&name, fact!("still_elector", "{name} still grants leases", name))
+        })
     }
 
     /// Whether a bucket or a removed service still names the node.
@@ -167,7 +187,11 @@ impl ClusterState {
 
     pub(super) fn member(&self, id: NodeId) -> Result<&Node, Problem> {
         self.nodes.get(&id).ok_or_else(|| {
-            Problem::new("unknown_node", format!("the cluster has no node {id}"), "farmctl node list")
+            Problem::new(
+                "unknown_node",
+                fact!("unknown_node_id", "the cluster has no node {id}", id),
+                "farmctl node list",
+            )
         })
     }
 
@@ -195,18 +219,31 @@ impl ClusterState {
             check_name("room", &node.room)?;
         }
         ensure(!node.addresses.is_empty(), || {
-            let fact = format!("{} has no cluster address", node.name);
+            let fact = fact!("node_without_address", "{name} has no cluster address", name = node.name);
             Problem::new("no_address", fact, format!("farmctl node set {} --address NAME=IP", node.name))
         })?;
         ensure(node.peer_port > 0 && node.lease_port > 0, || {
-            Problem::new("bad_port", format!("{} has port 0", node.name), "farmctl node list")
+            Problem::new(
+                "bad_port",
+                fact!("node_port_zero", "{name} has port 0", name = node.name),
+                "farmctl node list",
+            )
         })?;
         ensure(node.links.len() <= limits::LINKS, || {
-            let fact = format!("{} has more than {} service interfaces", node.name, limits::LINKS);
+            let fact = fact!(
+                "too_many_links",
+                "{name} has more than {limit} service interfaces",
+                name = node.name,
+                limit = limits::LINKS
+            );
             Problem::new("too_many_links", fact, "farmctl node list")
         })?;
         ensure(node.role == Role::Server || node.links.is_empty(), || {
-            let fact = format!("{} is a witness and cannot have service interfaces", node.name);
+            let fact = fact!(
+                "witness_with_links",
+                "{name} is a witness and cannot have service interfaces",
+                name = node.name
+            );
             Problem::new("witness", fact, "farmctl node list")
         })?;
         check_macs(node)?;
@@ -217,7 +254,12 @@ impl ClusterState {
             self.ensure_untied(ip)?;
             // It would be on lo beside the node's own, whatever its VLAN.
             ensure(!self.is_vip(ip), || {
-                let fact = format!("{ip} of {} is a virtual IP of this cluster", node.name);
+                let fact = fact!(
+                    "address_is_vip",
+                    "{ip} of {name} is a virtual IP of this cluster",
+                    ip,
+                    name = node.name
+                );
                 Problem::new("address_is_vip", fact, "farmctl service list")
             })
         })
@@ -229,7 +271,7 @@ pub(super) fn is_former(node: &Node, name: &str) -> bool {
     node.membership == Membership::Overruled && node.name == name
 }
 
-pub(super) fn busy(name: &str, fact: String) -> Problem {
+pub(super) fn busy(name: &str, fact: Fact) -> Problem {
     Problem::new("node_busy", fact, format!("farmctl node leave {name}"))
 }
 
@@ -242,26 +284,45 @@ pub(super) fn own_addresses(node: &Node) -> impl Iterator<Item = IpAddr> + '_ {
 fn check_macs(node: &Node) -> Result<(), Problem> {
     let odd = node.links.iter().find(|l| l.mac == [0; 6] || l.mac[0] & 1 == 1);
     odd.map_or(Ok(()), |link| {
-        let fact = format!("the MAC address of {} on {} is not a unicast address", link.name, node.name);
+        let fact = fact!(
+            "mac_not_unicast",
+            "the MAC address of {link} on {name} is not a unicast address",
+            link = link.name,
+            name = node.name
+        );
         Err(Problem::new("bad_mac", fact, "farmctl node list"))
     })
 }
 
 fn check_pair(node: &Node, other: &Node) -> Result<(), Problem> {
     ensure(node.name != other.name, || {
-        let fact = format!("the cluster already has a node {} (node {})", other.name, other.id);
+        let fact = fact!(
+            "name_taken",
+            "the cluster already has a node {name} (node {id})",
+            name = other.name,
+            id = other.id
+        );
         Problem::new("name_taken", fact, "farmctl node list")
     })?;
     let shared = own_addresses(node).find(|ip| own_addresses(other).any(|o| o == *ip));
     if let Some(ip) = shared {
-        let fact = format!("{ip} of {} is also an address of {}", node.name, other.name);
+        let fact = fact!(
+            "address_taken",
+            "{ip} of {name} is also an address of {other}",
+            ip,
+            name = node.name,
+            other = other.name
+        );
         return Err(Problem::new("address_taken", fact, "farmctl node list"));
     }
     let twin = node.links.iter().find(|l| other.links.iter().any(|o| o.mac == l.mac));
     twin.map_or(Ok(()), |link| {
-        let fact = format!(
-            "{} of {} has the same MAC address as an interface of {}",
-            link.name, node.name, other.name
+        let fact = fact!(
+            "mac_taken",
+            "{link} of {name} has the same MAC address as an interface of {other}",
+            link = link.name,
+            name = node.name,
+            other = other.name
         );
         Err(Problem::new("mac_taken", fact, "farmctl node list"))
     })

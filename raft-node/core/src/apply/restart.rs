@@ -13,11 +13,20 @@ impl ClusterState {
         let name = self.member(id)?.name.clone();
         let cure = || format!("farmctl node restart {name}");
         ensure(lease <= RESTART_LEASE_MAX, || {
-            let fact = format!("a lease of {lease} is too long; the limit is {RESTART_LEASE_MAX}");
+            let fact = fact!(
+                "lease_too_long",
+                "a lease of {lease} is too long; the limit is {limit}",
+                lease,
+                limit = RESTART_LEASE_MAX
+            );
             Problem::new("lease_too_long", fact, cure())
         })?;
         ensure(everybody || !self.needs_everybody(id), || {
-            let fact = format!("without {name}, no node could renew its lease: all nodes need longer leases");
+            let fact = fact!(
+                "lease_for_all",
+                "without {name}, no node could renew its lease: all nodes need longer leases",
+                name
+            );
             Problem::new("lease_for_all", fact, cure())
         })?;
         // A restart that has ended but is still recorded does not block the next one, because the longer leases are the same.
@@ -65,5 +74,9 @@ impl ClusterState {
 }
 
 fn no_restart(name: &str) -> Problem {
-    Problem::new("no_restart", format!("no such restart of {name} is in progress"), "farmctl cluster status")
+    Problem::new(
+        "no_restart",
+        fact!("no_restart", "no such restart of {name} is in progress", name),
+        "farmctl cluster status",
+    )
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::LEVEL;
-use crate::Problem;
 use crate::electors::Electors;
 use crate::id::{ClusterId, Generation};
 use crate::keyring::Keyring;
 use crate::model::{BucketState, Membership, Node, Role};
 use crate::restart::Restarts;
 use crate::state::ClusterState;
+use crate::{Problem, fact};
 
 /// The values that do not come from the backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,11 +37,20 @@ impl ClusterState {
         let NewCluster { cluster, nonce, founder, keyring } = new;
         let mut state = Self { cluster, keyring, ..self.clone() };
         if state.level > LEVEL {
-            let fact = format!("it uses feature level {}, but this version supports {LEVEL}", state.level);
+            let fact = fact!(
+                "backup_level_unknown",
+                "it uses feature level {needs}, but this version supports {knows}",
+                needs = state.level,
+                knows = LEVEL
+            );
             return Err(Problem::new("old_version", fact, "farmd --version"));
         }
         if founder.role == Role::Witness {
-            let fact = format!("{} is a witness: only a server can create a cluster", founder.name);
+            let fact = fact!(
+                "witness_cannot_found",
+                "{name} is a witness: only a server can create a cluster",
+                name = founder.name
+            );
             return Err(Problem::new("witness", fact, "farmctl node join PEER"));
         }
         let (me, name) = (founder.id, founder.name.clone());

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use super::nodes::{busy, is_former};
 use super::{Done, ensure, happened};
-use crate::Problem;
 use crate::electors::Electors;
 use crate::event::Kind;
 use crate::id::{Generation, NodeId};
 use crate::model::{Membership, Node};
 use crate::state::ClusterState;
+use crate::{Problem, fact};
 
 impl ClusterState {
     /// From now on only the survivor votes and grants leases. Its own elector knows the earlier grants to other nodes.
@@ -17,12 +17,16 @@ impl ClusterState {
         let survivor = self.member(generation.survivor)?;
         let name = survivor.name.clone();
         ensure(generation > self.generation, || {
-            let fact =
-                format!("generation {generation} is not above {}, which is the current one", self.generation);
+            let fact = fact!(
+                "generation_not_higher",
+                "generation {generation} is not above {current}, which is the current one",
+                generation,
+                current = self.generation
+            );
             Problem::new("bad_generation", fact, "farmctl cluster status")
         })?;
         ensure(!overruled.contains(&survivor.id), || {
-            let fact = format!("{name} cannot take over from itself");
+            let fact = fact!("takeover_from_itself", "{name} cannot take over from itself", name);
             Problem::new("bad_generation", fact, "farmctl cluster status")
         })?;
         self.generation = generation;
@@ -47,14 +51,19 @@ impl ClusterState {
     /// `served_alone`.
     pub fn refuse_if_unsure(&self) -> Result<(), Problem> {
         ensure(!self.is_unsure(), || {
-            let fact = "this server started without the other server: settings cannot be changed until the other one is back or has been removed";
+            let fact = fact!(
+                "settings_locked_alone",
+                "this server started without the other server: settings cannot be changed until the other one is back or has been removed"
+            );
             Problem::new("served_alone", fact, "farmctl node list")
         })
     }
 
     pub(super) fn node_overrule(&mut self, id: NodeId) -> Done {
         let name = self.member(id)?.name.clone();
-        ensure(!self.electors.all().contains(&id), || busy(&name, format!("{name} still grants leases")))?;
+        ensure(!self.electors.all().contains(&id), || {
+            busy(&name, fact!("still_elector", "{name} still grants leases", name))
+        })?;
         if self.nodes[&id].membership == Membership::Overruled {
             return Ok((Vec::new(), None));
         }

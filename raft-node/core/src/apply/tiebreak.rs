@@ -55,7 +55,7 @@ impl ClusterState {
         let now = self.tie_break.as_mut().filter(same).ok_or_else(|| {
             Problem::new(
                 "tie_break",
-                "another tie-break has been set in the meantime",
+                fact!("tie_break_replaced", "another tie-break has been set in the meantime"),
                 "farmctl cluster tie-break",
             )
         })?;

@@ -1,5 +1,6 @@
 //! The interfaces that carry virtual IPs.
 
+use farm_core::fact;
 use farm_dataplane::attach::{Inspected, OtherEnd, refuses_native};
 
 use crate::facts::Link;
@@ -13,7 +14,10 @@ pub(super) fn judge(link: &Link, facts: &Facts) -> Vec<Finding> {
     let inspected = match &link.inspected {
         Ok(Some(inspected)) => inspected,
         Ok(None) => {
-            let fact = "there is no such interface, but [interfaces] in farmd.toml has it";
+            let fact = fact!(
+                "doctor_no_interface",
+                "there is no such interface, but [interfaces] in farmd.toml has it"
+            );
             return vec![Finding::new("interface", Level::Fault, resource, fact, "ip -brief link")];
         }
         Err(why) => return vec![Finding::unknown("interface", resource, why, "ip -brief link")],
@@ -28,15 +32,23 @@ pub(super) fn judge(link: &Link, facts: &Facts) -> Vec<Finding> {
 
 fn foreign(resource: &str, inspected: &Inspected) -> Finding {
     match inspected.programs.iter().find(|program| !program.own) {
-        None => Finding::ok("foreign_program", resource, "no other XDP program is attached"),
+        None => Finding::ok(
+            "foreign_program",
+            resource,
+            fact!("doctor_no_other_program", "no other XDP program is attached"),
+        ),
         Some(program) => {
-            let fact = format!(
-                "another XDP program is attached ({}, id {}); Farm does not replace it, and this node gets no clients",
-                program.name, program.id
+            let fact = fact!(
+                "doctor_other_program",
+                "another XDP program is attached ({name}, id {id}); Farm does not replace it, and this node gets no clients",
+                name = program.name,
+                id = program.id
             );
-            let remedy = format!(
-                "bpftool prog show id {} shows which one it is; then ip link set dev {resource} xdp off",
-                program.id
+            let remedy = fact!(
+                "doctor_detach_program",
+                "bpftool prog show id {id} shows which one it is; then ip link set dev {resource} xdp off",
+                id = program.id,
+                resource
             );
             Finding::new("foreign_program", Level::Fault, resource, fact, remedy)
         }
@@ -46,18 +58,41 @@ fn foreign(resource: &str, inspected: &Inspected) -> Finding {
 fn xdp(resource: &str, inspected: &Inspected, mode: Mode) -> Finding {
     let driver = if inspected.driver.is_empty() { "unknown" } else { &inspected.driver };
     if inspected.native && refuses_native(driver) {
-        let fact = format!(
-            "the driver cannot run the filter (native), so this node gets no clients; driver {driver}"
+        let fact = fact!(
+            "doctor_native_refused",
+            "the driver cannot run the filter (native), so this node gets no clients; driver {driver}",
+            driver
         );
-        return Finding::new("xdp_mode", Level::Fault, resource, fact, "xdp_mode = \"auto\" in farmd.toml");
+        return Finding::new(
+            "xdp_mode",
+            Level::Fault,
+            resource,
+            fact,
+            fact!("doctor_set_xdp_auto", "xdp_mode = \"auto\" in farmd.toml"),
+        );
     }
     let here = inspected.programs.iter().any(|program| program.own);
-    let is = if here { "the filter runs" } else { "the filter will run" };
-    let how = if inspected.native { "in the driver (native)" } else { "in the network stack (generic)" };
-    let fact = format!("{is} {how}; driver {driver}");
+    let is = if here {
+        fact!("doctor_filter_runs", "the filter runs")
+    } else {
+        fact!("doctor_filter_will_run", "the filter will run")
+    };
+    let how = if inspected.native {
+        fact!("doctor_native", "in the driver (native)")
+    } else {
+        fact!("doctor_generic", "in the network stack (generic)")
+    };
+    let fact = fact!("doctor_xdp_mode", "{is} {how}; driver {driver}", is, how, driver);
     if !inspected.native && mode == Mode::Native {
-        let fact = format!("{fact}, although farmd.toml asks for native: a running filter keeps its mode");
-        let remedy = "stop and start the daemon, so that it attaches the filter again: systemctl stop farmd, then systemctl start farmd";
+        let fact = fact!(
+            "doctor_mode_kept",
+            "{fact}, although farmd.toml asks for native: a running filter keeps its mode",
+            fact
+        );
+        let remedy = fact!(
+            "doctor_attach_again",
+            "stop and start the daemon, so that it attaches the filter again: systemctl stop farmd, then systemctl start farmd"
+        );
         return Finding::new("xdp_mode", Level::Advice, resource, fact, remedy);
     }
     Finding::ok("xdp_mode", resource, fact)
@@ -66,21 +101,33 @@ fn xdp(resource: &str, inspected: &Inspected, mode: Mode) -> Finding {
 /// What the driver of a veth sends back comes to nothing unless the other end has a program too.
 fn veth(resource: &str, inspected: &Inspected) -> Option<Finding> {
     let end = inspected.other_end.as_ref().filter(|_| inspected.native)?;
-    let remedy = "xdp_mode = \"auto\" in farmd.toml (generic on a veth), then stop and start farmd";
+    let remedy = fact!(
+        "doctor_set_veth_auto",
+        "xdp_mode = \"auto\" in farmd.toml (generic on a veth), then stop and start farmd"
+    );
     Some(match end {
         OtherEnd::Here { program: true, name } => Finding::ok(
             "veth",
             resource,
-            format!("{name}, its other end, has an XDP program, as native mode needs"),
+            fact!(
+                "doctor_veth_ready",
+                "{name}, its other end, has an XDP program, as native mode needs",
+                name
+            ),
         ),
         OtherEnd::Here { program: false, name } => {
-            let fact = format!(
-                "native mode on a veth, and {name}, its other end, has no XDP program: forwarded packets and replies are lost"
+            let fact = fact!(
+                "doctor_veth_without_program",
+                "native mode on a veth, and {name}, its other end, has no XDP program: forwarded packets and replies are lost",
+                name
             );
             Finding::new("veth", Level::Fault, resource, fact, remedy)
         }
         OtherEnd::Elsewhere => {
-            let fact = "native mode on a veth whose other end is outside of this container: without an XDP program there, forwarded packets and replies are lost";
+            let fact = fact!(
+                "doctor_veth_elsewhere",
+                "native mode on a veth whose other end is outside of this container: without an XDP program there, forwarded packets and replies are lost"
+            );
             Finding::new("veth", Level::Warning, resource, fact, remedy)
         }
     })
@@ -94,11 +141,24 @@ fn arp(link: &Link) -> Finding {
     };
     let low = ARP.iter().zip(values).find(|((_, least), value)| *value < least);
     let Some(((name, least), value)) = low else {
-        return Finding::ok("arp", device, "the filter answers ARP requests for virtual IPs, not the kernel");
+        return Finding::ok(
+            "arp",
+            device,
+            fact!("doctor_arp_by_filter", "the filter answers ARP requests for virtual IPs, not the kernel"),
+        );
     };
-    let fact = format!(
-        "{name} has been changed back to {value}, so the kernel attracts clients of the virtual IP to this node"
+    let fact = fact!(
+        "doctor_arp_reset",
+        "{name} has been changed back to {value}, so the kernel attracts clients of the virtual IP to this node",
+        name,
+        value
     );
-    let remedy = format!("sysctl -w net.ipv4.conf.{device}.{name}={least}, and remove it from /etc/sysctl.d");
+    let remedy = fact!(
+        "doctor_set_arp",
+        "sysctl -w net.ipv4.conf.{device}.{name}={least}, and remove it from /etc/sysctl.d",
+        device,
+        name,
+        least
+    );
     Finding::new("arp", Level::Fault, device, fact, remedy)
 }

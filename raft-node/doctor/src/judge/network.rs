@@ -1,5 +1,7 @@
 //! The way to the other nodes, and what stands in it.
 
+use farm_core::{Fact, fact};
+
 use crate::facts::{Clients, Pair};
 use crate::{Facts, Finding, Level, Manager, Packet, Protocol, Ruling};
 
@@ -17,17 +19,27 @@ pub(super) fn judge(facts: &Facts) -> Vec<Finding> {
 fn clients(found: Clients) -> Finding {
     let (check, resource) = ("clients", "virtual IPs");
     match found {
-        Clients { reached: true, .. } => {
-            Finding::ok(check, resource, "the other servers can reach this one as clients do")
-        }
+        Clients { reached: true, .. } => Finding::ok(
+            check,
+            resource,
+            fact!("doctor_reached", "the other servers can reach this one as clients do"),
+        ),
         Clients { accepted: 0, .. } => {
-            let fact = "no other server reaches this one as clients do, and none of their requests arrives at the filter";
-            let remedy = "check the cable, the switch port and the VLAN of the service interface, and a bridge or bond above it: ip -brief link";
+            let fact = fact!(
+                "doctor_nothing_arrives",
+                "no other server reaches this one as clients do, and none of their requests arrives at the filter"
+            );
+            let remedy = fact!(
+                "doctor_check_link",
+                "check the cable, the switch port and the VLAN of the service interface, and a bridge or bond above it: ip -brief link"
+            );
             Finding::new(check, Level::Fault, resource, fact, remedy)
         }
         Clients { accepted, .. } => {
-            let fact = format!(
-                "the filter has accepted {accepted} requests of other servers, but none gets an answer: a firewall rule drops them, or the return path is different"
+            let fact = fact!(
+                "doctor_no_replies",
+                "the filter has accepted {accepted} requests of other servers, but none gets an answer: a firewall rule drops them, or the return path is different",
+                accepted
             );
             let remedy = "nft list ruleset; sysctl net.ipv4.conf.all.rp_filter net.ipv4.icmp_echo_ignore_all; ip route";
             Finding::new(check, Level::Fault, resource, fact, remedy)
@@ -46,7 +58,10 @@ fn firewall(facts: &Facts) -> Vec<Finding> {
         .filter_map(|(packet, ruling)| ruled(packet, *ruling, firewall.manager))
         .collect();
     if firewall.legacy {
-        let fact = "there are also rules of the old iptables, which this check does not read";
+        let fact = fact!(
+            "doctor_legacy_rules",
+            "there are also rules of the old iptables, which this check does not read"
+        );
         findings.push(Finding::new("firewall", Level::Advice, "iptables", fact, "iptables-legacy -S INPUT"));
     }
     if findings.is_empty() {
@@ -55,7 +70,11 @@ fn firewall(facts: &Facts) -> Vec<Finding> {
             Some(Manager::Ufw) => " (ufw)",
             None => "",
         };
-        findings.push(Finding::ok("firewall", "nftables", format!("the rules{by} allow Farm's ports")));
+        findings.push(Finding::ok(
+            "firewall",
+            "nftables",
+            fact!("doctor_ports_allowed", "the rules{by} allow Farm's ports", by),
+        ));
     }
     findings
 }
@@ -66,13 +85,21 @@ fn ruled(packet: &Packet, ruling: Ruling, manager: Option<Manager>) -> Option<Fi
     match ruling {
         Ruling::Accepted => None,
         Ruling::Unclear => {
-            let fact = format!(
-                "this check does not understand all rules for {to} ({what}); the checks from other nodes decide"
+            let fact = fact!(
+                "doctor_rules_unclear",
+                "this check does not understand all rules for {to} ({what}); the checks from other nodes decide",
+                to,
+                what
             );
             Some(Finding::new("firewall", Level::Advice, resource, fact, "nft list ruleset"))
         }
         Ruling::Dropped => {
-            let fact = format!("the firewall of this machine drops packets to {to} ({what})");
+            let fact = fact!(
+                "doctor_packets_dropped",
+                "the firewall of this machine drops packets to {to} ({what})",
+                to,
+                what
+            );
             Some(Finding::new("firewall", level_of(what), resource, fact, opening(*protocol, *port, manager)))
         }
     }
@@ -83,14 +110,19 @@ fn level_of(what: &str) -> Level {
     if ["peers", "leases"].contains(&what) { Level::Fault } else { Level::Advice }
 }
 
-fn opening(protocol: Protocol, port: u16, manager: Option<Manager>) -> String {
+fn opening(protocol: Protocol, port: u16, manager: Option<Manager>) -> Fact {
     let protocol = protocol.word();
     match manager {
         Some(Manager::Firewalld) => {
-            format!("firewall-cmd --permanent --add-port={port}/{protocol} && firewall-cmd --reload")
+            format!("firewall-cmd --permanent --add-port={port}/{protocol} && firewall-cmd --reload").into()
         }
-        Some(Manager::Ufw) => format!("ufw allow {port}/{protocol}"),
-        None => format!("nft list ruleset shows the rule; add before it: {protocol} dport {port} accept"),
+        Some(Manager::Ufw) => format!("ufw allow {port}/{protocol}").into(),
+        None => fact!(
+            "doctor_add_rule",
+            "nft list ruleset shows the rule; add before it: {protocol} dport {port} accept",
+            protocol,
+            port
+        ),
     }
 }
 
@@ -117,40 +149,55 @@ fn reached(
     port: u16,
 ) -> Finding {
     let resource = resource(pair);
-    let remedy = format!(
-        "check that farmd runs there, and that every firewall in between allows {port}/{}: farmctl doctor --node {}",
-        protocol.word(),
-        pair.peer
+    let remedy = fact!(
+        "doctor_check_path",
+        "check that farmd runs there, and that every firewall in between allows {port}/{protocol}: farmctl doctor --node {peer}",
+        port,
+        protocol = protocol.word(),
+        peer = pair.peer
     );
     match found {
-        Ok(Ok(())) => Finding::ok(check, resource, format!("{at} answers")),
-        Ok(Err(why)) => {
-            Finding::new(check, Level::Fault, resource, format!("{at} does not answer: {why}"), remedy)
-        }
+        Ok(Ok(())) => Finding::ok(check, resource, fact!("doctor_port_answers", "{at} answers", at)),
+        Ok(Err(why)) => Finding::new(
+            check,
+            Level::Fault,
+            resource,
+            fact!("doctor_port_silent", "{at} does not answer: {why}", at, why),
+            remedy,
+        ),
         Err(why) => Finding::unknown(check, resource, why, remedy),
     }
 }
 
 fn mtu(pair: &Pair) -> Finding {
     let resource = resource(pair);
-    let remedy = format!(
-        "use the same MTU on every interface and switch of {}: ip link set dev DEVICE mtu N",
-        pair.network
+    let remedy = fact!(
+        "doctor_set_path_mtu",
+        "use the same MTU on every interface and switch of {network}: ip link set dev DEVICE mtu N",
+        network = pair.network
     );
     match &pair.mtu {
         Ok((own, carried)) if carried >= own => Finding::ok(
             "mtu",
             resource,
-            format!("packets of {own} bytes reach {} without fragmentation", pair.ip),
+            fact!(
+                "doctor_mtu_carried",
+                "packets of {own} bytes reach {ip} without fragmentation",
+                own,
+                ip = pair.ip
+            ),
         ),
         Ok((_, 0)) => {
-            let why = format!("{} does not answer pings", pair.ip);
+            let why = fact!("doctor_no_ping", "{ip} does not answer pings", ip = pair.ip);
             Finding::unknown("mtu", resource, &why, format!("ping {}", pair.ip))
         }
         Ok((own, carried)) => {
-            let fact = format!(
-                "the interface here sends packets of {own} bytes, but only those of up to {carried} reach {}: large messages between the nodes are lost",
-                pair.ip
+            let fact = fact!(
+                "doctor_mtu_too_large",
+                "the interface here sends packets of {own} bytes, but only those of up to {carried} reach {ip}: large messages between the nodes are lost",
+                own,
+                carried,
+                ip = pair.ip
             );
             Finding::new("mtu", Level::Fault, resource, fact, remedy)
         }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use caps::{CapSet, Capability};
+use farm_core::fact;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
 use nix::sys::statfs::{FsType, statfs};
 use nix::sys::utsname::uname;
@@ -50,7 +51,15 @@ pub(super) fn realtime_share() -> Looked<u64> {
     let read = |name: &str| {
         let path = format!("/proc/sys/kernel/{name}");
         let text = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
-        text.trim().parse::<i64>().map_err(|_| format!("{path}: {:?} is not a number", text.trim()))
+        text.trim().parse::<i64>().map_err(|_| {
+            fact!(
+                "doctor_not_a_number",
+                "{path}: {text} is not a number",
+                path,
+                text = format!("{:?}", text.trim())
+            )
+            .text
+        })
     };
     let (runtime, period) = (read("sched_rt_runtime_us")?, read("sched_rt_period_us")?);
     if runtime < 0 {

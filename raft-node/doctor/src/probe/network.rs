@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
+use farm_core::fact;
 use farm_host::check::{self, Finding, Host, Target};
 use farm_host::{Netlink, links};
 use serde_json::Value;
@@ -87,7 +88,8 @@ pub(super) async fn mtus(plan: &Plan) -> BTreeMap<String, Looked<u16>> {
     let mtu = |(network, ip): (&String, &IpAddr)| {
         let of = |links: &Vec<links::LinkInfo>| {
             let link = links.iter().find(|link| link.addresses.iter().any(|net| net.addr() == *ip));
-            let link = link.ok_or_else(|| format!("no interface has {ip}"))?;
+            let link =
+                link.ok_or_else(|| fact!("doctor_address_absent", "no interface has {ip}", ip).text)?;
             Ok(u16::try_from(link.mtu).unwrap_or(u16::MAX))
         };
         (network.clone(), found.as_ref().map_err(Clone::clone).and_then(of))
@@ -119,7 +121,14 @@ async fn ruleset() -> Looked<Value> {
     let output = match timeout(NFT, nft.output()).await {
         Ok(Ok(output)) => output,
         Ok(Err(error)) => return Err(format!("nft: {error}")),
-        Err(_) => return Err(format!("nft did not end within {} s", NFT.as_secs())),
+        Err(_) => {
+            return Err(fact!(
+                "doctor_nft_timed_out",
+                "nft did not end within {seconds} s",
+                seconds = NFT.as_secs()
+            )
+            .text);
+        }
     };
     if !output.status.success() {
         return Err(format!("nft: {}", String::from_utf8_lossy(&output.stderr).trim()));

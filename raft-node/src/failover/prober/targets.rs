@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use farm_core::id::NodeId;
 use farm_core::model::{Link, Membership, Mode, Node, Role, VirtualIp};
 use farm_core::state::ClusterState;
+use farm_core::{Fact, fact};
 use farm_host::Mac;
 use farm_host::links::LinkInfo;
 use farm_traffic::is_local;
@@ -80,24 +81,28 @@ pub fn link_faults(state: &ClusterState, me: NodeId, now: &[Option<LinkInfo>]) -
     };
     let wrong = own.links.iter().zip(now).filter_map(|(link, now)| {
         let needed = [true, false].into_iter().filter(|ipv4| carries(link, *ipv4));
-        Some(format!("{} {}", link.name, fault(now.as_ref(), &needed.collect::<Vec<_>>())?))
+        fault(&link.name, now.as_ref(), &needed.collect::<Vec<_>>())
     });
-    wrong.collect::<Vec<_>>().join("; ")
+    Fact::sequence(wrong).text
 }
 
 /// What is wrong with a link on which IPv4 (`true`) or IPv6 is needed.
-fn fault(now: Option<&LinkInfo>, needed: &[bool]) -> Option<&'static str> {
+fn fault(link: &str, now: Option<&LinkInfo>, needed: &[bool]) -> Option<Fact> {
     let missing = |now: &LinkInfo| {
         needed.iter().find(|ipv4| !now.addresses.iter().any(|net| is_usable(net.addr(), **ipv4)))
     };
     match now {
         _ if needed.is_empty() => None,
-        None => Some("is gone"),
-        Some(now) if !now.up => Some("is down"),
-        Some(now) if !now.carrier => Some("has no carrier"),
-        Some(now) => {
-            missing(now).map(|ipv4| if *ipv4 { "has no IPv4 address" } else { "has no IPv6 address" })
-        }
+        None => Some(fact!("link_gone", "{link} is gone", link)),
+        Some(now) if !now.up => Some(fact!("link_down", "{link} is down", link)),
+        Some(now) if !now.carrier => Some(fact!("link_no_carrier", "{link} has no carrier", link)),
+        Some(now) => missing(now).map(|ipv4| {
+            if *ipv4 {
+                fact!("link_no_ipv4", "{link} has no IPv4 address", link)
+            } else {
+                fact!("link_no_ipv6", "{link} has no IPv6 address", link)
+            }
+        }),
     }
 }
 

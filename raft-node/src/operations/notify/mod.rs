@@ -186,7 +186,12 @@ impl Notifier {
     fn report(&self, subject: &str, deliveries: &[Delivery]) {
         let new_failures = self.told.record_results(deliveries);
         if !new_failures.is_empty() {
-            let fact = format!("\"{subject}\" did not reach all recipients: {}", new_failures.join("; "));
+            let fact = fact!(
+                "notify_incomplete",
+                "\"{subject}\" did not reach all recipients: {failures}",
+                subject,
+                failures = new_failures.join("; ")
+            );
             self.journal.note("notify_failed", fact);
         }
     }

@@ -98,9 +98,15 @@ impl ActiveKeeper {
             return Ok(());
         }
         let names: Vec<&str> = self.supervision.names().collect();
-        let names = if names.is_empty() { "nothing".into() } else { names.join(", ") };
+        let names = if names.is_empty() { fact!("no_checks", "nothing") } else { names.join(", ").into() };
         let name = &self.keeper.name;
-        let fact = format!("{name} does not check {resource:?}; it checks {names}");
+        let fact = fact!(
+            "unknown_resource",
+            "{name} does not check {resource}; it checks {names}",
+            name,
+            resource = format!("{resource:?}"),
+            names
+        );
         Err(Problem::new("unknown_resource", fact, format!("farmctl module show {name}")))
     }
 
@@ -109,12 +115,12 @@ impl ActiveKeeper {
             Verb::Log(text) => {
                 self.runner().log_line("farmctl", &text, &self.running.definition);
                 if self.event_limiter.allows(UnixTime(now_ms())) {
-                    self.keeper.note("script_log", event_text(&text));
+                    self.keeper.note("script_log", Fact::foreign(event_text(&text)));
                 }
             }
             Verb::Error(text) => {
                 self.runner().log_line("farmctl", &text, &self.running.definition);
-                self.keeper.note("script_error", event_text(&text));
+                self.keeper.note("script_error", Fact::foreign(event_text(&text)));
             }
             Verb::Ask(request) => {
                 self.why =

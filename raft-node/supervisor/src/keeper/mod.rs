@@ -168,7 +168,7 @@ impl Keeper {
         states: &mut watch::Receiver<Arc<Snapshot>>,
         calls: &mut mpsc::Receiver<Call>,
     ) -> Option<Ready> {
-        let mut last_error = String::new();
+        let mut last_error = Fact::default();
         loop {
             let snapshot = states.borrow_and_update().clone();
             if !self.runs_here(&snapshot) {
@@ -182,7 +182,7 @@ impl Keeper {
             self.modules
                 .publish_status(&self.name, shown::unusable(&self.name, self.context.cluster.me(), &why));
             if why != last_error {
-                self.note("module_unusable", &why);
+                self.note("module_unusable", why.clone());
                 // If this write fails, the cause is usually the one being reported: a full disk.
                 let _ = applog::append(&self.home.log(), LABEL, &why, &LOG_LIMITS);
             }
@@ -196,10 +196,10 @@ impl Keeper {
         }
     }
 
-    fn refuse(&self, call: Call, why: &str) {
+    fn refuse(&self, call: Call, why: &Fact) {
         if let Call::Want(_, answer) = call {
             let cure = format!("farmctl module applog {}", self.name);
-            let _ = answer.send(Err(Problem::new("module_unusable", why.to_owned(), cure)));
+            let _ = answer.send(Err(Problem::new("module_unusable", why.clone(), cure)));
         }
     }
 
@@ -212,7 +212,7 @@ impl Keeper {
             && me.is_some_and(|node| node.membership != Membership::Leaving)
     }
 
-    fn note(&self, kind: &str, text: impl Into<Fact>) {
+    fn note(&self, kind: &str, text: Fact) {
         self.context.journal.note_about(kind, &self.name.0, text, "");
     }
 }
@@ -412,7 +412,7 @@ impl ActiveKeeper {
                 self.keeper.home.prune_revisions(&keep);
                 self.prune_if_private();
             }
-            Err(why) => self.keeper.note("module_unusable", &why),
+            Err(why) => self.keeper.note("module_unusable", why),
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use farm_core::model::Revision;
 use farm_core::state::Snapshot;
+use farm_core::{Fact, fact};
 use farm_host::cgroup::Cgroup;
 use farm_module::{Definition, Visibility};
 
@@ -25,10 +26,12 @@ pub(super) struct Program {
 
 impl Keeper {
     /// Creates the module's directories, files, token and cgroups.
-    pub(super) fn set_up(&self, snapshot: &Snapshot) -> Result<Ready, String> {
-        let failed = |error: std::io::Error| format!("{}: {error}", self.name);
+    pub(super) fn set_up(&self, snapshot: &Snapshot) -> Result<Ready, Fact> {
+        let failed = |error: std::io::Error| Fact::foreign(format!("{}: {error}", self.name));
         self.home.make().map_err(failed)?;
-        let program = self.program(snapshot, 0)?.ok_or_else(|| format!("{} has no definition", self.name))?;
+        let program = self
+            .program(snapshot, 0)?
+            .ok_or_else(|| fact!("definition_missing", "{name} has no definition", name = self.name))?;
         let token = self.home.token().map_err(failed)?;
         let root = self.modules.root.get().expect("set before any keeper begins");
         let group =
@@ -55,7 +58,7 @@ impl Keeper {
     }
 
     /// Writes the newest revision to disk and returns it; `None` if its number is `known`.
-    pub(super) fn program(&self, snapshot: &Snapshot, known: u64) -> Result<Option<Program>, String> {
+    pub(super) fn program(&self, snapshot: &Snapshot, known: u64) -> Result<Option<Program>, Fact> {
         let newest = self.revisions(snapshot).last().filter(|revision| revision.number != known);
         newest.map(|revision| self.write_revision(revision)).transpose()
     }
@@ -67,9 +70,11 @@ impl Keeper {
         written.unwrap_or_else(|| newest.clone())
     }
 
-    fn write_revision(&self, revision: &Revision) -> Result<Program, String> {
+    fn write_revision(&self, revision: &Revision) -> Result<Program, Fact> {
         let number = revision.number;
-        let failed = |why: &dyn std::fmt::Display| format!("revision {number} of {}: {why}", self.name);
+        let failed = |why: &dyn std::fmt::Display| {
+            fact!("revision_unusable", "revision {number} of {name}: {why}", number, name = self.name, why)
+        };
         let files = self.context.cluster.vault().files(revision).map_err(|e| failed(&e))?;
         let definition = Definition::parse(&self.name.0, files).map_err(|found| {
             let first = found.first().map(ToString::to_string).unwrap_or_default();
