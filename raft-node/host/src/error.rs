@@ -57,7 +57,7 @@ impl Error {
                 interface
             ),
             Self::Malformed { action, detail } => fact!(
-                "host_malformed",
+                "host_invalid_answer",
                 "cannot {action}: the kernel's answer is not valid ({detail}); is this kernel 5.14 or newer?",
                 action,
                 detail

@@ -110,6 +110,23 @@ impl Held {
     }
 }
 
+/// Whether systemd starts `unit` at boot.
+pub async fn is_enabled(unit: &str) -> bool {
+    let state =
+        run(Command::new("systemctl").args(["show", "--property=UnitFileState", "--value", "--", unit]))
+            .await;
+    state.is_ok_and(|state| state.trim_end() == "enabled")
+}
+
+/// Keeps systemd from starting `unit` at boot and, with `stop`, stops it.
+///
+/// # Errors
+/// The message of systemd.
+pub async fn disable(unit: &str, stop: bool) -> io::Result<()> {
+    let mut command = Command::new("systemctl");
+    run(command.args(["disable", "--quiet"]).args(stop.then_some("--now")).args(["--", unit])).await.map(drop)
+}
+
 /// systemctl completes names, systemd itself does not (systemctl(1)).
 #[must_use]
 pub fn full_name(unit: &str) -> String {

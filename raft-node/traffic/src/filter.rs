@@ -318,6 +318,7 @@ impl FilterHost {
             if self.attached_once { self.view.mismatches().await.unwrap_or_default() } else { Vec::new() };
         found.extend(mismatches.iter().map(crate::network::LinkMismatch::to_fact));
         if !found.is_empty() {
+            let found: Vec<_> = found.iter().map(|fact| &fact.text).collect();
             tracing::warn!(?alarm, ?found, "the filter is not in place");
             self.view.sound.store(false, Ordering::Relaxed);
         }

@@ -1,5 +1,8 @@
 //! `proto/facts.txt` lists every sentence that has a code, and the daemon sends the values from which it can be written.
 
+mod literals;
+mod pages;
+
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};

@@ -1,7 +1,7 @@
 use farm_proto::v1;
 use farm_view::Open;
 
-use super::{clause, condition, headline, problem, say};
+use super::{clause, condition, event, headline, log_line, problem, say};
 use crate::language::Language::{English, French};
 use crate::problem::Problem;
 use crate::ui;
@@ -60,12 +60,12 @@ fn plurals_durations_numbers_roles_and_channels_are_french() {
 }
 
 #[test]
-fn facts_of_other_versions_stay_english() {
-    assert_eq!(french("from_the_future", &[]), "In English");
-    assert_eq!(french("node_silent", &[["renamed", "node2", ""]]), "In English");
+fn facts_of_other_versions_are_quoted() {
+    assert_eq!(french("from_the_future", &[]), "«~in English~»");
+    assert_eq!(french("node_silent", &[["renamed", "node2", ""]]), "«~in English~»");
     assert_eq!(
         french("not_served", &[["name", "web", ""], ["why", "it sleeps", "from_the_future"]]),
-        "Aucun nœud ne sert web~: it sleeps"
+        "Aucun nœud ne sert web~: «~it sleeps~»"
     );
 }
 
@@ -82,11 +82,11 @@ fn names_paths_and_programs_get_no_capital() {
 
 #[test]
 fn a_problem_without_a_coded_fact_shows_its_meaning_above_the_english_sentence() {
-    let mut refusal = Problem::new("unknown_module", "there is no module <b>", "reload the page");
+    let mut refusal = Problem::new("unknown_module", "there was never a <b>", "look elsewhere");
     let html = ui::problem(French, Some(&refusal)).into_string();
     let (meaning, original) = html.split_once("lang=\"en\"").expect(&html);
     assert!(meaning.contains("Ce module n’existe pas."), "{html}");
-    assert!(original.contains("There is no module &lt;b&gt;\nNext step: reload the page"), "{html}");
+    assert!(original.contains("There was never a &lt;b&gt;\nNext step: look elsewhere"), "{html}");
     assert_eq!(problem(English, &refusal).english, "");
 
     refusal.details.coded_fact = Some(coded("unknown_module", &[["name", "web", ""]]));
@@ -122,4 +122,52 @@ fn each_condition_gets_its_own_cause_and_a_node_without_one_is_explained() {
     let open = Open::all(&status);
     assert_eq!(shown(&open[1]), ["web n’a pas été démarré partout", "web n’a jamais été démarré sur beta."]);
     assert_eq!(shown(&open[2]), ["gamma\u{a0}: arrêté", "Un opérateur l’a arrêté."]);
+}
+
+#[test]
+fn lines_of_farm_in_an_application_log_are_translated_with_their_causes() {
+    let words = ["and", "by", "down", "exited", "for", "is", "no", "not", "of", "the", "with", "automatic"];
+    for (line, kept) in [
+        ("farm: automatic restart 2 of 3", "farm: redémarrage automatique 2 sur 3"),
+        ("farm: start_both exited with 3; port 80 is in use by nginx (pid 812)", "nginx (pid 812)"),
+        ("farm: proc.web is down: no process of web.service runs", "web.service"),
+        ("farm: proc.stop is down: no process stop runs", " stop "),
+        ("farm: not up after 5 s: waiting for tcp.web: [::1]:80 refused the connection", "[::1]:80"),
+        (
+            "farm: prestart cannot be run: Permission denied (os error 13)",
+            "«~Permission denied (os error 13)~»",
+        ),
+        (
+            "farm: stopped on this node: it failed again after 3 automatic restarts: start_both exited with 1. \
+             To start it again: farmctl module start web --node alpha",
+            "Pour le redémarrer~: farmctl module start web --node alpha",
+        ),
+        ("start_both: 7 lines were written too fast and are lost", "start_both: 7 lignes"),
+    ] {
+        let written = log_line(French, line).replace('\u{a0}', "~");
+        assert!(written.contains(kept) && !written.split(' ').any(|word| words.contains(&word)), "{written}");
+        assert_eq!(log_line(English, line), line);
+    }
+}
+
+#[test]
+fn foreign_text_is_not_taken_for_a_sentence_of_farm() {
+    let tangled = "a and b: c or d; ".repeat(50);
+    for text in ["the upstream server does not respond", "cannot bind: busy", "cats and dogs", &tangled] {
+        assert_eq!(clause(French, text, None), format!("«\u{a0}{text}\u{a0}»"));
+    }
+    assert_eq!(log_line(French, "start_both: db does not respond"), "start_both: db does not respond");
+    let of_script = v1::Event { text: "db does not respond".into(), ..Default::default() };
+    assert_eq!(event(French, &of_script), "«\u{a0}db does not respond\u{a0}»");
+}
+
+#[test]
+fn a_cause_that_lost_its_code_is_translated() {
+    let why = "cannot list the interfaces: the netlink connection is closed; open a new one";
+    assert_eq!(
+        french("doctor_unknown", &[["why", why, ""]]),
+        "Vérification impossible~: Farm ne peut pas lister les interfaces~: la connexion netlink est fermée~; ouvrez-en une autre"
+    );
+    assert_eq!(say(French, "there is no module web", None), "Le module web n’existe pas");
+    assert_eq!(say(French, "alpha does not respond", None), "alpha ne répond pas");
 }

@@ -1,7 +1,7 @@
 //! What the daemon reports, in the reader's language.
 //!
 //! The daemon sends an English sentence, usually with a code and values. English pages show that sentence, and French pages write
-//! their own from the code. Without a known code they show the English one, below the meaning of the problem if there is one.
+//! their own from the code. Text without a translation is marked: it is quoted, or shown below the meaning of the problem.
 
 mod conditions;
 #[cfg(test)]
@@ -15,16 +15,20 @@ use crate::language::Language;
 use crate::problem::Problem;
 
 /// The programs that the daemon suggests as a next step.
-const PROGRAMS: [&str; 18] = [
+const PROGRAMS: &[&str] = &[
+    "adjtimex",
     "bpftool",
+    "cat",
     "chmod",
     "df",
     "dmesg",
     "ethtool",
     "farmctl",
     "farmd",
+    "firewall-cmd",
     "free",
     "ip",
+    "iptables-legacy",
     "journalctl",
     "mkdir",
     "mv",
@@ -34,6 +38,8 @@ const PROGRAMS: [&str; 18] = [
     "ss",
     "sysctl",
     "systemctl",
+    "ufw",
+    "uname",
 ];
 /// A sentence without a code may begin with a name, so only these first words get a capital.
 const OPENINGS: [&str; 11] =
@@ -53,16 +59,18 @@ impl Fact {
     /// `meaning` is the French text that is shown if the sentence has no translation.
     fn new(language: Language, text: &str, coded: Option<&v1::Fact>, meaning: &str) -> Self {
         let (text, english) = match translate(language, text, coded) {
-            Some(sentence) => (capitalize(&sentence, coded), String::new()),
+            Some(sentence) => (capitalize_translation(&sentence, text, coded), String::new()),
             None => (uppercase_first(&language.fill(meaning, &[])), with_full_stop(capitalize(text, coded))),
         };
         Self { text: with_full_stop(text), english, ..Self::default() }
     }
 
     fn with_remedy(mut self, language: Language, remedy: &str, coded: Option<&v1::Fact>) -> Self {
+        if coded.is_none() && (remedy.is_empty() || is_command(remedy)) {
+            return Self { remedy: remedy.into(), ..self };
+        }
         match translate(language, remedy, coded) {
             Some(translated) => self.remedy = translated,
-            None if remedy.is_empty() || is_command(remedy) => self.remedy = remedy.into(),
             None => self.english = format!("{}\nNext step: {remedy}", self.english).trim_start().into(),
         }
         self
@@ -84,10 +92,26 @@ pub(crate) fn finding(language: Language, finding: &v1::Finding) -> Fact {
         .with_remedy(language, &finding.remedy, finding.coded_remedy.as_ref())
 }
 
-/// The French text names what was examined, because one check has several outcomes.
+/// Without a translation, the French text names what was examined.
 pub(crate) fn doctor(language: Language, finding: &v1::DoctorFinding) -> Fact {
     let subject = french::DOCTOR.get(&*finding.check).unwrap_or(&"autre vérification");
-    Fact::new(language, &finding.fact, None, subject).with_remedy(language, &finding.remedy, None)
+    Fact::new(language, &finding.fact, finding.coded_fact.as_ref(), subject).with_remedy(
+        language,
+        &finding.remedy,
+        finding.coded_remedy.as_ref(),
+    )
+}
+
+/// What a finding of the doctor is about: a part of the machine, or a name that a user chose.
+pub(crate) fn doctor_resource(language: Language, finding: &v1::DoctorFinding) -> String {
+    let resource = &finding.resource;
+    match (language, &*finding.check) {
+        (Language::English, _) | (_, "flooding" | "module_files" | "mtu_differs" | "silent") => {
+            resource.clone()
+        }
+        (_, "lease_port" | "mtu" | "peer_port") => resource.replace(" on ", " sur "),
+        _ => french::term(resource).into(),
+    }
 }
 
 pub(crate) fn recommendation(language: Language, recommendation: &v1::Recommendation) -> Fact {
@@ -100,18 +124,34 @@ pub(crate) fn recommendation(language: Language, recommendation: &v1::Recommenda
     .with_remedy(language, &recommendation.next, None)
 }
 
+/// An event has no code if a script or an earlier version wrote it, or if a secret was removed from it.
 pub(crate) fn event(language: Language, event: &v1::Event) -> String {
+    if language == Language::French && event.coded_text.is_none() && !event.text.contains("[removed]") {
+        return french::quoted(&event.text);
+    }
     say(language, &event.text, event.coded_text.as_ref())
+}
+
+/// A line of an application log, after its time. Only what Farm itself wrote is translated.
+pub(crate) fn log_line(language: Language, line: &str) -> String {
+    let (label, text) = line.split_once(": ").unwrap_or_default();
+    // The notice about lost lines has the label of the script that wrote them.
+    let is_own = label == "farm" || text.ends_with(" and are lost");
+    let translated = is_own.then(|| translate(language, text, None)).flatten();
+    translated.map_or_else(|| line.into(), |text| format!("{label}: {text}"))
 }
 
 /// A sentence that stands alone in a list or a table, without a full stop.
 pub(crate) fn say(language: Language, text: &str, coded: Option<&v1::Fact>) -> String {
-    capitalize(&clause(language, text, coded), coded)
+    capitalize_translation(&clause(language, text, coded), text, coded)
 }
 
 /// A sentence for use inside another one.
 pub(crate) fn clause(language: Language, text: &str, coded: Option<&v1::Fact>) -> String {
-    translate(language, text, coded).unwrap_or_else(|| text.into())
+    if coded.is_none() && is_command(text) {
+        return text.into();
+    }
+    translate(language, text, coded).unwrap_or_else(|| french::quoted(text))
 }
 
 /// Whether a remedy is a command line, and not an instruction.
@@ -122,7 +162,7 @@ pub(crate) fn is_command(remedy: &str) -> bool {
 fn translate(language: Language, text: &str, coded: Option<&v1::Fact>) -> Option<String> {
     match language {
         Language::English => Some(text.into()),
-        Language::French => french::sentence(coded?),
+        Language::French => coded.map_or_else(|| french::plain_sentence(text), french::sentence),
     }
 }
 
@@ -138,6 +178,13 @@ fn capitalize(sentence: &str, coded: Option<&v1::Fact>) -> String {
         !word.contains(['/', '_', '.']) && !PROGRAMS.contains(&word) && !fact.values.iter().any(is_verbatim)
     });
     if is_prose { uppercase_first(sentence) } else { sentence.into() }
+}
+
+/// Without a code, the first word is no name if the English sentence lacks it.
+fn capitalize_translation(sentence: &str, english: &str, coded: Option<&v1::Fact>) -> String {
+    let is_french =
+        coded.is_none() && !english.split(' ').any(|word| first_word(word) == first_word(sentence));
+    if is_french { uppercase_first(sentence) } else { capitalize(sentence, coded) }
 }
 
 fn uppercase_first(text: &str) -> String {

@@ -7,9 +7,11 @@
 //! | `{name}` | the value: translated if it is a fact, otherwise unchanged |
 //! | `{count:nœud\|nœuds}` | the singular or the plural |
 //! | `{limit:duration}` | the value, converted by that function of this file |
+//! | `{error}` and the other [`CAUSES`] | the same as `{error:cause}` |
 
 #[cfg(test)]
 mod catalogs_test;
+mod recognize;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -24,8 +26,23 @@ const BYTES_MAX: usize = 16 << 10;
 
 type Catalog = BTreeMap<&'static str, &'static str>;
 
+/// The names of values that are sentences themselves, of Farm or of another program.
+const CAUSES: [&str; 10] =
+    ["cause", "detail", "down", "error", "failure", "failures", "last", "progress", "trouble", "why"];
+
+const ENGLISH: &str = include_str!("../../../../../proto/facts.txt");
+const FILES: [&str; 7] = [
+    include_str!("facts.txt"),
+    include_str!("console.txt"),
+    include_str!("mirror-api.txt"),
+    include_str!("mirror-drbd.txt"),
+    include_str!("mirror-life.txt"),
+    include_str!("mirror-md.txt"),
+    include_str!("mirror-record.txt"),
+];
+
 /// The sentences of `proto/facts.txt`.
-static FACTS: LazyLock<Catalog> = LazyLock::new(|| catalog(include_str!("facts.txt")));
+static FACTS: LazyLock<Catalog> = LazyLock::new(|| FILES.into_iter().flat_map(catalog).collect());
 /// The meanings of the refusals in `docs/operate/codes.md`.
 pub(super) static PROBLEMS: LazyLock<Catalog> = LazyLock::new(|| catalog(include_str!("problems.txt")));
 /// The subjects of the checks in `docs/operate/doctor.md`.
@@ -51,12 +68,15 @@ fn value(fact: &v1::Fact, placeholder: &str) -> Option<String> {
     let (name, format) = placeholder.split_once(':').unwrap_or((placeholder, ""));
     let (text, nested) = fact.value(name)?;
     let converted = match (nested, format) {
-        (Some(nested), _) => sentence(&nested),
-        (None, "") => None,
+        (Some(nested), _) => Some(sentence(&nested).unwrap_or_else(|| quoted(text))),
+        (None, "") => CAUSES.contains(&name).then(|| cause(text)),
+        (None, "cause") => Some(cause(text)),
         (None, "decimal") => Some(decimal(text)),
         (None, "duration") => duration(text),
+        (None, "generation") => Some(generation(text)),
         (None, "origin") => Some(origin(text)),
         (None, "role") => role(text).map(String::from),
+        (None, "term") => Some(term(text).into()),
         (None, "time") => time(text),
         (None, forms) => {
             let (one, many) = forms.split_once('|')?;
@@ -64,6 +84,47 @@ fn value(fact: &v1::Fact, placeholder: &str) -> Option<String> {
         }
     };
     Some(converted.unwrap_or_else(|| text.into()))
+}
+
+/// Translates a sentence that came without its code. `None` if it is not one of Farm's.
+pub(super) fn plain_sentence(text: &str) -> Option<String> {
+    sentence(&recognize::recognize(text)?)
+}
+
+/// Marks a text that has no translation. A single word, such as a name or a code, needs no mark.
+pub(super) fn quoted(text: &str) -> String {
+    if text.contains(' ') { format!("«\u{a0}{text}\u{a0}»") } else { text.into() }
+}
+
+fn cause(text: &str) -> String {
+    plain_sentence(text).unwrap_or_else(|| quoted(text))
+}
+
+/// A word that is also an identifier, in a command or in JSON.
+pub(super) fn term(word: &str) -> &str {
+    match word {
+        "clock" => "horloge",
+        "cluster" => "ferme",
+        "kernel" => "noyau",
+        "leases" => "baux",
+        "load balancers and Prometheus" => "répartiteurs de charge et Prometheus",
+        "memory" => "mémoire",
+        "node" => "nœud",
+        "peers" => "autres nœuds",
+        "process" => "processus",
+        "room" => "salle",
+        "scheduler" => "ordonnanceur",
+        "token" => "jeton",
+        "unknown" => "inconnu",
+        "user" => "utilisateur",
+        "virtual IPs" => "IP virtuelles",
+        _ => word,
+    }
+}
+
+fn generation(text: &str) -> String {
+    text.replace("begun by node", "ouverte par le nœud")
+        .replace("which had started alone", "qui avait démarré seul")
 }
 
 fn decimal(number: &str) -> String {
