@@ -6,8 +6,11 @@ use crate::definition::Visibility;
 use crate::files::{File, Files};
 use crate::finding::SETTINGS;
 
-/// Their names.
+/// The names of the templates for applications that run on all servers.
 pub const TEMPLATES: [&str; 6] = ["nginx", "apache", "tomcat", "haproxy", "service", "container"];
+
+/// The names of the templates for mirrors. They are not valid until the operator has set `private_network`.
+pub const MIRROR_TEMPLATES: [&str; 5] = ["postgresql", "mariadb", "samba", "kvm", "mirror"];
 
 /// Path in the module, and text.
 type Texts = &'static [(&'static str, &'static str)];
@@ -22,6 +25,9 @@ macro_rules! files {
 const SERVER: Texts = files!("shared": "bin/prestart", "bin/server");
 /// What the others have.
 const PRESTART: Texts = &[SERVER[0]];
+/// What modules have that start a systemd unit. Mirrors have no `prestart`, because it would kill a database that still runs
+/// outside Farm.
+const UNIT: Texts = files!("shared": "bin/unit");
 
 /// The files of template `name`. Scripts are executable.
 #[must_use]
@@ -38,10 +44,23 @@ pub fn template(name: &str) -> Option<Files> {
             let own = files!("haproxy": "module.toml", "haproxy.cfg", "bin/check_backends", "bin/start_both", "bin/stop_both");
             (own, SERVER)
         }
-        "service" => (files!("service": "module.toml", "bin/start_both", "bin/stop_both"), PRESTART),
+        "service" => (
+            files!("service": "module.toml", "bin/start_both", "bin/stop_both"),
+            files!("shared": "bin/prestart", "bin/unit"),
+        ),
         "container" => {
             (files!("container": "module.toml", "bin/common", "bin/start_both", "bin/stop_both"), PRESTART)
         }
+        "postgresql" => (
+            files!("postgresql": "module.toml", "bin/check_database", "bin/start_prim", "bin/stop_prim"),
+            UNIT,
+        ),
+        "mariadb" => {
+            (files!("mariadb": "module.toml", "bin/check_database", "bin/start_prim", "bin/stop_prim"), UNIT)
+        }
+        "samba" => (files!("samba": "module.toml", "bin/start_prim", "bin/stop_prim"), UNIT),
+        "kvm" => (files!("kvm": "module.toml", "bin/start_prim", "bin/stop_prim"), &[]),
+        "mirror" => (files!("mirror": "module.toml", "bin/start_prim", "bin/stop_prim"), UNIT),
         _ => return None,
     };
     let file = |(path, text): &(&str, &str)| {
@@ -67,6 +86,18 @@ pub fn template_for(name: &str, level: FeatureLevel) -> Option<Files> {
 mod tests {
     use super::*;
     use crate::Definition;
+
+    #[test]
+    fn mirror_templates_are_valid_once_the_network_is_declared_private() {
+        for name in MIRROR_TEMPLATES {
+            let mut files = template(name).unwrap();
+            assert!(Definition::parse("shop", files.clone()).is_err(), "{name}");
+            let settings = &mut files.0.get_mut(SETTINGS).unwrap().bytes;
+            *settings =
+                String::from_utf8_lossy(settings).replace("_network = false", "_network = true").into_bytes();
+            assert!(Definition::parse("shop", files).unwrap().replicate.is_some(), "{name}");
+        }
+    }
 
     #[test]
     fn templates_are_private_once_every_node_knows_the_key() {
