@@ -3,6 +3,7 @@
 
 pub mod cookie;
 pub mod password;
+pub mod password_link;
 pub mod setup_code;
 pub mod token;
 

@@ -121,3 +121,23 @@ fn the_setup_code_can_be_typed_or_pasted() {
     assert!(!setup_code::matches(&vault().with_new_key().unwrap(), &code));
     assert!(!setup_code::matches(&Vault::default(), ""));
 }
+
+#[test]
+fn a_password_link_ends_with_its_time_its_password_or_its_user() {
+    let expires = UnixTime(NOW.0 + 1);
+    let code = password_link::code(&vault(), "alice", &alice().password, expires).unwrap();
+    let user_of = |typed: &str, access: &Access, now| password_link::verify(typed, access, &vault(), now);
+    let access = with_alice(alice());
+    let from_a_mail = format!("<https://192.0.2.11:9010/password#{}\r\n {}>.", &code[..30], &code[30..]);
+    for typed in [&code, &from_a_mail] {
+        assert_eq!(user_of(typed, &access, NOW).as_deref(), Some("alice"));
+    }
+    assert_eq!(user_of(&code, &access, expires), None);
+    assert_eq!(user_of(&code, &with_alice(User { password: [2].into(), ..alice() }), NOW), None);
+    assert_eq!(user_of(&code, &Access::default(), NOW), None);
+    for at in 0..code.len() {
+        let mut mistyped = code.clone();
+        mistyped.replace_range(at..=at, if &code[at..=at] == "b" { "c" } else { "b" });
+        assert_eq!([&mistyped, &code[..at]].map(|typed| user_of(typed, &access, NOW)), [None, None]);
+    }
+}

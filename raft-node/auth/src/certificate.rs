@@ -18,7 +18,7 @@ use rustls::{RootCertStore, ServerConfig};
 
 pub use self::authority::{Signer, next_authority};
 pub use self::names::ServerNames;
-pub use self::pem_files::PemFiles;
+pub use self::pem_files::{PemFiles, expiry, parse_upload};
 
 const DAY: Duration = Duration::from_hours(24);
 /// How long a certificate is used before it is issued or loaded again.

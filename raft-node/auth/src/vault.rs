@@ -8,10 +8,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use farm_core::Problem;
 use farm_core::id::NodeId;
 use farm_core::keyring::{DataKeys, Keyring, NodeKey, SecretUse};
 use farm_core::model::{Module, Revision};
+use farm_core::{Fact, Problem, fact};
 use farm_module::{Damaged, Files};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use x25519_dalek::{PublicKey, StaticSecret};
@@ -37,16 +37,27 @@ impl fmt::Debug for Vault {
 
 /// Why stored data cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.to_fact())]
 pub enum Unreadable {
     /// This node lacks the data key.
-    #[error("it is encrypted, and only servers have the key")]
     NoKey,
     /// It was modified, or sealed for another purpose.
-    #[error("it does not match its key")]
     Modified,
     /// It does not contain the files of a module.
     #[error(transparent)]
     Files(#[from] Damaged),
+}
+
+impl Unreadable {
+    /// The message, with its code and values.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        match self {
+            Self::NoKey => fact!("vault_without_key", "it is encrypted, and only servers have the key"),
+            Self::Modified => fact!("vault_modified", "it does not match its key"),
+            Self::Files(damaged) => Fact::foreign(damaged),
+        }
+    }
 }
 
 impl Vault {

@@ -54,8 +54,9 @@ async fn send_node_pieces(handles: Arc<Handles>, id: NodeId, node: String, parts
             return;
         }
     };
-    for path in names {
-        let mut part = v1::CollectedPart { node: node.clone(), path, ..Default::default() };
+    let count = u32::try_from(names.len()).unwrap_or(u32::MAX);
+    for (path, remaining) in names.into_iter().zip((0..count).rev()) {
+        let mut part = v1::CollectedPart { node: node.clone(), path, remaining, ..Default::default() };
         match handles.peers.piece(id, &part.path).await {
             Ok(answer) if !answer.missing.is_empty() => part.missing = answer.missing,
             // A node of an earlier version recognizes fewer secrets.

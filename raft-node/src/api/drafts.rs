@@ -1,8 +1,9 @@
 //! Calls for module files that are not applied yet: the import from SafeKit, and a probe on every server.
 
-use farm_core::fact;
 use farm_core::id::NodeId;
 use farm_core::model::Role;
+use farm_core::{Fact, Problem, fact};
+use farm_host::systemd;
 use farm_module::safekit::{self, Imported, Note, Outcome};
 use farm_module::{Definition, File, Files};
 use farm_proto::v1;
@@ -10,7 +11,7 @@ use futures::future::join_all;
 use tonic::Status;
 
 use super::modules::findings;
-use super::refuse::invalid;
+use super::refuse::{invalid, refused};
 use super::{files, zip};
 use crate::handles::Handles;
 
@@ -18,13 +19,54 @@ use crate::handles::Handles;
 const USERCONFIG: &str = "conf/userconfig.xml";
 
 pub(super) async fn probe(handles: &Handles, request: v1::ModuleProbeRequest) -> v1::ModuleProbeResponse {
+    probe_servers(handles, request, "").await
+}
+
+/// Succeeds if the unit competes with the draft on no server afterwards, so it can be repeated.
+pub(super) async fn disable_unit(
+    handles: &Handles,
+    request: v1::UnitDisableRequest,
+) -> Result<v1::ModuleProbeResponse, Status> {
+    let unit = systemd::full_name(request.unit.trim());
+    let draft = v1::ModuleProbeRequest { module: request.module, files: request.files };
+    let response = probe_servers(handles, draft, &unit).await;
+    let Some(fact) = response.servers.iter().find_map(|server| why_not_disabled(server, &unit)) else {
+        return Ok(response);
+    };
+    Err(refused(&Problem::new("unit_not_disabled", fact, "farmctl help unit_not_disabled")))
+}
+
+fn why_not_disabled(server: &v1::ProbedServer, unit: &str) -> Option<Fact> {
+    let node = &server.node;
+    if !server.failed.is_empty() {
+        return Some(fact!(
+            "unit_unconfirmed",
+            "{node} has not confirmed that {unit} is disabled",
+            node,
+            unit
+        ));
+    }
+    let error = &server.units.iter().find(|left| left.name == unit)?.failed;
+    let fact = fact!("unit_not_disabled", "systemd has not disabled {unit} on {node}", unit, node);
+    Some(if error.is_empty() { fact } else { fact.because(Fact::foreign(error)) })
+}
+
+async fn probe_servers(
+    handles: &Handles,
+    request: v1::ModuleProbeRequest,
+    disable_unit: &str,
+) -> v1::ModuleProbeResponse {
     let draft = match Definition::parse(&request.module, files::from_wire(request.files).as_saved_on_unix()) {
         Ok(draft) => draft,
         Err(found) => {
             return v1::ModuleProbeResponse { servers: Vec::new(), findings: findings(found).findings };
         }
     };
-    let request = &v1::ProbeDraftRequest { module: request.module, files: draft.files.pack().into() };
+    let request = &v1::ProbeDraftRequest {
+        module: request.module,
+        files: draft.files.pack().into(),
+        disable_unit: disable_unit.into(),
+    };
     let snapshot = handles.cluster.snapshot();
     let state = &snapshot.state;
     let ask = |id: NodeId| async move {

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use farm_auth::access::cookie::{Login, VALID_FOR};
-use farm_auth::access::setup_code;
+use farm_auth::access::{password_link, setup_code};
 use farm_consensus::servers_only;
 use farm_core::access::{AccessChange, Caller, Denial, User, UserRole};
 use farm_core::id::NodeId;
@@ -19,8 +19,8 @@ use super::Api;
 use super::access::Call;
 use super::refuse::{denied, invalid, refused, status};
 use super::users::{change, normalized};
-use crate::config::Config;
 use crate::handles::Handles;
+use crate::operations::console::Console;
 
 pub(super) async fn login(
     api: &Api,
@@ -65,17 +65,52 @@ pub(super) async fn change_password(
     respond(api, &new_login(call, name, &password))
 }
 
-pub(super) fn show_setup_code(handles: &Handles, config: &Config) -> Result<v1::SetupCodeResponse, Status> {
+pub(super) async fn choose_password(
+    api: &Api,
+    call: &Call,
+    request: v1::PasswordChooseRequest,
+) -> Result<v1::LoginResponse, Status> {
+    let handles = for_passwords(api, call)?;
+    let name = user_of_link(api, &handles, call, &request.code)?;
+    let password = api.passwords.seal(&handles.cluster, &name, request.password).await?;
+    // The link may have been used or revoked while the hash waited for its turn.
+    user_of_link(api, &handles, call, &request.code)?;
+    change(
+        &handles,
+        AccessChange::SetUser { name: name.clone(), role: None, password: Some(password.clone()) },
+    )
+    .await?;
+    api.audit.done_by(&name, &call.origin, fact!("did_choose_password", "chose a password with a link"));
+    respond(api, &new_login(call, &name, &password))
+}
+
+fn user_of_link(api: &Api, handles: &Handles, call: &Call, code: &str) -> Result<String, Status> {
+    let (snapshot, vault) = (handles.cluster.snapshot(), handles.cluster.vault());
+    password_link::verify(code, &snapshot.state.access, &vault, UnixTime(now_ms())).ok_or_else(|| {
+        api.audit.login_failed(&call.origin, fact!("with_password_link", "a password link"));
+        let fact = fact!(
+            "password_link_invalid",
+            "this link was already used, has expired or is incomplete: ask an administrator for a new one"
+        );
+        status(Code::Unauthenticated, &Problem::new("password_link_invalid", fact, "farmctl user link NAME"))
+    })
+}
+
+pub(super) fn show_setup_code(api: &Api) -> Result<v1::SetupCodeResponse, Status> {
+    let handles = api.handles()?;
     handles.cluster.snapshot().state.ensure_needs_setup().map_err(|p| refused(&p))?;
     let code = setup_code::of(&handles.cluster.vault()).ok_or_else(|| refused(&servers_only()))?;
-    let link = page_address(&handles.cluster.snapshot().state, handles.cluster.me(), config)
-        .map(|at| format!("https://{at}/setup#{code}"))
-        .unwrap_or_default();
-    Ok(v1::SetupCodeResponse { code, link })
+    Ok(v1::SetupCodeResponse { link: link(api, &handles, "setup", &code), code })
+}
+
+/// A page of this server, with `code` where browsers do not send it. Empty if the server does not listen for HTTP.
+pub(super) fn link(api: &Api, handles: &Handles, page: &str, code: &str) -> String {
+    let at = page_address(&handles.cluster.snapshot().state, handles.cluster.me(), &api.daemon.console());
+    at.map(|at| format!("https://{at}/{page}#{code}")).unwrap_or_default()
 }
 
 /// Where a browser most likely reaches this server: the service network comes before the cluster networks and loopback.
-pub(super) fn page_address(state: &ClusterState, me: NodeId, config: &Config) -> Option<SocketAddr> {
+pub(super) fn page_address(state: &ClusterState, me: NodeId, console: &Console) -> Option<SocketAddr> {
     let node = state.nodes.get(&me)?;
     let on_links = node.links.iter().flat_map(|link| &link.addresses).map(|(ip, _)| ip);
     let is_link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
@@ -86,7 +121,7 @@ pub(super) fn page_address(state: &ClusterState, me: NodeId, config: &Config) ->
         }
         own.clone().find(|ip| ip.is_ipv4() == at.is_ipv4()).map(|ip| SocketAddr::new(*ip, at.port()))
     };
-    config.http.iter().filter_map(concrete).min_by_key(|at| at.ip().is_loopback())
+    console.watch().borrow().listen.iter().filter_map(concrete).min_by_key(|at| at.ip().is_loopback())
 }
 
 pub(super) async fn first_user(

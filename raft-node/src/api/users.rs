@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use farm_auth::access::token;
+use farm_auth::access::{password_link, token};
+use farm_consensus::servers_only;
 use farm_core::access::{AccessChange, ApiToken, User, UserRole};
 use farm_core::command::Body;
 use farm_core::time::{Span, UnixTime};
@@ -15,6 +16,7 @@ use tonic::Status;
 use super::changes::propose;
 use super::passwords::Passwords;
 use super::refuse::{invalid, refused};
+use super::{Api, login};
 use crate::handles::Handles;
 
 /// How long a token is valid if the request does not say.
@@ -73,6 +75,36 @@ pub(super) async fn set(
         }
     };
     change(handles, AccessChange::SetUser { name, role, password }).await
+}
+
+pub(super) async fn password_link(
+    api: &Api,
+    request: v1::PasswordLinkRequest,
+) -> Result<v1::PasswordLinkResponse, Status> {
+    let (handles, name) = (api.handles()?, normalized(&request.name));
+    if request.role != 0 {
+        // A random password that is never shown, so that only the link lets the user in.
+        let (password, _) = token::generate().map_err(|p| refused(&p))?;
+        add(
+            &handles,
+            &api.passwords,
+            v1::UserAddRequest { name: name.clone(), role: request.role, password },
+        )
+        .await?;
+    }
+    let user = handles.cluster.snapshot().state.access.users.get(&name).cloned().ok_or_else(|| {
+        let fact = fact!("unknown_user", "there is no user {name}", name = format!("{name:?}"));
+        refused(&Problem::new("unknown_user", fact, "farmctl user link NAME --role ROLE"))
+    })?;
+    let expires_ms = now_ms() + password_link::VALID_FOR.as_millis();
+    let code = password_link::code(&handles.cluster.vault(), &name, &user.password, UnixTime(expires_ms));
+    let code = code.ok_or_else(|| refused(&servers_only()))?;
+    Ok(v1::PasswordLinkResponse {
+        link: login::link(api, &handles, "password", &code),
+        name,
+        code,
+        expires_ms,
+    })
 }
 
 pub(super) async fn remove(handles: &Handles, request: v1::UserRemoveRequest) -> Result<v1::Done, Status> {

@@ -5,15 +5,17 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use farm_auth::certificate::{PemFiles, ServerNames};
+use farm_core::{Fact, fact};
 use serde::Deserialize;
 
-#[derive(Deserialize, Debug, Default)]
+/// The keys as they are written.
+#[derive(Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct HttpSection {
-    listen: Option<Vec<IpAddr>>,
-    names: Vec<String>,
-    certificate: Option<PathBuf>,
-    key: Option<PathBuf>,
+pub struct HttpSection {
+    pub(crate) listen: Option<Vec<IpAddr>>,
+    pub(crate) names: Vec<String>,
+    pub(crate) certificate: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
     open: Option<bool>,
 }
 
@@ -26,16 +28,19 @@ pub struct Https {
     pub files: Option<PemFiles>,
     /// Overrides `farmctl access open` and `close` on this node.
     pub open: Option<bool>,
+    /// The keys from which this was derived.
+    pub section: HttpSection,
 }
 
 impl HttpSection {
     /// Returns the addresses of the HTTP server, and the other settings.
-    pub(super) fn check(
+    pub(crate) fn check(
         self,
         node: &str,
         addresses: &BTreeMap<String, IpAddr>,
         port: u16,
-    ) -> Result<(Vec<SocketAddr>, Https), String> {
+    ) -> Result<(Vec<SocketAddr>, Https), Fact> {
+        let section = self.clone();
         // A set, because two networks may share an address, and a test setup may use 127.0.0.1.
         let mut addresses: BTreeSet<IpAddr> =
             addresses.values().copied().chain([Ipv4Addr::LOCALHOST.into()]).collect();
@@ -48,36 +53,51 @@ impl HttpSection {
             let _ = names.add(name);
         }
         for name in &self.names {
-            names.add(name).map_err(|why| format!("[http] names: {name:?} {why}"))?;
+            names.add(name).map_err(|why| {
+                fact!("http_name_wrong", "[http] names: {name} {why}", name = format!("{name:?}"), why)
+            })?;
         }
-        Ok((listen, Https { names, files: check_files(self.certificate, self.key)?, open: self.open }))
+        Ok((
+            listen,
+            Https { names, files: check_files(self.certificate, self.key)?, open: self.open, section },
+        ))
     }
 }
 
-fn check_listen(listen: Vec<IpAddr>, port: u16) -> Result<Vec<SocketAddr>, String> {
+fn check_listen(listen: Vec<IpAddr>, port: u16) -> Result<Vec<SocketAddr>, Fact> {
     for (at, ip) in listen.iter().enumerate() {
         if ip.is_multicast() {
-            return Err(format!("[http] listen: {ip} is not an address of one node"));
+            return Err(fact!(
+                "http_listen_multicast",
+                "[http] listen: {ip} is not an address of one node",
+                ip
+            ));
         }
         if listen[..at].contains(ip) {
-            return Err(format!("[http] listen: {ip} is given twice"));
+            return Err(fact!("http_listen_twice", "[http] listen: {ip} is given twice", ip));
         }
     }
     Ok(listen.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 }
 
-fn check_files(certificate: Option<PathBuf>, key: Option<PathBuf>) -> Result<Option<PemFiles>, String> {
+fn check_files(certificate: Option<PathBuf>, key: Option<PathBuf>) -> Result<Option<PemFiles>, Fact> {
     for (name, path) in [("certificate", &certificate), ("key", &key)] {
         // The value is not repeated, because it may be the key itself.
         if path.as_ref().is_some_and(|path| path.is_relative()) {
-            return Err(format!("[http] {name}: use the absolute path of a file; ~ and $ are not expanded"));
+            return Err(fact!(
+                "http_path_relative",
+                "[http] {name}: use the absolute path of a file; ~ and $ are not expanded",
+                name
+            ));
         }
     }
     match (certificate, key) {
         (Some(certificate), key) => {
             Ok(Some(PemFiles { key: key.unwrap_or_else(|| certificate.clone()), certificate }))
         }
-        (None, Some(_)) => Err("[http] key is set, but [http] certificate is missing".into()),
+        (None, Some(_)) => {
+            Err(fact!("http_key_alone", "[http] key is set, but [http] certificate is missing"))
+        }
         (None, None) => Ok(None),
     }
 }
@@ -86,7 +106,7 @@ fn check_files(certificate: Option<PathBuf>, key: Option<PathBuf>) -> Result<Opt
 mod tests {
     use super::*;
 
-    fn check(text: &str) -> Result<Https, String> {
+    fn check(text: &str) -> Result<Https, Fact> {
         toml::from_str::<HttpSection>(text)
             .unwrap()
             .check("node1", &BTreeMap::new(), 9010)

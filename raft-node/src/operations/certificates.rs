@@ -14,21 +14,32 @@ use farm_consensus::{Cluster, Proposer};
 use farm_core::Problem;
 use farm_core::access::{AccessChange, Authority};
 use farm_core::command::{Body, Command};
-use farm_telemetry::journal::Journal;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use tokio::sync::watch;
 
-use crate::config::Https;
+use super::console::ConsoleSettings;
 
 /// Pause after a proposal that had no effect.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// On a server, proposes an authority if there is none, if it does not cover `names`, or if a removed server knows its key.
-pub async fn maintain_authority(names: ServerNames, cluster: Cluster, proposer: Proposer) {
+/// On a server, proposes an authority if there is none, if it does not cover its names, or if a removed server knows its key.
+pub async fn maintain_authority(
+    mut settings: watch::Receiver<ConsoleSettings>,
+    cluster: Cluster,
+    proposer: Proposer,
+) {
     let mut states = cluster.states();
     let mut checked = None;
     states.mark_changed();
-    while states.changed().await.is_ok() {
+    loop {
+        let changed = tokio::select! {
+            changed = states.changed() => changed,
+            changed = settings.changed() => changed.inspect(|()| checked = None),
+        };
+        if changed.is_err() {
+            return;
+        }
         let (snapshot, vault) = (cluster.snapshot(), cluster.vault());
         let current = snapshot.state.access.authority.as_ref();
         let replaces = current.map(|authority| authority.certificate.clone());
@@ -36,6 +47,7 @@ pub async fn maintain_authority(names: ServerNames, cluster: Cluster, proposer: 
         if vault.count() == 0 || snapshot.state.ensure_secured().is_err() || checked == version {
             continue;
         }
+        let names = settings.borrow().names.clone();
         match next_authority(current, &vault, &names) {
             Ok(None) => checked = version,
             Ok(Some(authority)) => {
@@ -60,21 +72,10 @@ pub fn usable_authority(cluster: &Cluster) -> Option<(Authority, Vault)> {
 
 /// Shows the operator's certificate, otherwise one from the farm's authority, otherwise a self-signed one.
 pub struct Certificates {
-    https: Https,
+    settings: watch::Receiver<ConsoleSettings>,
     self_signed: PemFiles,
     authority: Box<dyn Fn() -> Option<(Authority, Vault)> + Send + Sync>,
-    journal: Journal,
-    loaded: Mutex<Loaded>,
     issued: Mutex<BTreeMap<ServerNames, Issued>>,
-}
-
-/// The operator's certificate.
-#[derive(Default)]
-struct Loaded {
-    /// Of the files when they were last read.
-    digest: [u8; 32],
-    /// It stays while the files are unusable, because a renewal writes one file after the other.
-    last_usable: Option<Arc<CertifiedKey>>,
 }
 
 struct Issued {
@@ -87,20 +88,17 @@ struct Issued {
 impl Certificates {
     /// Asks `authority` at each handshake, because the node may join or leave a cluster.
     pub fn new(
-        https: Https,
+        settings: watch::Receiver<ConsoleSettings>,
         data_dir: &Path,
-        journal: Journal,
         authority: impl Fn() -> Option<(Authority, Vault)> + Send + Sync + 'static,
     ) -> Self {
         let certificates = Self {
-            https,
+            settings,
             self_signed: PemFiles {
                 certificate: data_dir.join("https.crt"),
                 key: data_dir.join("https.key"),
             },
             authority: Box::new(authority),
-            journal,
-            loaded: Mutex::default(),
             issued: Mutex::default(),
         };
         // Report unusable files now, and write a self-signed certificate before a client needs a copy.
@@ -109,31 +107,21 @@ impl Certificates {
     }
 
     fn choose(&self, name: Option<&str>, now: SystemTime) -> Option<Arc<CertifiedKey>> {
-        self.load(now)
-            .or_else(|| self.issue(name, now).inspect_err(|problem| tracing::warn!("{}", problem.fact)).ok())
+        let ConsoleSettings { names, certificate, .. } = self.settings.borrow().clone();
+        let issue =
+            || self.issue(names, name, now).inspect_err(|problem| tracing::warn!("{}", problem.fact)).ok();
+        certificate.and_then(|own| own.current()).or_else(issue)
     }
 
-    fn load(&self, now: SystemTime) -> Option<Arc<CertifiedKey>> {
-        let files = self.https.files.as_ref()?;
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        let digest = files.digest();
-        if std::mem::replace(&mut loaded.digest, digest) != digest {
-            // Wrong dates are only reported, because this node's clock may be the wrong one.
-            match files
-                .load()
-                .and_then(|new| files.ensure_current(loaded.last_usable.insert(new.into()), now))
-            {
-                Ok(()) => tracing::info!(file = %files.certificate.display(), "loaded the certificate"),
-                Err(problem) => self.journal.note(&problem.code, problem.fact),
-            }
-        }
-        loaded.last_usable.clone()
-    }
-
-    fn issue(&self, name: Option<&str>, now: SystemTime) -> Result<Arc<CertifiedKey>, Problem> {
+    fn issue(
+        &self,
+        all: ServerNames,
+        name: Option<&str>,
+        now: SystemTime,
+    ) -> Result<Arc<CertifiedKey>, Problem> {
         let authority = (self.authority)();
         let by = authority.as_ref().map(|(authority, vault)| (authority.data_key, vault.clone()));
-        let names = if by.is_some() { self.https.names.asked_for(name) } else { self.https.names.clone() };
+        let names = if by.is_some() { all.asked_for(name) } else { all };
         let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
         issued.retain(|_, old| old.by == by && (old.at..old.at + RENEW_AFTER).contains(&now));
         if let Some(current) = issued.get(&names) {
@@ -156,7 +144,7 @@ impl ResolvesServerCert for Certificates {
 
 impl fmt::Debug for Certificates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Certificates").field("https", &self.https).finish_non_exhaustive()
+        f.debug_struct("Certificates").finish_non_exhaustive()
     }
 }
 
@@ -170,9 +158,9 @@ mod tests {
         let names = ServerNames { addresses: [[192, 0, 2, 1].into()].into(), ..ServerNames::default() };
         let vault = Vault::default().with_new_key().unwrap();
         let authority = next_authority(None, &vault, &names).unwrap().zip(Some(vault));
-        let (https, journal) =
-            (Https { names, files: None, open: None }, Journal::open(directory.path(), "node1"));
-        let certificates = Certificates::new(https, directory.path(), journal, move || authority.clone());
+        let (settings, watched) = watch::channel(ConsoleSettings::default());
+        settings.send_modify(|settings| settings.names = names);
+        let certificates = Certificates::new(watched, directory.path(), move || authority.clone());
         let shown = |name, at| certificates.choose(name, at).unwrap().cert.clone();
         let now = SystemTime::now();
         let first = shown(None, now);

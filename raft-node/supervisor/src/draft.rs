@@ -9,9 +9,10 @@ use farm_core::Fact;
 use farm_core::model::{Module, Protocol, Service};
 use farm_core::resource::Verdict;
 use farm_host::cgroup::Cgroup;
-use farm_host::check::holder;
+use farm_host::check::{Holder, holder};
 use farm_host::sockets::SockDiag;
-use farm_module::{Check, Definition};
+use farm_host::systemd;
+use farm_module::{Check, Definition, What};
 use farm_proto::v1::{self, PortUse, ProbeResult};
 use farm_wire::Wire;
 use futures::future::join_all;
@@ -22,22 +23,50 @@ use crate::supervision::{body_pattern, check_network, verdict};
 
 /// Shortens longer timeouts, because a person is waiting.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Farm never offers to disable these units: its own, the administrator's access, and those that run many applications.
+const ESSENTIAL_UNITS: [&str; 10] =
+    ["farmd.", "farm-", "ssh.", "sshd.", "systemd-", "user@", "cron", "docker.", "containerd.", "podman."];
 
 impl Modules {
-    /// Tries `draft` on this node. `applied` is the module that it would replace.
-    pub async fn probe(&self, draft: &Definition, applied: Option<&Module>) -> v1::ProbedServer {
-        let checks = join_all(draft.checks.iter().map(try_check)).await;
-        let mut ports = Vec::new();
+    /// Tries `draft` on this node. `applied` is the module that it would replace. If the systemd unit `disable` competes with
+    /// the draft, it is disabled first; any other unit is left alone.
+    pub async fn probe(
+        &self,
+        draft: &Definition,
+        applied: Option<&Module>,
+        disable: &str,
+    ) -> v1::ProbedServer {
+        let mut found = self.ports_and_units(draft, applied).await;
+        if let Some(unit) = found.units.iter_mut().find(|unit| unit.name == disable) {
+            match systemd::disable(&unit.name, unit.must_stop).await {
+                Ok(()) => found = self.ports_and_units(draft, applied).await,
+                Err(error) => unit.failed = error.to_string(),
+            }
+        }
+        v1::ProbedServer { checks: join_all(draft.checks.iter().map(try_check)).await, ..found }
+    }
+
+    async fn ports_and_units(&self, draft: &Definition, applied: Option<&Module>) -> v1::ProbedServer {
+        let (mut ports, mut holders) = (Vec::new(), BTreeSet::new());
         for (service, _) in &draft.services {
             let (state, holder) = match is_bound(service).await {
                 Ok(true) => self.user_of(service, draft, applied).await,
-                Ok(false) => (PortUse::Free, String::new()),
-                Err(_) => (PortUse::Unknown, String::new()),
+                Ok(false) => (PortUse::Free, None),
+                Err(_) => (PortUse::Unknown, None),
             };
+            holders.extend(holder.as_ref().map(|holder| holder.unit.clone()));
+            let holder =
+                holder.map(|holder| format!("{} (pid {})", holder.name, holder.pid)).unwrap_or_default();
             let v1::Service { vip, protocol, port, .. } = service.to_wire();
             ports.push(v1::ProbedPort { vip, protocol, port, state: state.into(), holder });
         }
-        v1::ProbedServer { checks, ports, ..v1::ProbedServer::default() }
+        let is_new_mirror = draft.replicate.is_some() && applied.is_none();
+        let units = if systemd::manages() {
+            competing_units(draft, holders, is_new_mirror).await
+        } else {
+            Vec::new()
+        };
+        v1::ProbedServer { ports, units, ..v1::ProbedServer::default() }
     }
 
     /// Finds out who has the port of `service`, which is in use.
@@ -46,25 +75,49 @@ impl Modules {
         service: &Service,
         draft: &Definition,
         applied: Option<&Module>,
-    ) -> (PortUse, String) {
+    ) -> (PortUse, Option<Holder>) {
         let Service { vip, protocol, port, .. } = *service;
-        let is_up = matches!(self.place(&draft.name), Some(("UP", _)));
+        let is_up = matches!(self.place(&draft.name), Some(("UP" | "PRIM" | "ALONE", _)));
         // The application may run outside of the module's control group, for example in a container.
         if is_up && applied.is_some_and(|module| module.services.contains_key(&(vip, protocol, port))) {
-            return (PortUse::Own, String::new());
+            return (PortUse::Own, None);
         }
         if protocol == Protocol::Udp {
-            return (PortUse::Taken, String::new());
+            return (PortUse::Taken, None);
         }
         let group =
             self.root.get().and_then(|root| Cgroup::existing(&format!("{root}/modules/{}", draft.name)).ok());
         let group = group.map(|group| group.path().to_owned()).unwrap_or_default();
         match tokio::task::spawn_blocking(move || holder(&[port], &group)).await.ok().flatten() {
-            Some(holder) if is_watched(draft, &holder) => (PortUse::Own, String::new()),
-            Some(holder) => (PortUse::Taken, format!("{} (pid {})", holder.name, holder.pid)),
-            None => (if is_up { PortUse::Own } else { PortUse::Taken }, String::new()),
+            Some(holder) if is_watched(draft, &holder) => (PortUse::Own, None),
+            Some(holder) => (PortUse::Taken, Some(holder)),
+            None => (if is_up { PortUse::Own } else { PortUse::Taken }, None),
         }
     }
+}
+
+/// The units that systemd starts at boot, among the `holders` of the draft's ports and the units that the draft starts itself.
+async fn competing_units(
+    draft: &Definition,
+    holders: BTreeSet<String>,
+    is_new_mirror: bool,
+) -> Vec<v1::ProbedUnit> {
+    let own = draft.processes.iter().filter_map(|process| match &process.what {
+        What::Unit(unit) => Some(systemd::full_name(unit)),
+        What::Command(..) | What::Regex(..) => None,
+    });
+    let mut units = Vec::new();
+    for name in &holders | &own.collect() {
+        let is_essential = ESSENTIAL_UNITS.iter().any(|start| name.starts_with(start));
+        if !name.is_empty() && !is_essential && systemd::is_enabled(&name).await {
+            units.push(v1::ProbedUnit {
+                must_stop: is_new_mirror || holders.contains(&name),
+                name,
+                failed: String::new(),
+            });
+        }
+    }
+    units
 }
 
 async fn try_check(check: &Check) -> v1::ProbedCheck {

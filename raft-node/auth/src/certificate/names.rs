@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use farm_core::{Fact, fact};
 use rcgen::{CidrSubnet, GeneralSubtree, NameConstraints};
 use rustls::pki_types::DnsName;
 
@@ -24,16 +25,23 @@ impl ServerNames {
     ///
     /// # Errors
     /// The rest of a sentence that begins with `text`.
-    pub fn add(&mut self, text: &str) -> Result<(), &'static str> {
+    pub fn add(&mut self, text: &str) -> Result<(), Fact> {
         let name = text.trim().trim_end_matches('.').to_ascii_lowercase();
         match name.trim_matches(['[', ']']).parse::<IpAddr>() {
             Ok(ip) if ip.is_unspecified() || ip.is_multicast() => {
-                return Err("is not an address of one node");
+                return Err(fact!("host_not_unicast", "is not an address of one node"));
             }
             Ok(ip) => self.addresses.insert(ip),
             Err(_) if DnsName::try_from(name.as_str()).is_ok() => self.dns.insert(name),
-            Err(_) if !name.is_ascii() => return Err("must be written in its ASCII form (xn--…)"),
-            Err(_) => return Err("must be one host name or address, without https://, a port or *"),
+            Err(_) if !name.is_ascii() => {
+                return Err(fact!("host_not_ascii", "must be written in its ASCII form (xn--…)"));
+            }
+            Err(_) => {
+                return Err(fact!(
+                    "host_malformed",
+                    "must be one host name or address, without https://, a port or *"
+                ));
+            }
         };
         Ok(())
     }

@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use farm_core::time::UnixTime;
 use farm_core::{Fact, Problem, fact};
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::{self, PemObject};
@@ -16,6 +17,8 @@ use super::{ServerNames, verify};
 
 /// Far more than any chain. The files are read at each handshake.
 const FILE_BYTES: u64 = 1 << 20;
+/// X.509 has no year after 9999.
+const AFTER_ALL_DATES: Duration = Duration::from_hours(10_000 * 365 * 24);
 
 /// The two files. They may be the same one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,36 +42,7 @@ impl PemFiles {
     /// # Errors
     /// `certificate_invalid`, with the file and its fault.
     pub fn load(&self) -> Result<CertifiedKey, Problem> {
-        let mut chain = certificates(&self.certificate)?;
-        let key = any_supported_type(&private_key(&self.key)?).map_err(|_| {
-            invalid(
-                &self.key,
-                &fact!(
-                    "pem_key_unsupported",
-                    "has an unsupported key; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"
-                ),
-            )
-        })?;
-        let has_key = |one: &CertificateDer<'static>| {
-            CertifiedKey::new(vec![one.clone()], key.clone()).keys_match().is_ok()
-        };
-        let Some(own) = chain.iter().position(has_key) else {
-            let fault = match ParsedCertificate::try_from(&chain[0]) {
-                Ok(_) => fact!(
-                    "pem_key_mismatch",
-                    "has no certificate for the key in {path}",
-                    path = self.key.display()
-                ),
-                Err(_) => fact!(
-                    "pem_not_x509",
-                    "is damaged, or not X.509 version 3; issue it with a subjectAltName"
-                ),
-            };
-            return Err(invalid(&self.certificate, &fault));
-        };
-        // TLS requires the server's own certificate first.
-        chain[..=own].reverse();
-        Ok(CertifiedKey::new(chain, key))
+        parse(&Input::read(&self.certificate)?, &Input::read(&self.key)?)
     }
 
     /// Checks the dates of what was `loaded` from these files.
@@ -76,22 +50,93 @@ impl PemFiles {
     /// # Errors
     /// `certificate_invalid`.
     pub fn ensure_current(&self, loaded: &CertifiedKey, now: SystemTime) -> Result<(), Problem> {
-        // The dates are checked before the issuer, which is unknown here.
-        let fault = match verify(loaded, &[], &ServerNames::default(), now) {
-            Err(Error::InvalidCertificate(CertificateError::ExpiredContext { .. })) => {
-                fact!("pem_expired", "has expired; renew it")
-            }
-            Err(Error::InvalidCertificate(CertificateError::NotValidYetContext { .. })) => {
-                fact!("pem_not_yet_valid", "is not valid yet; check the clock")
-            }
-            _ => return Ok(()),
-        };
-        Err(invalid(&self.certificate, &fault))
+        ensure_current(&Fact::foreign(self.certificate.display()), loaded, now)
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Problem> {
-    let whole = CertificateDer::from(read(path)?);
+/// Like [`PemFiles::load`] and [`PemFiles::ensure_current`], for the fields of a request. `key` may be empty.
+///
+/// # Errors
+/// `certificate_invalid`, with the field and its fault.
+pub fn parse_upload(certificate: &str, key: &str, now: SystemTime) -> Result<CertifiedKey, Problem> {
+    let certificate =
+        Input { name: fact!("field_certificate", "the certificate field"), bytes: certificate.into() };
+    let key = Input { name: fact!("field_key", "the key field"), bytes: key.into() };
+    let parsed = parse(&certificate, if key.bytes.is_empty() { &certificate } else { &key });
+    let current = parsed.and_then(|parsed| ensure_current(&certificate.name, &parsed, now).map(|()| parsed));
+    current.map_err(|problem| Problem { cure: "farmctl help certificate_invalid".into(), ..problem })
+}
+
+/// When a certificate expires.
+#[must_use]
+pub fn expiry(loaded: &CertifiedKey) -> Option<UnixTime> {
+    // rustls reveals the date only in this error.
+    match verify(loaded, &[], &ServerNames::default(), UNIX_EPOCH + AFTER_ALL_DATES) {
+        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+            Some(UnixTime(not_after.as_secs() * 1000))
+        }
+        _ => None,
+    }
+}
+
+/// The content of a file or a field, and its name in messages.
+struct Input {
+    name: Fact,
+    bytes: Vec<u8>,
+}
+
+impl Input {
+    fn read(path: &Path) -> Result<Self, Problem> {
+        Ok(Self { name: Fact::foreign(path.display()), bytes: read(path)? })
+    }
+}
+
+fn parse(certificate: &Input, private: &Input) -> Result<CertifiedKey, Problem> {
+    let mut chain = certificates(certificate)?;
+    let key = any_supported_type(&private_key(private)?).map_err(|_| {
+        invalid(
+            &private.name,
+            &fact!(
+                "pem_key_unsupported",
+                "has an unsupported key; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"
+            ),
+        )
+    })?;
+    let has_key = |one: &CertificateDer<'static>| {
+        CertifiedKey::new(vec![one.clone()], key.clone()).keys_match().is_ok()
+    };
+    let Some(own) = chain.iter().position(has_key) else {
+        let fault = match ParsedCertificate::try_from(&chain[0]) {
+            Ok(_) => {
+                fact!("pem_key_mismatch", "has no certificate for the key in {path}", path = private.name)
+            }
+            Err(_) => {
+                fact!("pem_not_x509", "is damaged, or not X.509 version 3; issue it with a subjectAltName")
+            }
+        };
+        return Err(invalid(&certificate.name, &fault));
+    };
+    // TLS requires the server's own certificate first.
+    chain[..=own].reverse();
+    Ok(CertifiedKey::new(chain, key))
+}
+
+fn ensure_current(name: &Fact, loaded: &CertifiedKey, now: SystemTime) -> Result<(), Problem> {
+    // The dates are checked before the issuer, which is unknown here.
+    let fault = match verify(loaded, &[], &ServerNames::default(), now) {
+        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { .. })) => {
+            fact!("pem_expired", "has expired; renew it")
+        }
+        Err(Error::InvalidCertificate(CertificateError::NotValidYetContext { .. })) => {
+            fact!("pem_not_yet_valid", "is not valid yet; check the clock")
+        }
+        _ => return Ok(()),
+    };
+    Err(invalid(name, &fault))
+}
+
+fn certificates(Input { name, bytes }: &Input) -> Result<Vec<CertificateDer<'static>>, Problem> {
+    let whole = CertificateDer::from(bytes.clone());
     if ParsedCertificate::try_from(&whole).is_ok() {
         return Ok(vec![whole]);
     }
@@ -112,25 +157,25 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Problem> {
         }
         Err(_) => fact!("pem_damaged", "is incomplete or damaged; copy it again"),
     };
-    Err(invalid(path, &fault))
+    Err(invalid(name, &fault))
 }
 
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Problem> {
-    let bytes = read(path)?;
-    let text = tidy(&bytes);
+fn private_key(Input { name, bytes }: &Input) -> Result<PrivateKeyDer<'static>, Problem> {
+    let text = tidy(bytes);
     // The errors of the parser are not shown, because they may quote the key.
-    let fault =
-        match PrivateKeyDer::try_from(bytes).or_else(|_| PrivateKeyDer::from_pem_slice(text.as_bytes())) {
-            Ok(key) => return Ok(key),
-            Err(_) if text.contains("ENCRYPTED") => {
-                fact!("pem_encrypted", "is protected by a passphrase; remove that with openssl pkey")
-            }
-            Err(pem::Error::NoItemsFound) => {
-                fact!("pem_no_key", "has no PEM private key; set [http] key to the file of the key")
-            }
-            Err(_) => fact!("pem_damaged", "is incomplete or damaged; copy it again"),
-        };
-    Err(invalid(path, &fault))
+    let fault = match PrivateKeyDer::try_from(bytes.clone())
+        .or_else(|_| PrivateKeyDer::from_pem_slice(text.as_bytes()))
+    {
+        Ok(key) => return Ok(key),
+        Err(_) if text.contains("ENCRYPTED") => {
+            fact!("pem_encrypted", "is protected by a passphrase; remove that with openssl pkey")
+        }
+        Err(pem::Error::NoItemsFound) => {
+            fact!("pem_no_key", "has no PEM private key; set [http] key to the file of the key")
+        }
+        Err(_) => fact!("pem_damaged", "is incomplete or damaged; copy it again"),
+    };
+    Err(invalid(name, &fault))
 }
 
 /// Undoes what editors and `cat` do to PEM: other encodings, indentation, and files that were joined without a line break.
@@ -140,21 +185,18 @@ fn tidy(bytes: &[u8]) -> String {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Problem> {
+    let name = &Fact::foreign(path.display());
     let unreadable =
-        |error: std::io::Error| invalid(path, &fact!("pem_unreadable", "cannot be read: {error}", error));
+        |error: std::io::Error| invalid(name, &fact!("pem_unreadable", "cannot be read: {error}", error));
     let metadata = fs::metadata(path).map_err(unreadable)?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES {
-        return Err(invalid(path, &fact!("pem_not_a_file", "is not a regular file of at most 1 MiB")));
+        return Err(invalid(name, &fact!("pem_not_a_file", "is not a regular file of at most 1 MiB")));
     }
     fs::read(path).map_err(unreadable)
 }
 
-fn invalid(path: &Path, fault: &Fact) -> Problem {
-    Problem::new(
-        "certificate_invalid",
-        fact!("with_fault", "{name} {fault}", name = path.display(), fault),
-        "farmd --check",
-    )
+fn invalid(name: &Fact, fault: &Fact) -> Problem {
+    Problem::new("certificate_invalid", fact!("with_fault", "{name} {fault}", name, fault), "farmd --check")
 }
 
 #[cfg(test)]
