@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use farm_auth::access::{Credential, Origin};
+use farm_core::fact;
 use farm_proto::v1;
 use farm_proto::v1::farm_server::Farm;
 use futures::stream::BoxStream;
@@ -82,9 +83,17 @@ impl Client {
     /// The permit for one more endless response.
     pub(crate) fn stream_permit(&self) -> Result<OwnedSemaphorePermit> {
         self.site.streams.clone().try_acquire_owned().map_err(|_| {
-            let fact = format!("this node already sends live data on {STREAMS_MAX} connections");
-            Problem::new("too_many_streams", fact, "close unused pages, or use another node")
-                .with_status(StatusCode::SERVICE_UNAVAILABLE)
+            let fact = fact!(
+                "too_many_live_pages",
+                "this node already sends live data on {limit} connections",
+                limit = STREAMS_MAX
+            );
+            Problem::new(
+                "too_many_streams",
+                fact,
+                fact!("close_pages", "close unused pages, or use another node"),
+            )
+            .with_status(StatusCode::SERVICE_UNAVAILABLE)
         })
     }
 }

@@ -12,6 +12,7 @@ use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use axum::routing::MethodRouter;
 use farm_auth::access::{Channel, Credential, Origin};
+use farm_core::fact;
 use farm_proto::v1;
 
 use crate::client::Client;
@@ -24,8 +25,8 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 pub(crate) async fn security_headers(request: Request, next: Next) -> Response {
     let mut response = next.run(request).await;
+    response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     for (name, value) in [
-        (header::CACHE_CONTROL, "no-store"),
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         // With `no-referrer`, browsers would send our own forms with `Origin: null`.
@@ -45,7 +46,7 @@ pub(crate) async fn identify(
 ) -> Response {
     let headers = request.headers();
     let token = header_text(headers, header::AUTHORIZATION).and_then(Credential::bearer);
-    let login = cookie::read(headers).filter(|_| is_own_host(host(headers), &site.settings.names));
+    let login = cookie::read(headers).filter(|_| is_own_host(host(headers), &(site.settings.names)()));
     let origin = Origin::Network {
         address: connection.peer.ip(),
         channel: Channel::Http,
@@ -69,12 +70,18 @@ pub fn readers_only<S: Clone + Send + Sync + 'static>(route: MethodRouter<S>) ->
 pub(crate) async fn ensure_own_site(client: &Client, request: &axum::http::request::Parts) -> Result<()> {
     let host = host(&request.headers);
     // Another site cannot know a valid token, so scripts may use any name.
-    if !is_own_host(host, &client.site.settings.names)
+    if !is_own_host(host, &(client.site.settings.names)())
         && client.identity().await?.kind() != v1::CallerKind::Token
     {
-        let fact =
-            format!("{host:?} is not a known name of this server, and the request has no valid API token");
-        let remedy = "use the IP address of the server, or add the name to [http] names in farmd.toml";
+        let fact = fact!(
+            "wrong_host",
+            "{host} is not a known name of this server, and the request has no valid API token",
+            host = format!("{host:?}")
+        );
+        let remedy = fact!(
+            "use_known_host",
+            "use the IP address of the server, or add the name to [http] names in farmd.toml"
+        );
         return Err(Problem::new("wrong_host", fact, remedy).with_status(StatusCode::MISDIRECTED_REQUEST));
     }
     let encrypted = matches!(client.origin, Origin::Network { encrypted: true, .. });
@@ -82,9 +89,12 @@ pub(crate) async fn ensure_own_site(client: &Client, request: &axum::http::reque
     {
         return Ok(());
     }
-    let fact =
-        "the request does not come from a page of this server: its Origin header is missing or different";
-    let remedy = "reload the page; in a script, use an API token instead of the cookie";
+    let fact = fact!(
+        "wrong_origin",
+        "the request does not come from a page of this server: its Origin header is missing or different"
+    );
+    let remedy =
+        fact!("reload_or_use_token", "reload the page; in a script, use an API token instead of the cookie");
     Err(Problem::new("wrong_origin", fact, remedy).with_status(StatusCode::FORBIDDEN))
 }
 

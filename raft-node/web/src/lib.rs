@@ -20,6 +20,7 @@ mod opening;
 mod pages;
 mod problem;
 mod server;
+mod support;
 mod ui;
 
 use std::sync::Arc;
@@ -47,10 +48,9 @@ const STREAMS_MAX: usize = 64;
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// What the routes need to know about their server.
-#[derive(Debug)]
 pub struct Settings {
-    /// The DNS names by which browsers may reach it.
-    pub names: Vec<String>,
+    /// The DNS names by which browsers may reach it now.
+    pub names: Box<dyn Fn() -> Vec<String> + Send + Sync>,
     /// The access level of each call, for the description of the API.
     pub levels: &'static [(&'static str, Level)],
 }
@@ -61,12 +61,21 @@ struct Site {
     settings: Settings,
     streams: Arc<Semaphore>,
     updates: console::Updates,
+    support: support::LatestDownload,
+    join_check: pages::JoinCheck,
 }
 
 /// All routes, with those of `more`, which are public unless they use [`readers_only`].
 pub fn router(daemon: Arc<Daemon>, journal: Journal, settings: Settings, more: Router) -> Router {
     let streams = Arc::new(Semaphore::new(STREAMS_MAX));
-    let site = Arc::new(Site { daemon, settings, streams, updates: console::Updates::new() });
+    let site = Arc::new(Site {
+        daemon,
+        settings,
+        streams,
+        updates: console::Updates::new(),
+        support: support::LatestDownload::default(),
+        join_check: pages::JoinCheck::default(),
+    });
     live::routes(journal)
         .merge(more)
         .layer(from_fn(with_timeout))

@@ -3,6 +3,7 @@
 mod limits;
 mod socket;
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::{self, Cursor};
 use std::net::SocketAddr;
@@ -15,6 +16,8 @@ use axum::body::Body;
 use axum::http::Request;
 use axum::response::Response;
 use farm_auth::{certificate, tls};
+use futures::stream::FuturesUnordered;
+use futures::{Stream, StreamExt};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
@@ -24,6 +27,7 @@ use rustls::ServerConfig;
 use rustls::server::{Acceptor, ResolvesServerCert};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::LazyConfigAcceptor;
@@ -46,6 +50,8 @@ const STREAMS_MAX: u32 = 16;
 const WINDOW_BYTES: u32 = 256 << 10;
 /// Time that a client has to close the connection after the last answer.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+/// Time for the current answer when the settings change. Live updates have no end.
+const LAST_ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Connections that are accepted before they read their requests. With fewer, a health check waits long in the kernel's
 /// queue; with many more, it is evicted unread.
 const ACCEPT_BATCH: usize = 32;
@@ -82,6 +88,8 @@ pub struct Server {
     router: TowerToHyperService<Router>,
     tls: Arc<ServerConfig>,
     limits: Arc<Limits>,
+    /// Tells the open HTTP connections to end.
+    reconnect: watch::Sender<()>,
 }
 
 impl Server {
@@ -97,19 +105,43 @@ impl Server {
             router: TowerToHyperService::new(router),
             tls: Arc::new(certificate::server_config(certificates, alpn)),
             limits: Arc::new(Limits::of(protocol)),
+            reconnect: watch::Sender::new(()),
         })
     }
 
+    /// Serves the latest list of `addresses`. Each new list also ends the open HTTP connections, so a browser that continues
+    /// has proved that it can use the new addresses and the new certificate.
+    pub async fn listen(
+        self: Arc<Self>,
+        addresses: impl Stream<Item = Vec<SocketAddr>>,
+        listening: Arc<Listening>,
+    ) {
+        let (mut addresses, mut listeners) = (pin!(addresses), BTreeMap::<_, JoinSet<()>>::new());
+        while let Some(wanted) = addresses.next().await {
+            self.reconnect.send_replace(());
+            // The old sockets are closed first, because 0.0.0.0 conflicts with every other address.
+            for (at, mut task) in listeners.extract_if(.., |at, _| !wanted.contains(at)).collect::<Vec<_>>() {
+                task.shutdown().await;
+                listening.forget(at);
+            }
+            for at in wanted {
+                listeners
+                    .entry(at)
+                    .or_insert_with(|| JoinSet::from_iter([self.clone().listen_on(at, listening.clone())]));
+            }
+        }
+    }
+
     /// Binds `at` as soon as it is free, and serves it.
-    pub async fn listen(self: Arc<Self>, at: SocketAddr, listening: Arc<Listening>) {
+    async fn listen_on(self: Arc<Self>, at: SocketAddr, listening: Arc<Listening>) {
         if let Some(listener) = listening.bind_when_free(at).await {
             self.run(listener).await;
         }
     }
 
-    /// Accepts connections until this future is dropped, which closes them.
+    /// Accepts connections until this future is dropped. They stay open then, because one may still owe its answer.
     pub async fn run(self: Arc<Self>, listener: TcpListener) {
-        let mut connections = JoinSet::new();
+        let mut connections = FuturesUnordered::new();
         let mut count = 0;
         loop {
             // An evicted connection keeps its descriptor until its task has run.
@@ -117,7 +149,7 @@ impl Server {
             tokio::select! {
                 accepted = listener.accept(), if has_room => match accepted {
                     Ok((stream, peer)) => {
-                        connections.spawn(self.clone().serve(stream, peer, self.limits.admit(peer.ip())));
+                        connections.push(tokio::spawn(self.clone().serve(stream, peer, self.limits.admit(peer.ip()))));
                         count = (count + 1) % ACCEPT_BATCH;
                         if count == 0 {
                             tokio::task::yield_now().await;
@@ -129,7 +161,7 @@ impl Server {
                     }
                 },
                 // If a request panics, only its connection ends.
-                Some(_) = connections.join_next() => {}
+                Some(_) = connections.next() => {}
             }
         }
     }
@@ -149,9 +181,12 @@ impl Server {
         peer: SocketAddr,
         usage: &Arc<Usage>,
     ) -> io::Result<()> {
-        let local = stream.local_addr()?;
-        let (mut io, encrypted) = timeout(HEADER_WITHIN, self.open(stream, usage)).await??;
-        let served = self.answer_all(&mut io, Connection { peer, local, encrypted }, usage).await;
+        let (local, mut reconnect) = (stream.local_addr()?, self.reconnect.subscribe());
+        let (mut io, encrypted) = tokio::select! {
+            opened = timeout(HEADER_WITHIN, self.open(stream, usage)) => opened??,
+            _ = reconnect.changed() => return Ok(()),
+        };
+        let served = self.answer_all(&mut io, Connection { peer, local, encrypted }, usage, reconnect).await;
         // Unread data would reset the connection, and the client could lose its answer.
         let close = async {
             io.shutdown().await?;
@@ -180,11 +215,19 @@ impl Server {
         io: impl Io,
         connection: Connection,
         usage: &Arc<Usage>,
+        mut reconnect: watch::Receiver<()>,
     ) -> hyper::Result<()> {
         let io = TokioIo::new(io);
         let service = service_fn(|request| self.clone().answer(request, connection, usage.clone()));
         match self.protocol {
-            Protocol::Http => http().serve_connection(io, service).await,
+            Protocol::Http => {
+                let mut serving = pin!(http().serve_connection(io, service));
+                tokio::select! {
+                    ended = &mut serving => return ended,
+                    _ = reconnect.changed() => serving.as_mut().graceful_shutdown(),
+                }
+                timeout(LAST_ANSWER_WITHIN, serving).await.unwrap_or(Ok(()))
+            }
             Protocol::Grpc => {
                 let mut serving = pin!(grpc().serve_connection(io, service));
                 tokio::select! {

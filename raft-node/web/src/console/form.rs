@@ -33,6 +33,11 @@ impl Form {
         self.get(name).unwrap_or_default().into()
     }
 
+    /// The items of a list, whether commas, semicolons or spaces separate them.
+    pub(crate) fn words(&self, name: &str) -> Vec<String> {
+        self.value(name).replace([',', ';'], " ").split_whitespace().map(String::from).collect()
+    }
+
     /// Without surrounding spaces, which phones add after a word.
     pub(crate) fn trimmed(&self, name: &str) -> String {
         self.get(name).unwrap_or_default().trim().into()

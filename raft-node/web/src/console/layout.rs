@@ -4,7 +4,7 @@ use farm_proto::{json, v1};
 use maud::{DOCTYPE, Markup, html};
 
 use super::texts::Texts;
-use super::{Page, Section, Visit, url};
+use super::{Page, Section, Visit, assets, url};
 use crate::language::Language;
 use crate::problem::Problem;
 use crate::ui::{self, Tone};
@@ -23,16 +23,16 @@ pub(super) fn document(visit: &Visit, page: &Page) -> Markup {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (page.title) " · " (farm) }
-                link rel="icon" href="/assets/farm.svg";
+                link rel="icon" href=(assets::url("farm.svg"));
                 @for name in ["farm.css"].iter().chain(inside.then_some(&"console.js")).chain(&page.assets) {
-                    @if name.ends_with(".css") { link rel="stylesheet" href={ "/assets/" (name) }; }
-                    @else { script type="module" src={ "/assets/" (name) } {} }
+                    @if name.ends_with(".css") { link rel="stylesheet" href=(assets::url(name)); }
+                    @else { script type="module" src=(assets::url(name)) {} }
                 }
             }
             body data-user=(visit.identity.name) {
                 a.skip href="#content" { (t.skip()) }
                 header.head { div {
-                    a.farm href="/" { img src="/assets/farm.svg" alt="" width="24" height="24"; (farm) }
+                    a.farm href="/" { img src=(assets::url("farm.svg")) alt="" width="24" height="24"; (farm) }
                     @if inside { (navigation(visit, page.section)) }
                     div.end {
                         @if inside { span #live .live hidden { (t.live(visit.node_name(visit.status.answered_by))) } }
@@ -123,7 +123,7 @@ pub(super) fn notices(visit: &Visit, problem: Option<&Problem>) -> Markup {
             div #elsewhere .buttons {
                 @for (node, status) in visit.servers().filter(|(node, _)| node.id != me) {
                     @let addresses: Vec<&str> = node.addresses.iter().map(|address| address.ip.as_str()).collect();
-                    a.button data-console=(status.console) data-addresses=(addresses.join(" ")) hidden[status.console.is_empty()] {
+                    a.button data-console=(status.console) data-addresses=(addresses.join(" ")) hidden[!may_have_console(status)] {
                         (t.continue_on(&node.name))
                     }
                 }
@@ -132,6 +132,11 @@ pub(super) fn notices(visit: &Visit, problem: Option<&Problem>) -> Markup {
             (ui::problem(visit.language, problem))
         }
     }
+}
+
+/// A busy server may have missed the last status before this one was lost. The link then uses one of its addresses.
+fn may_have_console(server: &v1::NodeStatus) -> bool {
+    !server.console.is_empty() || (server.heard && !server.lease_known)
 }
 
 /// The fields `name` and `password`, each with `prefix`.

@@ -2,6 +2,7 @@
 //!
 //! A page is an `async fn(Client, Visit) -> Answer`. [`show`], [`live`], [`submit`] and [`public`] turn it into a route.
 
+pub(crate) mod assets;
 #[cfg(test)]
 pub(crate) mod fake;
 mod form;
@@ -14,10 +15,9 @@ mod visit;
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::{MethodFilter, MethodRouter, get, on};
+use axum::routing::{MethodFilter, MethodRouter, on};
 pub(crate) use form::{Form, url};
 use futures::future::BoxFuture;
 pub(crate) use layout::login_fields;
@@ -170,24 +170,4 @@ pub(crate) fn public(method: MethodFilter, handler: impl Handler) -> MethodRoute
 fn route(method: MethodFilter, kind: Kind, handler: Arc<dyn Handler>) -> MethodRouter {
     let route = Route { kind, handler };
     on(method, move |Extension(client), request| request::serve(route, client, request))
-}
-
-/// A router that serves these files of `assets/`.
-macro_rules! assets {
-    ($($name:literal),+) => {
-        axum::Router::new()$(.route(
-            concat!("/assets/", $name),
-            $crate::console::asset($name, include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/assets/", $name))),
-        ))+
-    };
-}
-pub(crate) use assets;
-
-pub(crate) fn asset(name: &str, content: &'static str) -> MethodRouter {
-    let media_type = match name.rsplit('.').next() {
-        Some("css") => "text/css; charset=utf-8",
-        Some("js") => "text/javascript; charset=utf-8",
-        _ => "image/svg+xml",
-    };
-    get(move || async move { ([(CONTENT_TYPE, media_type)], content) })
 }

@@ -10,6 +10,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use farm_auth::access::{Credential, Origin};
+use farm_core::fact;
 use farm_proto::v1;
 
 use super::layout::{self, LOGIN_PREFIX};
@@ -87,9 +88,12 @@ async fn answer(route: &Route, client: &mut Client, visit: &mut Visit, head: &Pa
         guard::ensure_own_site(client, head).await?;
     }
     if is_change {
+        visit.host = guard::host(&head.headers).into();
         let limit = if visit.may("module_apply") { ADMIN_FORM_BYTES } else { FORM_BYTES };
         let form = Form::parse(&read_body(body, limit).await?);
-        visit.form = form.ok_or_else(|| Problem::new("too_large", "the form has too many fields", ""))?;
+        visit.form = form.ok_or_else(|| {
+            Problem::new("too_large", fact!("form_too_large", "the form has too many fields"), "")
+        })?;
     } else if is_public && !client.origin.is_confidential() {
         return Ok(redirect(&format!("https://{}{}", guard::host(&head.headers), visit.here())));
     }
@@ -107,9 +111,8 @@ async fn log_in_again(client: &mut Client, visit: &mut Visit) -> Result<()> {
     let [name, password] =
         ["name", "password"].map(|field| visit.form.value(&format!("{LOGIN_PREFIX}{field}")));
     if name.is_empty() {
-        return Err(
-            Problem::new("login_required", "you are not logged in", "").with_status(StatusCode::UNAUTHORIZED)
-        );
+        return Err(Problem::new("login_required", fact!("not_logged_in", "you are not logged in"), "")
+            .with_status(StatusCode::UNAUTHORIZED));
     }
     let login = rpc!(client, login, v1::LoginRequest { name: name.trim().into(), password })?;
     if let Origin::Network { credential, .. } = &mut client.origin {
@@ -141,7 +144,10 @@ fn refuse(route: &Route, visit: &Visit, head: &Parts, problem: Problem) -> Reply
 }
 
 pub(super) fn timed_out() -> Problem {
-    let fact = "the daemon did not complete the call in time; a change may still take effect";
+    let fact = fact!(
+        "daemon_timed_out",
+        "the daemon did not complete the call in time; a change may still take effect"
+    );
     Problem::new("outcome_unknown", fact, "farmctl cluster status").with_status(StatusCode::GATEWAY_TIMEOUT)
 }
 

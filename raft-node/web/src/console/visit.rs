@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::http::{StatusCode, Uri};
 use farm_auth::access::Level;
+use farm_core::fact;
 use farm_proto::v1;
 
 use super::Form;
@@ -20,6 +21,8 @@ pub(crate) struct Visit {
     pub(crate) status: Arc<v1::StatusResponse>,
     /// The address of the viewer; `None` on a page that viewers with other addresses share.
     pub(crate) address: Option<IpAddr>,
+    /// The host and the port that the browser has used. Empty unless the request is a POST.
+    pub(crate) host: String,
     pub(crate) uri: Uri,
     /// The parameters in the route's path.
     pub(crate) path: Form,
@@ -79,14 +82,14 @@ impl Visit {
 
     pub(crate) fn node(&self, name: &str) -> Result<(&v1::Node, &v1::NodeStatus)> {
         self.nodes().find(|(node, _)| node.name == name).ok_or_else(|| {
-            Problem::new("unknown_node", format!("there is no node {name}"), "")
+            Problem::new("unknown_node", fact!("unknown_node", "there is no node {name}", name), "")
                 .with_status(StatusCode::NOT_FOUND)
         })
     }
 
     pub(crate) fn module(&self, name: &str) -> Result<(&v1::Module, &v1::ModuleStatus)> {
         self.modules().find(|(module, _)| module.name == name).ok_or_else(|| {
-            Problem::new("unknown_module", format!("there is no module {name}"), "")
+            Problem::new("unknown_module", fact!("unknown_module", "there is no module {name}", name), "")
                 .with_status(StatusCode::NOT_FOUND)
         })
     }

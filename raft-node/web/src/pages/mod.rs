@@ -7,17 +7,20 @@ mod editor;
 mod first_visit;
 mod login;
 mod logs;
+mod mirror;
 mod module;
 mod overview;
 mod servers;
 
 use axum::Router;
 use axum::routing::get;
+pub(crate) use servers::JoinCheck;
 
 use crate::console::{assets, choose_language};
 
 pub(crate) fn routes() -> Router {
-    assets!("farm.css", "farm.svg", "console.js", "drafts.js", "forms.js", "live.js", "merge.js")
+    Router::new()
+        .route("/assets/{version}/{name}", get(assets::serve))
         .route("/language", get(choose_language))
         .merge(access::routes())
         .merge(downloads::routes())
@@ -26,6 +29,7 @@ pub(crate) fn routes() -> Router {
         .merge(first_visit::routes())
         .merge(login::routes())
         .merge(logs::routes())
+        .merge(mirror::routes())
         .merge(module::routes())
         .merge(overview::routes())
         .merge(servers::routes())

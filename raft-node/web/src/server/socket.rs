@@ -51,8 +51,12 @@ impl Listening {
         }
     }
 
-    fn bound(&self, at: SocketAddr) {
+    pub(super) fn forget(&self, at: SocketAddr) {
         self.lock().remove(&at);
+    }
+
+    fn bound(&self, at: SocketAddr) {
+        self.forget(at);
         tracing::info!(%at, "HTTP listens");
     }
 

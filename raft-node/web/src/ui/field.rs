@@ -51,6 +51,13 @@ impl<'a> Field<'a> {
         self.input("text", "off")
     }
 
+    pub(crate) fn lines(self) -> Markup {
+        self.labelled(&html! {
+            textarea id=(self.id) name=(self.name) rows="4" autocomplete="off" autocapitalize="none" spellcheck="false"
+                aria-describedby=(self.notes_id()) { (self.value.as_deref().unwrap_or_default()) }
+        })
+    }
+
     /// A password is never sent back. `autocomplete` is `new-password` or `current-password`.
     pub(crate) fn password(self, autocomplete: &str) -> Markup {
         Self { value: None, ..self }.input("password", autocomplete)

@@ -70,18 +70,25 @@ pub(crate) fn node_badge(visit: &Visit, node: &v1::NodeStatus) -> Markup {
     badge(state.level().into(), facts::node_state(visit.language, state))
 }
 
-/// The state of an application on a server, which is `None` if the server did not report. As in the logs, STOP, WAIT and UP are
+/// The state of an application on a server, which is `None` if the server did not report. As in the logs, its name is
 /// not translated.
 pub(crate) fn life_state(language: Language, life: Option<&v1::ModuleLife>) -> (Tone, String) {
     let Some(life) = life else { return (Tone::Stop, Texts(language).unknown()) };
     let (tone, word) = match life.place() {
-        v1::Place::Up if life.status() == v1::LifeStatus::Ready => (Tone::Up, "UP"),
-        v1::Place::Up => return (Tone::Wait, "UP…".into()),
+        v1::Place::Up => (Tone::Up, "UP"),
+        v1::Place::Prim => (Tone::Up, "PRIM"),
+        v1::Place::Second => (Tone::Up, "SECOND"),
+        v1::Place::Alone => (Tone::Wait, "ALONE"),
         v1::Place::Wait => (Tone::Wait, "WAIT"),
         v1::Place::Stop if life.failed && !life.busy => return (Tone::Failed, Texts(language).failed()),
         v1::Place::Stop | v1::Place::Unspecified => (Tone::Stop, "STOP"),
     };
-    if life.busy { (Tone::Wait, format!("{word}…")) } else { (tone, word.into()) }
+    let is_started = !matches!(life.place(), v1::Place::Wait | v1::Place::Stop | v1::Place::Unspecified);
+    if life.busy || (is_started && life.status() != v1::LifeStatus::Ready) {
+        (Tone::Wait, format!("{word}…"))
+    } else {
+        (tone, word.into())
+    }
 }
 
 /// The share of a module's clients that these buckets are. Only all of them are 100 %, and only none are 0 %.

@@ -1,5 +1,8 @@
-//! Who may use the farm: the own password, `users`, `tokens`, reading without a login, and the certificate authority.
+//! Who may use the farm: the own password, `users`, `tokens`, reading without a login, the certificate authority, and the
+//! `settings` of the console.
 
+mod password;
+mod settings;
 mod texts;
 mod tokens;
 mod users;
@@ -7,6 +10,7 @@ mod users;
 use axum::Router;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::IntoResponse;
+use farm_core::fact;
 use farm_proto::v1::{self, UserRole};
 use maud::{Markup, html};
 use texts::Texts;
@@ -27,6 +31,7 @@ struct Access {
     users: Vec<v1::User>,
     tokens: Vec<v1::ApiToken>,
     new_token: Option<v1::TokenCreateResponse>,
+    new_link: Option<v1::PasswordLinkResponse>,
 }
 
 impl Access {
@@ -46,6 +51,8 @@ pub(super) fn routes() -> Router {
         .route("/access", console::show(show).merge(submit(act)))
         .route("/access/user", console::show(users::show).merge(submit(users::change)))
         .route("/access/farm.crt", console::show(certificate))
+        .merge(password::routes())
+        .merge(settings::routes())
 }
 
 async fn show(client: Client, visit: Visit) -> Answer {
@@ -56,7 +63,7 @@ async fn act(client: Client, visit: Visit) -> Answer {
     let form = &visit.form;
     let answer = match form.value("do").as_str() {
         "password" => change_password(&client, form).await,
-        "user" => users::add(&client, form).await,
+        "user" => users::add(&client, &visit).await,
         "token" => create_token(&client, &visit).await,
         "revoke" => tokens::revoke(&client, form).await,
         "reading" => rpc!(client, access_set, v1::AccessSetRequest { open: form.has("open") })
@@ -74,7 +81,7 @@ fn passwords_differ(form: &Form) -> bool {
 async fn change_password(client: &Client, form: &Form) -> Answer {
     let (current, password) = (form.value("current-password"), form.value("new-password"));
     if passwords_differ(form) {
-        return Err(Problem::new("bad_password", "the two passwords differ", ""));
+        return Err(Problem::new("bad_password", fact!("passwords_differ", "the two passwords differ"), ""));
     }
     let login = rpc!(client, password_change, v1::PasswordChangeRequest { current, password })?;
     Ok(redirect_with(cookie::set(&login), "/access?password-changed#own"))
@@ -106,13 +113,14 @@ fn page(visit: &Visit, access: &Access, problem: Option<&Problem>) -> Page {
         div.narrow[!is_admin] { (ui::title(t.0, t.title(), "")) }
         div.two[is_admin].narrow[!is_admin] {
             @if is_admin {
-                div.sections { (users::card(visit, &access.users, problem)) (tokens::card(visit, access, problem)) }
+                div.sections { (users::card(visit, access, problem)) (tokens::card(visit, access, problem)) }
             }
             div.sections {
                 // A user who has just lost the role no longer sees the form that was refused.
                 @if !is_admin && visit.form.get("do") != Some("password") { (ui::problem(t.0, problem)) }
                 @if visit.is_logged_in() { (own_password(visit, problem)) }
                 @if is_admin { (reading(visit, &access.reading, problem)) }
+                @if is_admin { (settings::card(visit)) }
                 (ui::card(t.authority(), authority))
             }
         }

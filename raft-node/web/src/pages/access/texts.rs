@@ -29,6 +29,16 @@ crate::language::texts! {
     user_name = "User name", "Nom d’utilisateur";
     name_hint = "Letters a–z, digits and . _ - @", "Lettres a–z, chiffres et . _ - @";
     first_password = "Initial password", "Mot de passe initial";
+    first_password_hint = "Leave it empty to get a link with which the user chooses one.", "Laissez vide pour obtenir un lien avec lequel l’utilisateur en choisit un.";
+    link_about(user) = "With a link, {user} can choose a new password. The current one works until then.",
+        "Un lien permet à {user} de choisir un nouveau mot de passe. L’actuel reste valable d’ici là.";
+    create_link = "Create a password link", "Créer un lien de mot de passe";
+    send_link(user) = "Send this link only to {user}.", "N’envoyez ce lien qu’à {user}.";
+    link_valid = "It works once. To revoke it, set a password. It expires:", "Il ne sert qu’une fois. Pour le révoquer, définissez un mot de passe. Expiration :";
+    choose_password = "Choose your password", "Choisissez votre mot de passe";
+    link_code = "Code", "Code";
+    link_code_hint = "If this field is empty, paste the link that you received.", "Si ce champ est vide, collez-y le lien que vous avez reçu.";
+    save_and_log_in = "Save and log in", "Enregistrer et se connecter";
     add_user = "Add the user", "Ajouter l’utilisateur";
     own_account = "This is your own account. If you lower its role or remove it, you cannot undo that.",
         "Il s’agit de votre propre compte. Si vous abaissez son rôle ou le supprimez, vous ne pourrez pas revenir en arrière.";
@@ -43,6 +53,7 @@ crate::language::texts! {
     tokens = "API tokens", "Jetons d’API";
     tokens_about = "Scripts and Prometheus send a token instead of a password: `Authorization: Bearer TOKEN`",
         "Les scripts et Prometheus envoient un jeton au lieu d’un mot de passe : `Authorization: Bearer JETON`";
+    api_description = "Description of all calls (OpenAPI)", "Description de tous les appels (OpenAPI)";
     token_name = "Name of the token", "Nom du jeton";
     token_role = "Role of the token", "Rôle du jeton";
     valid_for = "Valid for", "Durée de validité";

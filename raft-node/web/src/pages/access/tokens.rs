@@ -48,6 +48,7 @@ pub(super) fn card(visit: &Visit, access: &Access, problem: Option<&Problem>) ->
             form.foot.stack method="post" action="/access" data-draft="new token" {
                 (refusal(visit, "revoke", problem))
                 p { (ui::with_code(&t.tokens_about())) }
+                p.small { a href="/api/v1/openapi.json" { (t.api_description()) } }
                 div.fields {
                     (field("token", t.token_name()).required().text())
                     (field("token-role", t.token_role()).select(ROLES.map(|role| (role_name(role), role_label(t, role)))))

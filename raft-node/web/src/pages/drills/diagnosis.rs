@@ -89,7 +89,7 @@ fn finding(t: Texts, finding: &v1::DoctorFinding) -> Markup {
     };
     html! {
         div {
-            p.buttons { (ui::badge(tone, level)) b { (finding.node) } span.soft { (finding.resource) } }
+            p.buttons { (ui::badge(tone, level)) b { (finding.node) } span.soft { (facts::doctor_resource(t.0, finding)) } }
             (ui::fact(t.0, &facts::doctor(t.0, finding)))
         }
     }
@@ -102,7 +102,7 @@ fn channels(t: Texts, node: &str, all: &[v1::NotifyWay]) -> Markup {
             @if channel.failed.is_empty() {
                 (ui::notice(Tone::Up, t.sent(&channel.way)))
             } @else {
-                (ui::notice(Tone::Failed, html! { p { (t.not_sent(&channel.way)) } p.lines lang="en" { (facts::say(t.0, &channel.failed, None)) } }))
+                (ui::notice(Tone::Failed, html! { p { (t.not_sent(&channel.way)) } p.lines { (facts::say(t.0, &channel.failed, None)) } }))
             }
         }
     }

@@ -75,9 +75,10 @@ impl Target {
     }
 
     fn all(visit: &Visit) -> Vec<Self> {
-        let applications = visit
-            .modules()
-            .filter(|(module, status)| !module.services.is_empty() && !status.lives.is_empty());
+        // The application of a mirror restarts on the same server, so there is no takeover to report.
+        let applications = visit.modules().filter(|(module, status)| {
+            !module.services.is_empty() && !status.lives.is_empty() && status.mirror.is_none()
+        });
         let modules = [""].into_iter().chain(applications.map(|(module, _)| module.name.as_str()));
         modules
             .flat_map(|module| {
@@ -131,9 +132,15 @@ async fn show(client: Client, visit: Visit) -> Answer {
 
 async fn start(client: Client, visit: Visit) -> Answer {
     let (target, requested_ms) = (Target::read(&visit.form), now_ms());
+    let is_mirror = |name| visit.module(name).is_ok_and(|(_, status)| status.mirror.is_some());
+    let only_mirrors = target.shares(&visit).into_iter().all(|(module, _)| is_mirror(module));
     let planned = rpc!(client, drill, target.request(false))?;
-    let drill =
-        report::Drill { target, began_ms: requested_ms + planned.begins_in_ms, for_ms: planned.for_ms };
+    let drill = report::Drill {
+        target,
+        began_ms: requested_ms + planned.begins_in_ms,
+        for_ms: planned.for_ms,
+        only_mirrors,
+    };
     Ok(redirect(&drill.url()))
 }
 

@@ -29,6 +29,8 @@ texts! {
         "Aucun serveur n’a repris les clients de {node}.";
     back(node, time) = "{node} had its clients back after {time}.", "{node} a retrouvé ses clients après {time}.";
     not_back(node) = "{node} does not have its clients back yet.", "{node} n’a pas encore retrouvé ses clients.";
+    fresh(node, time) = "The data on {node} was up to date again after {time}.", "Les données de {node} étaient de nouveau à jour après {time}.";
+    not_fresh(node) = "The data on {node} is not up to date yet.", "Les données de {node} ne sont pas encore à jour.";
     source = "These times come from the events of the farm. To measure what a client notices, run `farmctl drill` on a client.",
         "Ces durées proviennent des événements de la ferme. Pour mesurer ce que perçoit un client, exécutez `farmctl drill` sur un client.";
     servers = "The servers now", "État actuel des serveurs";
@@ -45,6 +47,8 @@ pub(super) struct Drill {
     pub(super) began_ms: u64,
     /// 0 for an application, which is restarted at once.
     pub(super) for_ms: u64,
+    /// The target serves only mirrors. Their clients do not return, so it has recovered when its copy is up to date.
+    pub(super) only_mirrors: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -73,6 +77,7 @@ impl Drill {
                 ("module", &self.target.module),
                 ("began", &began),
                 ("for", &length),
+                ("mirrors", if self.only_mirrors { "1" } else { "" }),
             ],
         )
     }
@@ -82,6 +87,7 @@ impl Drill {
             target: Target::read(query),
             began_ms: query.get("began")?.parse().ok()?,
             for_ms: query.get("for")?.parse().ok()?,
+            only_mirrors: query.has("mirrors"),
         })
     }
 
@@ -104,9 +110,12 @@ impl Drill {
         };
         // A takeover that had to wait for the frozen node would not happen in a real failure.
         let taken_over_ms = activation_after(&is_loss).filter(|at| self.for_ms == 0 || *at < ended_ms);
-        let back_ms =
+        let back_ms = if self.only_mirrors {
+            rest.find(|event| event.kind == "mirror_fresh").map(|event| event.time_unix_ms)
+        } else {
             activation_after(&|event| event.kind == "buckets_moved" && event.time_unix_ms >= ended_ms)
-                .filter(|_| serves || is_over);
+                .filter(|_| serves || is_over)
+        };
 
         let outcome = match (taken_over_ms, back_ms) {
             _ if journal.first().is_none_or(|oldest| oldest.time_unix_ms > self.began_ms) => {
@@ -168,7 +177,9 @@ fn result(t: Texts, drill: &Drill, course: &Course) -> Markup {
         (ui::notice(tone, html! { b { (verdict) } }))
         p { (t.began()) " " (ui::time(drill.began_ms)) }
         (step(course.taken_over_ms.map(|at| t.taken_over(node, format!("{}\u{a0}ms", at - drill.began_ms))), t.not_taken_over(node)))
-        @if course.taken_over_ms.is_some() {
+        @if course.taken_over_ms.is_some() && drill.only_mirrors {
+            (step(course.back_ms.map(|at| t.fresh(node, t.0.duration(at - drill.began_ms))), t.not_fresh(node)))
+        } @else if course.taken_over_ms.is_some() {
             (step(course.back_ms.map(|at| t.back(node, t.0.duration(at - drill.began_ms))), t.not_back(node)))
         }
         p.small.soft { (ui::with_code(&t.source())) }
@@ -187,6 +198,7 @@ mod tests {
             target: Target { node: "node2".into(), ..Target::default() },
             began_ms: 100_000,
             for_ms: 10_000,
+            only_mirrors: false,
         };
         let events = |&(second, loser): &(u64, &str)| {
             ["buckets_moved", "buckets_activated"].map(|kind| v1::Event {
@@ -207,6 +219,22 @@ mod tests {
             course.outcome == Outcome::Passed
         );
         course.outcome
+    }
+
+    #[test]
+    fn the_drill_of_a_mirror_passes_when_the_copy_is_up_to_date_again() {
+        let target = Target { node: "node2".into(), ..Target::default() };
+        let drill = Drill { target, began_ms: 100, for_ms: 10, only_mirrors: true };
+        let events =
+            [(50, "mirror_fresh"), (101, "buckets_moved"), (103, "buckets_activated"), (115, "mirror_fresh")];
+        let journal = events.map(|(time_unix_ms, kind)| v1::Event {
+            kind: kind.into(),
+            time_unix_ms,
+            resource: "node2".into(),
+            ..Default::default()
+        });
+        assert_eq!(drill.course(&journal[..3], false, 120).outcome, Outcome::Running);
+        assert_eq!(drill.course(&journal, false, 120).outcome, Outcome::Passed);
     }
 
     #[test]

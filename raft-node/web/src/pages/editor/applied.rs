@@ -1,19 +1,19 @@
 //! The result of an apply, on the page of the module.
 
 use farm_proto::v1;
+use farm_view::mirror::runs_application;
 use maud::{Markup, html};
 
 use super::texts::Texts;
 use crate::console::{Visit, url};
-use crate::pages::module::control_url;
+use crate::pages::module::{Instance, control_url};
 use crate::ui::{self, Tone};
 
 /// Follows the epoch in `?applied=` to each server.
 pub(crate) fn applied(visit: &Visit, module: &v1::Module, status: &v1::ModuleStatus) -> Markup {
     let (t, name) = (Texts(visit.language), &module.name);
-    let is_unstarted = visit
-        .servers()
-        .any(|(node, _)| !status.lives.iter().any(|life| life.node == node.id && !life.never_started));
+    let is_unstarted =
+        Instance::all(visit, module, status).iter().any(|one| one.life.is_none_or(|life| life.never_started));
     html! {
         @if let Ok(epoch) = visit.query.value("applied").parse() { (progress(visit, epoch, module, status)) }
         @if visit.query.has("unstarted") && is_unstarted { (ui::notice(Tone::Wait, t.unstarted())) }
@@ -40,7 +40,7 @@ fn progress(visit: &Visit, epoch: u64, module: &v1::Module, status: &v1::ModuleS
         .flat_map(|definition| &definition.revisions)
         .next_back()
         .map_or(0, |latest| latest.number);
-    let outdated = status.lives.iter().filter(|life| life.place() == v1::Place::Up && life.revision < latest);
+    let outdated = status.lives.iter().filter(|life| runs_application(life) && life.revision < latest);
     let outdated: Vec<_> =
         outdated.filter(|_| visit.query.has("restart")).map(|life| visit.node_name(life.node)).collect();
     let content = html! {

@@ -50,7 +50,7 @@ impl View<'_> {
         for finding in review.findings.iter().filter(|finding| self.draft.files.0.contains_key(&finding.file))
         {
             match (self.field_of(finding), finding.line) {
-                (Some(field), _) if field.value.is_empty() => empty.push(to_field(field)),
+                (Some(field), _) if field.is_unanswered() => empty.push(to_field(field)),
                 (Some(field), _) => wrong.push(to_field(field)),
                 (None, Some(line)) => wrong.push((self.link(finding), t.file_line(&finding.file, line))),
                 (None, None) => wrong.push((self.link(finding), finding.file.clone())),

@@ -14,7 +14,7 @@ use farm_module::{FILE_BYTES, File, Files, SETTINGS, TOTAL_BYTES};
 use farm_proto::v1;
 use maud::{Markup, html};
 
-use super::fields::{Fields, KINDS};
+use super::fields::{Fields, KINDS, REPLICATE};
 use super::import::Note;
 use super::texts::Texts;
 use super::upload::Upload;
@@ -87,7 +87,9 @@ impl Draft {
     /// Clears the example address, which works in no network.
     pub(super) fn from_template(name: &str, files: Files) -> Self {
         let mut draft = Self::new(name, 0, files);
-        draft.edit_settings(|settings| settings.set(&TablePath::Listed("vip", 0).key("address"), ""));
+        for vip in draft.settings.list("vip") {
+            draft.edit_settings(|settings| settings.set(&vip.key("address"), ""));
+        }
         draft
     }
 
@@ -142,10 +144,7 @@ impl Draft {
                 self.rejected.push(t.field_rejected(typed, &field.label));
                 continue;
             }
-            let value = if typed.trim().is_empty() { field.default } else { typed.trim() };
-            // In a regular expression or a password, a space at the end may be meant.
-            let value = if field.keeps_spaces() { typed } else { value };
-            self.edit_settings(|settings| settings.set(&field.source, value));
+            self.edit_settings(|settings| field.write(typed, settings));
             if !visit.form.has("do") {
                 self.typed.push((field.key.clone(), typed.into()));
             }
@@ -183,6 +182,13 @@ impl Draft {
         while visit.module(&self.name).is_ok() {
             number += 1;
             self.name = format!("{wanted}{number}");
+        }
+    }
+
+    /// Gives a new mirror the field for its two servers, if the farm has more.
+    pub(super) fn ask_for_servers(&mut self, visit: &Visit) {
+        if visit.servers().count() > 2 && !self.settings.keys(REPLICATE).is_empty() {
+            self.edit_settings(|settings| settings.set_texts(&REPLICATE.key("nodes"), &[]));
         }
     }
 

@@ -1,7 +1,7 @@
 //! The form and the pages, without a daemon.
 
 use farm_module::draft::SettingsText;
-use farm_module::{Definition, File, Files, SETTINGS, TEMPLATES, template};
+use farm_module::{Definition, File, Files, MIRROR_TEMPLATES, SETTINGS, TEMPLATES, template};
 use farm_proto::v1;
 
 use super::draft::{Draft, Encoding};
@@ -51,7 +51,7 @@ fn text(draft: &Draft) -> &str {
 
 #[test]
 fn an_untouched_form_returns_the_same_bytes() {
-    for name in TEMPLATES {
+    for name in TEMPLATES.into_iter().chain(MIRROR_TEMPLATES) {
         let mut files = template(name).unwrap();
         for (path, bytes) in [
             ("dos", &b"a\r\nb\r\n"[..]),
@@ -158,4 +158,22 @@ fn an_upload_keeps_its_bytes_and_a_truncated_one_is_refused() {
     let file = upload::Upload::of(&form).unwrap();
     assert_eq!((form.get("do"), &*file.name, &*file.bytes), (Some(""), "a b", &b"\xff\r\n\r\n--"[..]));
     assert!((0..body.len()).all(|end| upload::urlencode(&body[..end], "x").is_none()));
+}
+
+#[test]
+fn the_fields_alone_complete_a_mirror_in_a_farm_of_three() {
+    let mut visit = fake::visit(Language::English, v1::UserRole::Admin);
+    fake::status(&mut visit).nodes.push(fake::node(3));
+    let mut draft = Draft::from_template("booking", template("postgresql").unwrap());
+    draft.ask_for_servers(&visit);
+    let typed = [
+        ("set:vip.0.address", "192.0.2.100"),
+        ("set:replicate.directories", " /srv/my data,/srv/logs , "),
+        ("set:replicate.size", "1GiB "),
+        ("set:replicate.private_network", "true"),
+        ("set:replicate.nodes", "node1, node3"),
+    ];
+    let mirror = Definition::parse("booking", send(&draft, &typed).files).unwrap().replicate.unwrap();
+    assert!(["/srv/my data", "/srv/logs"].iter().all(|path| mirror.directories.contains(&path.into())));
+    assert_eq!((mirror.size, mirror.nodes), (1 << 30, Some(["node1".into(), "node3".into()])));
 }

@@ -29,6 +29,8 @@ pub(super) const KINDS: [Kind; 11] = [
     Kind { list: "check", key: "cluster", label: Texts::lease, example: "lease", action: "wait" },
 ];
 
+pub(super) const REPLICATE: TablePath = TablePath::Named("replicate");
+
 pub(super) struct Setting {
     pub(super) key: Key,
     /// Where its value is written: at `key`, or in the macro that `key` uses.
@@ -50,8 +52,13 @@ impl Setting {
             (TablePath::Listed("vip", _), "address") | (TablePath::Listed("service", _), "port")
         );
         let source = text.macro_of(&key).filter(|_| is_shared).unwrap_or_else(|| key.clone());
+        let value = if is_list(&key) {
+            text.texts(&key).join(", ")
+        } else {
+            text.get(&source).unwrap_or(default).into()
+        };
         // Browsers remove these characters from a field, which would look like a change.
-        let value = text.get(&source).unwrap_or(default).replace(['\r', '\n', '\0'], "");
+        let value = value.replace(['\r', '\n', '\0'], "");
         Self { line: text.line(&key), key, source, label, value, default, hint: None, options: Vec::new() }
     }
 
@@ -72,8 +79,24 @@ impl Setting {
         format!("set:{}", self.key)
     }
 
-    pub(super) fn keeps_spaces(&self) -> bool {
-        self.key.name == "regex" || matches!(self.key.table, TablePath::Named(_))
+    /// Whether a template has left this field to the user, who has not filled it in yet.
+    pub(super) fn is_unanswered(&self) -> bool {
+        self.value.is_empty() || (self.key == REPLICATE.key("private_network") && self.value == self.default)
+    }
+
+    pub(super) fn write(&self, typed: &str, text: &mut SettingsText) {
+        // In a regular expression or a password, a space at the end may be meant.
+        let keeps_spaces =
+            self.key.name == "regex" || matches!(self.key.table, TablePath::Named("macros" | "env"));
+        match typed.trim() {
+            list if is_list(&self.key) => {
+                let items = list.split(',').map(str::trim).filter(|item| !item.is_empty());
+                text.set_texts(&self.source, &items.map(String::from).collect::<Vec<_>>());
+            }
+            _ if keeps_spaces => text.set(&self.source, typed),
+            "" => text.set(&self.source, self.default),
+            value => text.set(&self.source, value),
+        }
     }
 }
 
@@ -83,6 +106,7 @@ pub(super) type Row = Vec<Setting>;
 pub(super) struct Fields {
     pub(super) vips: Vec<Row>,
     pub(super) services: Vec<Row>,
+    pub(super) replication: Vec<Setting>,
     pub(super) balancing: Vec<Setting>,
     pub(super) application: Vec<Setting>,
     pub(super) checks: Vec<Row>,
@@ -108,8 +132,10 @@ impl Fields {
             .map(|key| Setting::new(text, key.clone(), key.name.clone(), "").hint(text.comment(&key)))
             .collect();
         let checks = ["process", "check"].into_iter().flat_map(|list| text.list(list));
+        let is_mirror = text.get(&TablePath::Root.key("kind")) == Some("mirror");
         Self {
-            balancing: services.iter().map(|row| criterion(t, text, row)).collect(),
+            replication: if is_mirror { replication(t, text) } else { Vec::new() },
+            balancing: services.iter().filter(|_| !is_mirror).map(|row| criterion(t, text, row)).collect(),
             checks: checks.filter_map(|table| check(t, text, table)).collect(),
             options: options(t, text),
             application,
@@ -121,8 +147,31 @@ impl Fields {
     /// Services come before virtual IPs, because a service names its virtual IP by the address before a change.
     pub(super) fn all(&self) -> impl Iterator<Item = &Setting> {
         let rows = self.services.iter().chain(&self.vips).chain(&self.checks);
-        rows.chain([&self.balancing, &self.application, &self.options]).flatten()
+        rows.chain([&self.replication, &self.balancing, &self.application, &self.options]).flatten()
     }
+}
+
+/// Whether the field has several values, separated by commas.
+fn is_list(key: &Key) -> bool {
+    key.table == REPLICATE && ["directories", "nodes"].contains(&key.name.as_str())
+}
+
+fn replication(t: Texts, text: &SettingsText) -> Vec<Setting> {
+    let field = |key, label, default| Setting::new(text, REPLICATE.key(key), label, default);
+    let mut fields = vec![
+        field("directories", t.directories(), "").hint(t.directories_hint()),
+        field("size", t.size(), "").hint(t.size_hint()),
+        field("private_network", t.network(), "false")
+            .among([("false", t.not_private()), ("true", t.private())])
+            .hint(t.network_hint()),
+        field("engine", t.engine(), "drbd")
+            .among([("drbd", "DRBD".into()), ("md", "md RAID 1".into())])
+            .hint(t.engine_hint()),
+    ];
+    if text.get(&REPLICATE.key("nodes")).is_some() {
+        fields.push(field("nodes", t.mirror_servers(), "").hint(t.mirror_servers_hint()));
+    }
+    fields
 }
 
 fn numbered(label: String, table: TablePath) -> String {

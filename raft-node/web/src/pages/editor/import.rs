@@ -55,6 +55,7 @@ async fn import(client: &Client, visit: &Visit) -> Result<Draft, Markup> {
         ));
     }
     draft.set_files(from_wire(imported.files));
+    draft.ask_for_servers(visit);
     draft.report.extend(imported.notes.iter().map(|note| Note {
         outcome: note.outcome,
         place: place(&note.file, note.line),

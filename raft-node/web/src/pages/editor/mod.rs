@@ -24,14 +24,14 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::middleware::from_fn;
 use draft::{Draft, from_wire};
-use farm_module::TEMPLATES;
+use farm_module::{MIRROR_TEMPLATES, TEMPLATES};
 use farm_proto::v1;
 use maud::{Markup, html};
 use review::Review;
 use texts::Texts;
 
 use crate::client::{Client, rpc};
-use crate::console::{Answer, Page, Section, Visit, assets, redirect, show, submit, url};
+use crate::console::{Answer, Page, Section, Visit, redirect, show, submit, url};
 use crate::ui::{self, Tone};
 
 /// The two ways to begin a module that are not templates of the daemon.
@@ -40,7 +40,7 @@ const SAFEKIT: &str = "safekit";
 
 pub(super) fn routes() -> Router {
     let change = submit(change).route_layer(from_fn(upload::as_form));
-    assets!("editor.css", "editor.js")
+    Router::new()
         .route("/new-module", show(create).merge(change.clone()))
         .route("/modules/{module}/edit", show(edit).merge(change))
         .route("/modules/{module}/versions", show(versions::list))
@@ -54,6 +54,7 @@ enum Action<'a> {
     Show,
     Check,
     Probe,
+    DisableUnit(&'a str),
     Import,
     Apply {
         start: bool,
@@ -79,6 +80,7 @@ impl<'a> Action<'a> {
         let (verb, object) = button.split_once(' ').unwrap_or((button, ""));
         Some(match verb {
             "probe" => Self::Probe,
+            "disable" => Self::DisableUnit(object),
             "import" => Self::Import,
             "apply" | "start" | "interrupt" => {
                 Self::Apply { start: verb == "start", interrupt: verb == "interrupt" }
@@ -112,6 +114,7 @@ async fn create(client: Client, visit: Visit) -> Answer {
         }
     };
     draft.choose_unused_name(&visit);
+    draft.ask_for_servers(&visit);
     let review = Review::of(&client, &visit, &mut draft).await;
     Ok(page(&visit, &draft, &review).into())
 }
@@ -140,13 +143,20 @@ async fn change(client: Client, visit: Visit) -> Answer {
         Action::Rebase { revision, merge } => {
             refusal = review::rebase(&client, &mut draft, revision, merge).await.err()
         }
-        Action::Show | Action::Check | Action::Probe | Action::Import | Action::Apply { .. } => {}
+        Action::Show
+        | Action::Check
+        | Action::Probe
+        | Action::DisableUnit(_)
+        | Action::Import
+        | Action::Apply { .. } => {}
     }
     let mut review = Review::of(&client, &visit, &mut draft).await;
     review.problem = refusal.or(review.problem);
-    if action == Action::Probe {
-        review.probe = Some(probe::run(&client, &draft).await);
-    }
+    review.probe = match action {
+        Action::Probe => Some(probe::run(&client, &draft).await),
+        Action::DisableUnit(unit) => Some(probe::disable_unit(&client, &draft, unit).await),
+        _ => None,
+    };
     let Action::Apply { start, interrupt } = action else { return Ok(page(&visit, &draft, &review).into()) };
     if review.is_clean() && draft.rejected.is_empty() && (interrupt || review.interruption.is_none()) {
         match apply::apply(&client, &mut draft, &review, start).await {
@@ -188,7 +198,7 @@ fn page(visit: &Visit, draft: &Draft, review: &Review) -> Page {
                 (import::report(t, &draft.report))
                 (view.identity())
             }
-            (view.address()) (view.balancing()) (view.application()) (view.checks()) (view.files()) (view.options())
+            (view.address()) (view.replication()) (view.balancing()) (view.application()) (view.checks()) (view.files()) (view.options())
         }
         (view.changes())
     };
@@ -212,19 +222,27 @@ fn frame(visit: &Visit, content: &Markup) -> Page {
             @if let Ok(version) = visit.query.value("version").parse::<u64>() { (ui::notice(Tone::Stop, t.draft_of_version(version))) }
         } @else {
             (ui::title(t.0, &title, ""))
-            nav.templates aria-label=(t.template()) {
-                @for name in TEMPLATES.into_iter().chain([EMPTY, SAFEKIT]) {
-                    a.button href=(url(&["new-module"], &[("template", name)])) aria-current=[(name == template(visit)).then_some("page")] {
-                        (t.template_name(name))
-                    }
-                }
-            }
+            (templates(visit, &t.farm_templates(), TEMPLATES.into_iter().chain([EMPTY, SAFEKIT])))
+            (templates(visit, &t.mirror_templates(), MIRROR_TEMPLATES))
         }
         form #editor method="post" action=(visit.here()) data-check=(visit.here()) data-draft=(key) data-derived autocomplete="off" {
             (content)
         }
     };
     Page::new(Section::Overview, title, content).with_asset("editor.css").with_asset("editor.js")
+}
+
+fn templates(visit: &Visit, label: &str, names: impl IntoIterator<Item = &'static str>) -> Markup {
+    html! {
+        nav.templates aria-label=(label) {
+            p.small.soft { (label) }
+            @for name in names {
+                a.button href=(url(&["new-module"], &[("template", name)])) aria-current=[(name == template(visit)).then_some("page")] {
+                    (Texts(visit.language).template_name(name))
+                }
+            }
+        }
+    }
 }
 
 fn heading(module: &str, title: &str, buttons: &Markup) -> Markup {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use farm_proto::v1::{self, PortUse, ProbeResult};
+use farm_view::mirror::runs_application;
 use maud::{Markup, Render, html};
 
-use super::View;
 use super::draft::{Draft, to_wire};
+use super::{Action, View};
 use crate::client::{Client, rpc};
 use crate::facts;
 use crate::problem::Result;
@@ -20,7 +21,40 @@ pub(super) async fn run(client: &Client, draft: &Draft) -> Result<v1::ModuleProb
     )
 }
 
+pub(super) async fn disable_unit(
+    client: &Client,
+    draft: &Draft,
+    unit: &str,
+) -> Result<v1::ModuleProbeResponse> {
+    let (module, files) = (draft.name.clone(), to_wire(&draft.files));
+    rpc!(client, unit_disable, v1::UnitDisableRequest { module, files, unit: unit.into() })
+}
+
 impl View<'_> {
+    /// The units that systemd would start beside the module, each with the button that disables it.
+    pub(super) fn probed_units(&self) -> Markup {
+        let t = self.t;
+        let results =
+            self.by_result(|server| server.units.iter().map(|unit| (&unit.name, unit.must_stop)).collect());
+        html! {
+            @if let Action::DisableUnit(unit) = self.action {
+                @match &self.review.probe {
+                    Some(Ok(response)) if response.findings.is_empty() => (line(Tone::Up, &t.unit_disabled(unit), "")),
+                    Some(Err(problem)) => (ui::problem(t.0, Some(problem))),
+                    _ => (line(Tone::Stop, &t.probe_needs_valid(), "")),
+                }
+            }
+            @for ((unit, must_stop), nodes) in results {
+                (line(Tone::Wait, &t.unit_enabled(unit, nodes), if must_stop { t.unit_must_stop() } else { t.unit_keeps_running() }))
+                p.hint {
+                    button.button.risky[must_stop] name="do" value={ "disable " (unit) } formaction=(self.at("address")) {
+                        @if must_stop { (t.stop_unit(unit)) } @else { (t.disable_unit(unit)) }
+                    }
+                }
+            }
+        }
+    }
+
     pub(super) fn probed_ports(&self) -> Markup {
         let t = self.t;
         let results = self.by_result(|server| {
@@ -42,7 +76,7 @@ impl View<'_> {
         let t = self.t;
         let servers = match &self.review.probe {
             None => return Markup::default(),
-            Some(Err(problem)) => return ui::problem(t.0, Some(problem)),
+            Some(Err(problem)) => return ui::problem(t.0, (self.action == Action::Probe).then_some(problem)),
             Some(Ok(response)) if !response.findings.is_empty() => {
                 return line(Tone::Stop, &t.probe_needs_valid(), "");
             }
@@ -69,7 +103,7 @@ impl View<'_> {
         let runs = self
             .visit
             .module(&self.draft.name)
-            .is_ok_and(|(_, status)| status.lives.iter().any(|life| life.place() == v1::Place::Up));
+            .is_ok_and(|(_, status)| status.lives.iter().any(runs_application));
         html! {
             @if !runs && results.iter().any(|((_, result, _), _)| *result == ProbeResult::Failing) { p.small.soft { (t.not_running()) } }
             @for ((name, result, cause), nodes) in results {
@@ -81,7 +115,7 @@ impl View<'_> {
                 }
             }
             @for server in servers.iter().filter(|server| !server.failed.is_empty()) {
-                (line(Tone::Wait, &t.no_answer(&server.node), html! { span lang="en" { (server.failed) } }))
+                (line(Tone::Wait, &t.no_answer(&server.node), html! { span { (facts::clause(t.0, &server.failed, None)) } }))
             }
         }
     }

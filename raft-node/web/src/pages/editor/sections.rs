@@ -23,7 +23,12 @@ impl View<'_> {
 
     pub(super) fn address(&self) -> Markup {
         if self.draft.settings.get(&TablePath::Root.key("kind")) == Some("light") {
-            return self.section("address", self.t.address(), &html! { p.soft { (self.t.light()) } }, None);
+            return self.section(
+                "address",
+                self.t.address(),
+                &html! { p.soft { (self.t.light()) } },
+                Some(self.probed_units()),
+            );
         }
         let content = html! {
             @for rows in [&self.fields.vips, &self.fields.services] {
@@ -34,7 +39,17 @@ impl View<'_> {
                 button.button name="do" value="add vip" formaction=(self.at("address")) { (self.t.add_vip()) }
             }
         };
-        self.section("address", self.t.address(), &content, Some(self.probed_ports()))
+        self.section(
+            "address",
+            self.t.address(),
+            &content,
+            Some(html! { (self.probed_ports()) (self.probed_units()) }),
+        )
+    }
+
+    pub(super) fn replication(&self) -> Markup {
+        let content = html! { @for setting in &self.fields.replication { (self.field(setting)) } };
+        self.section("replication", self.t.replication(), &content, None)
     }
 
     pub(super) fn balancing(&self) -> Markup {
@@ -116,7 +131,7 @@ impl View<'_> {
         let is_here =
             |finding: &&v1::Finding| self.field_of(finding).is_some_and(|field| field.key == setting.key);
         let text = match (self.review.findings.iter().find(is_here), setting.key.name.as_str()) {
-            (Some(_), _) if setting.value.is_empty() => {
+            (Some(_), _) if setting.is_unanswered() => {
                 matches!(self.action, Action::Apply { .. }).then(|| self.t.required())?
             }
             (Some(finding), "address") if has_code(finding, "address_invalid") => self.t.not_an_address(),

@@ -5,7 +5,11 @@ use super::{EMPTY, SAFEKIT};
 crate::language::texts! {
     new_module = "New module", "Nouveau module";
     edit(name) = "Edit {name}", "Modifier {name}";
-    template = "Template", "Modèle";
+    farm_templates = "Farm: runs on all servers, which share the clients", "Ferme : fonctionne sur tous les serveurs, qui se partagent les clients";
+    mirror_templates = "Mirror: runs on one server, while a second one keeps a copy of its data",
+        "Miroir : fonctionne sur un serveur, tandis qu’un second conserve une copie de ses données";
+    virtual_machine = "Virtual machine", "Machine virtuelle";
+    mirrored_service = "Other service with data", "Autre service avec données";
     service_template = "systemd service", "Service systemd";
     container = "Container", "Conteneur";
     empty = "Empty module", "Module vide";
@@ -110,6 +114,27 @@ crate::language::texts! {
     boot_auto = "If it was running before the shutdown", "S’il fonctionnait avant l’arrêt";
     always = "Always", "Toujours";
     never = "Never", "Jamais";
+    unit_enabled(unit, nodes) = "systemd starts {unit} at boot on {nodes}.", "systemd lance {unit} au démarrage sur {nodes}.";
+    unit_must_stop = "The module cannot start while it runs. Stopping it disconnects its current clients.",
+        "Le module ne peut pas démarrer tant que cette unité fonctionne. Son arrêt déconnecte ses clients actuels.";
+    unit_keeps_running = "Only Farm should start it. Disabling does not stop it.", "Seul Farm doit lancer cette unité. La désactiver ne l’arrête pas.";
+    stop_unit(unit) = "Stop and disable {unit}", "Arrêter et désactiver {unit}";
+    disable_unit(unit) = "Disable {unit}", "Désactiver {unit}";
+    unit_disabled(unit) = "{unit} is disabled.", "L’unité {unit} est désactivée.";
+    replication = "Replicated data", "Données répliquées";
+    directories = "Directories", "Répertoires";
+    directories_hint = "Separate them with commas. You cannot change them later.", "Séparez-les par des virgules. Ils ne pourront plus être modifiés.";
+    size = "Size", "Taille";
+    size_hint = "For example 20GiB. Farm reserves it on both servers. You cannot change it later.",
+        "Par exemple 20GiB. Farm la réserve sur les deux serveurs. Elle ne pourra plus être modifiée.";
+    network = "Network between the servers", "Réseau entre les serveurs";
+    not_private = "Not confirmed", "Non confirmé";
+    private = "Only trusted hosts can access it", "Seuls des hôtes de confiance y ont accès";
+    network_hint = "Replication is not encrypted, so it needs a private network.", "La réplication n’est pas chiffrée : elle exige un réseau privé.";
+    engine = "Replication engine", "Moteur de réplication";
+    engine_hint = "Choose md on RHEL, whose kernel has no DRBD.", "Choisissez md sous RHEL, dont le noyau n’a pas DRBD.";
+    mirror_servers = "The two servers", "Les deux serveurs";
+    mirror_servers_hint = "Their names, separated by a comma.", "Leurs noms, séparés par une virgule.";
     boot_hint = "Farm starts the application, so disable it in systemd.",
         "Farm lance l’application : désactivez-la dans systemd.";
     drain = "Time for open connections", "Délai pour les connexions ouvertes";
@@ -220,6 +245,11 @@ impl Texts {
             "haproxy" => "HAProxy".into(),
             "service" => self.service_template(),
             "container" => self.container(),
+            "postgresql" => "PostgreSQL".into(),
+            "mariadb" => "MariaDB".into(),
+            "samba" => "Samba".into(),
+            "kvm" => self.virtual_machine(),
+            "mirror" => self.mirrored_service(),
             EMPTY => self.empty(),
             SAFEKIT => self.safekit(),
             name => name.into(),

@@ -9,6 +9,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::middleware::Next;
 use axum::response::Response;
 use data_encoding::BASE64;
+use farm_core::fact;
 use futures::stream;
 use maud::{Markup, html};
 
@@ -55,7 +56,8 @@ pub(super) async fn as_form(Extension(client): Extension<Client>, request: Reque
     let convert = move |body| async move {
         let limit = if client.ensure_admin().await.is_ok() { BODY_BYTES } else { GUEST_BODY_BYTES };
         let body = read_body(body, limit).await.map_err(|problem| problem.fact)?;
-        urlencode(&body, &boundary).ok_or_else(|| format!("it is not valid {MULTIPART}"))
+        urlencode(&body, &boundary)
+            .ok_or_else(|| fact!("upload_malformed", "it is not valid {format}", format = MULTIPART).text)
     };
     next.run(request.map(|body| Body::from_stream(stream::once(convert(body))))).await
 }

@@ -33,16 +33,16 @@ texts! {
 }
 
 pub(super) fn routes() -> Router {
-    let show = |_, visit| async move { Ok(page(&visit, None).into()) };
+    let show = |client, visit| async move { Ok(page(&visit, &invitation::progress(&client, &visit)).into()) };
     setup::routes().route("/welcome", live(show).merge(submit(invite)))
 }
 
 async fn invite(client: Client, visit: Visit) -> Answer {
-    let invited = invitation::create(&client, v1::NodeRole::Server).await?;
-    Ok(page(&visit, Some(&invited)).into())
+    let invitation = invitation::create(&client, &visit, v1::NodeRole::Server).await?;
+    Ok(page(&visit, &invitation).into())
 }
 
-fn page(visit: &Visit, invited: Option<&v1::InviteResponse>) -> Page {
+fn page(visit: &Visit, invitation: &Markup) -> Page {
     let t = Texts(visit.language);
     let has_servers = visit.servers().count() > 1;
     let has_failover = has_servers && tie_break::is_decided(visit);
@@ -59,7 +59,7 @@ fn page(visit: &Visit, invited: Option<&v1::InviteResponse>) -> Page {
                         @if !has_servers { p { (t.one_server()) } }
                         div.buttons { (invitation::button(visit, !has_servers)) }
                     }
-                    (invitation::progress(visit, invited))
+                    (invitation)
                 }
             }
             section #failover .card.pad.stack data-live {
@@ -104,7 +104,7 @@ mod tests {
             let mut visit = fake::visit(Language::English, v1::UserRole::Admin);
             fake::status(&mut visit).nodes = (1..=servers).map(fake::node).collect();
             fake::status(&mut visit).modules.clear();
-            let html = fake::render(&visit, &page(&visit, None));
+            let html = fake::render(&visit, &page(&visit, &Markup::default()));
             let buttons = html.split_once("<main").unwrap().1.split("\"button first\"").skip(1);
             assert_eq!(buttons.filter_map(|rest| rest.split(['>', '<']).nth(1)).collect::<Vec<_>>(), [next]);
         }

@@ -2,11 +2,12 @@
 
 use axum::Router;
 use axum::routing::MethodFilter;
+use farm_core::fact;
 use farm_proto::v1;
 use maud::html;
 
 use crate::client::{Client, rpc};
-use crate::console::{Answer, Page, Section, Visit, assets, public, redirect, redirect_with};
+use crate::console::{Answer, Page, Section, Visit, public, redirect, redirect_with};
 use crate::cookie;
 use crate::language::texts;
 use crate::problem::Problem;
@@ -26,8 +27,7 @@ texts! {
 }
 
 pub(super) fn routes() -> Router {
-    assets!("setup.js")
-        .route("/setup", public(MethodFilter::GET, show).merge(public(MethodFilter::POST, create)))
+    Router::new().route("/setup", public(MethodFilter::GET, show).merge(public(MethodFilter::POST, create)))
 }
 
 async fn show(_: Client, visit: Visit) -> Answer {
@@ -42,7 +42,7 @@ async fn create(client: Client, visit: Visit) -> Answer {
     let created = if password == form.value("repeated") {
         rpc!(client, first_user, v1::FirstUserRequest { code, name, password })
     } else {
-        Err(Problem::new("bad_password", "the two passwords differ", ""))
+        Err(Problem::new("bad_password", fact!("passwords_differ", "the two passwords differ"), ""))
     };
     Ok(match created {
         Ok(login) => redirect_with(cookie::set(&login), "/welcome"),
@@ -65,6 +65,6 @@ fn page(visit: &Visit, problem: Option<&Problem>) -> Page {
         }
     };
     Page::new(Section::Entrance, t.title(), ui::dialog(t.title(), form))
-        .with_asset("setup.js")
+        .with_asset("code.js")
         .with_problem(problem)
 }

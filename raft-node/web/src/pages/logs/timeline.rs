@@ -139,7 +139,7 @@ impl Timeline {
             let ahead_ms =
                 events.iter().rfind(|event| event.node == id).map_or(0, |event| event.clock_ahead_ms);
             match lines {
-                Ok(lines) => timeline.add_output(&module, &visit.node_name(id), ahead_ms, &lines),
+                Ok(lines) => timeline.add_output(visit, &module, &visit.node_name(id), ahead_ms, &lines),
                 Err(_) => timeline.missing.push(visit.node_name(id)),
             }
         }
@@ -157,7 +157,14 @@ impl Timeline {
     }
 
     /// `ahead_ms` is how far the clock of the node is ahead. A line without a time stays behind the previous one.
-    pub(super) fn add_output(&mut self, module: &str, node: &str, ahead_ms: i64, lines: &[String]) {
+    pub(super) fn add_output(
+        &mut self,
+        visit: &Visit,
+        module: &str,
+        node: &str,
+        ahead_ms: i64,
+        lines: &[String],
+    ) {
         let mut time = lines.iter().find_map(|line| split_time(line)).map_or(0, |(time, _)| time);
         for line in lines {
             let text;
@@ -167,7 +174,7 @@ impl Timeline {
                 unix_ms: time.saturating_sub_signed(ahead_ms),
                 node: node.into(),
                 module: Some(module.into()),
-                text: text.into(),
+                text: facts::log_line(visit.language, text),
                 is_problem: PROBLEM_WORDS.iter().any(|word| lower.contains(word)),
             });
         }

@@ -1,6 +1,7 @@
 //! Starts, stops and restarts a module on one server or on all. The page shows the consequences before the click.
 
 use axum::http::StatusCode;
+use farm_core::fact;
 use farm_proto::v1::{self, ModuleAction, PreviewAction};
 use maud::{Markup, html};
 
@@ -96,7 +97,13 @@ fn request(visit: &Visit) -> Result<v1::ModuleControlRequest> {
             request.until_ms = checks::until_ms(&visit.form);
             ModuleAction::CheckOff
         }
-        _ => return Err(Problem::new("bad_request", "the form names no action", "reload the page")),
+        _ => {
+            return Err(Problem::new(
+                "bad_request",
+                fact!("form_without_action", "the form names no action"),
+                fact!("reload_page", "reload the page"),
+            ));
+        }
     };
     Ok(v1::ModuleControlRequest {
         action: action.into(),

@@ -1,6 +1,7 @@
 //! The state of one module on one server.
 
 use farm_proto::v1;
+use farm_view::mirror::runs_application;
 use maud::{Markup, html};
 
 use super::control_url;
@@ -15,7 +16,7 @@ pub(in crate::pages) struct Instance<'a> {
     pub(in crate::pages) node: &'a v1::Node,
     server: &'a v1::NodeStatus,
     /// `None` if the module has no application, or the server did not report.
-    pub(super) life: Option<&'a v1::ModuleLife>,
+    pub(in crate::pages) life: Option<&'a v1::ModuleLife>,
     buckets: u32,
 }
 
@@ -24,7 +25,7 @@ pub(super) fn has_application(module: &v1::Module) -> bool {
 }
 
 impl<'a> Instance<'a> {
-    /// One for each server.
+    /// One for each server that can run the module.
     pub(in crate::pages) fn all(
         visit: &'a Visit,
         module: &'a v1::Module,
@@ -36,7 +37,8 @@ impl<'a> Instance<'a> {
                 status.shares.iter().find(|share| share.node == node.id).map_or(0, |share| share.buckets);
             Self { visit, module, node, server, life, buckets }
         };
-        visit.servers().map(on).collect()
+        let takes_part = |name| status.mirror.as_ref().is_none_or(|mirror| mirror.servers.contains(name));
+        visit.servers().filter(|(node, _)| takes_part(&node.name)).map(on).collect()
     }
 
     pub(super) fn can_start(&self) -> bool {
@@ -48,7 +50,7 @@ impl<'a> Instance<'a> {
     }
 
     pub(super) fn is_up(&self) -> bool {
-        self.life.is_some_and(|life| life.status() == v1::LifeStatus::Ready)
+        self.life.is_some_and(|life| runs_application(life) && life.status() == v1::LifeStatus::Ready)
     }
 
     pub(super) fn is_draining(&self) -> bool {
@@ -86,7 +88,9 @@ impl<'a> Instance<'a> {
                 facts::say(language, &life.doing, life.coded_doing.as_ref())
             }
             Some(life) if life.never_started => Texts(language).never_started(),
-            Some(life) if !self.is_up() => facts::say(language, &life.cause, life.coded_cause.as_ref()),
+            Some(life) if life.status() != v1::LifeStatus::Ready => {
+                facts::say(language, &life.cause, life.coded_cause.as_ref())
+            }
             _ => return Markup::default(),
         };
         html! { p.small.soft.lines { (reason) } }

@@ -17,7 +17,7 @@ use texts::Texts;
 
 use super::logs::timeline;
 use crate::client::{Client, rpc};
-use crate::console::{Answer, Page, Section, Visit, assets, live, live_per_address, submit, url};
+use crate::console::{Answer, Page, Section, Visit, live, live_per_address, submit, url};
 use crate::problem::Result;
 use crate::ui::{self, Tone};
 
@@ -28,7 +28,7 @@ const CONFIRMED: &str = "confirmed";
 
 pub(super) fn routes() -> Router {
     let control = live(control::show).merge(submit(control::act));
-    assets!("weights.js")
+    Router::new()
         .route("/modules/{module}", live_per_address(show).merge(submit(weights::change)))
         .route("/modules/{module}/everywhere", control.clone())
         .route("/modules/{module}/on/{node}", control)
@@ -100,12 +100,13 @@ fn page(visit: &Visit, background: &Background, outcome: &weights::Outcome) -> R
             div {
                 (ui::title(t.0, &module.name, buttons(visit, module, &instances)))
                 p.soft role="status" {
-                    @if has_application(module) { (t.runs_on(instances.iter().filter(|one| one.is_up()).count(), instances.len())) " " }
+                    @if has_application(module) && status.mirror.is_none() { (t.runs_on(instances.iter().filter(|one| one.is_up()).count(), instances.len())) " " }
                     @if !module.services.is_empty() { (t.address()) " " (links(module)) ". " }
                     @if let Some(owner) = background.owner { (t.your_server(visit.node_name(owner))) }
                 }
             }
             (super::editor::applied(visit, module, status))
+            (super::mirror::section(visit, status))
             section.card {
                 h2 { (t.servers()) }
                 (servers(t, &instances))
@@ -116,7 +117,7 @@ fn page(visit: &Visit, background: &Background, outcome: &weights::Outcome) -> R
             (draining(t, status))
             @if let Some((node, lines)) = &background.failure { (output(t, &t.failed_on(node), &module.name, node, lines)) }
         }
-        @if visit.may("module_weight") && module.kind() != v1::ModuleKind::Light { (weights::form(visit, module, outcome)) }
+        @if visit.may("module_weight") && module.kind() != v1::ModuleKind::Light && status.mirror.is_none() { (weights::form(visit, module, outcome)) }
     };
     Ok(Page::new(Section::Overview, &module.name, content).with_asset("weights.js"))
 }
@@ -175,7 +176,7 @@ fn output(t: Texts, heading: &str, module: &str, node: &str, lines: &[String]) -
             ol.rows.journal {
                 @for line in lines {
                     @match timeline::split_time(line) {
-                        Some((time, text)) => li data-key=(time) { (ui::time(time)) span.mono { (text) } }
+                        Some((time, text)) => li data-key=(time) { (ui::time(time)) span.mono { (crate::facts::log_line(t.0, text)) } }
                         None => li { span.mono { (line) } }
                     }
                 }

@@ -88,15 +88,15 @@ fn a_monitor_is_offered_no_action() {
 }
 
 #[test]
-fn only_changed_weights_are_saved_and_the_highest_first() {
+fn only_changed_weights_are_saved() {
     let saved = |first, second| {
         let form =
             [("weight-node1", first), ("base-node1", "70"), ("weight-node2", second), ("base-node2", "0")];
         let visit = visit(English, UserRole::Control, &form);
-        let changes = weights::changes(&visit, visit.module("booking").unwrap().0)?;
-        Some(English.list(changes.iter().map(|(change, _)| &change.node)))
+        let changes = weights::changes(&visit)?;
+        Some(English.list(changes.iter().map(|change| &change.node)))
     };
-    assert_eq!(saved("0", " 5 ").unwrap(), "node2 and node1");
+    assert_eq!(saved("0", " 5 ").unwrap(), "node1 and node2");
     assert_eq!(saved("70", "5").unwrap(), "node2");
     for wrong in ["", "-1", "1,5", "65536"] {
         assert_eq!(saved("1", wrong), None, "{wrong}");

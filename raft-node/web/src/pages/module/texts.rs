@@ -59,6 +59,8 @@ crate::language::texts! {
     preview = "Show the effect", "Voir l’effet";
     save = "Save the weights", "Enregistrer les poids";
     saved(before) = "The weights were saved. Before: {before}.", "Les poids ont été enregistrés. Auparavant : {before}.";
-    partly_saved(nodes) = "The weight was saved only for {nodes}.", "Le poids n’a été enregistré que pour {nodes}.";
+    all_zero = "With weight 0 on all servers, the clients stay where they are. If their server fails or stops, no other server takes over.",
+        "Avec un poids de 0 sur tous les serveurs, les clients restent où ils sont. Si leur serveur tombe en panne ou s’arrête, aucun autre ne prend le relais.";
+    accept_no_failover = "I accept that there is no failover", "J’accepte qu’il n’y ait plus de basculement";
     undo = "Undo", "Annuler";
 }

@@ -19,6 +19,8 @@ const DEFAULT: u32 = 100;
 #[derive(Default)]
 pub(super) struct Outcome {
     preview: Option<Result<v1::Consequences>>,
+    /// No client moves then, so the preview shows no harm, but no server can take over any more.
+    all_zero: bool,
     error: Option<Markup>,
 }
 
@@ -38,75 +40,76 @@ fn parse(typed: &str) -> Option<u32> {
     typed.trim().parse::<u16>().ok().map(u32::from)
 }
 
-/// The changed weights, each with its current value; `None` if one is not valid. They are saved one by one, so the highest
-/// comes first: clients then have a server at every step.
-pub(super) fn changes(visit: &Visit, module: &v1::Module) -> Option<Vec<(v1::ServerWeight, u32)>> {
+/// The changed weights; `None` if one is not valid.
+pub(super) fn changes(visit: &Visit) -> Option<Vec<v1::ServerWeight>> {
     let mut changes = Vec::new();
     for (node, _) in visit.servers() {
         let Some(typed) = visit.form.get(&field(&node.name)) else { continue };
         let weight = parse(typed)?;
         if parse(&visit.form.value(&base_field(&node.name))) != Some(weight) {
-            changes.push((v1::ServerWeight { node: node.name.clone(), weight }, current(module, node)));
+            changes.push(v1::ServerWeight { node: node.name.clone(), weight });
         }
     }
-    changes.sort_by_key(|(change, _)| std::cmp::Reverse(change.weight));
     Some(changes)
 }
 
 /// With `?check`, it only shows the consequences.
 pub(super) async fn change(client: Client, visit: Visit) -> Answer {
     let (module, _) = visit.module(&visit.path.value("module"))?;
-    let (changes, is_check) = (changes(&visit, module), visit.query.has("check"));
-    let mut outcome = Outcome::default();
-    if let Some(changes) = changes.as_ref().filter(|changes| !changes.is_empty()) {
-        let weights = changes.iter().map(|(change, _)| change.clone()).collect();
-        let request = v1::PreviewRequest {
-            action: v1::PreviewAction::Weights.into(),
-            module: module.name.clone(),
-            weights,
-            ..Default::default()
-        };
-        outcome.preview = Some(rpc!(client, preview, request));
-    }
-    if let Some(changes) = changes.filter(|_| !is_check) {
-        let saved = if outcome.preview.as_ref().is_some_and(needs_confirmation) && !visit.form.has(CONFIRMED)
-        {
-            Err(ui::error(Texts(visit.language).unconfirmed()))
-        } else {
-            save(&client, &visit, &module.name, &changes).await
-        };
-        let undo: Vec<_> =
-            changes.iter().map(|(change, before)| format!("{}={before}", change.node)).collect();
-        match saved {
-            Ok(()) => return Ok(redirect(&url(&["modules", &module.name], &[("undo", &undo.join(","))]))),
-            Err(error) => outcome.error = Some(error),
+    let (is_check, mut outcome) = (visit.query.has("check"), Outcome::default());
+    match changes(&visit) {
+        Some(weights) if !weights.is_empty() => {
+            outcome = preview(&client, &visit, module, weights.clone()).await;
+            if !is_check {
+                match save(&client, &visit, module, weights, &outcome).await {
+                    Ok(next) => return Ok(redirect(&next)),
+                    Err(error) => outcome.error = Some(error),
+                }
+            }
         }
+        Some(_) if !is_check => return Ok(redirect(&url(&["modules", &module.name], &[]))),
+        Some(_) | None => {}
     }
     let page = page(&visit, &Background::read(&client, &visit).await, &outcome)?;
     Ok(page.with_status(if is_check { StatusCode::OK } else { StatusCode::UNPROCESSABLE_ENTITY }).into())
 }
 
+async fn preview(
+    client: &Client,
+    visit: &Visit,
+    module: &v1::Module,
+    weights: Vec<v1::ServerWeight>,
+) -> Outcome {
+    let all_zero = visit.servers().all(|(node, _)| {
+        weights
+            .iter()
+            .find(|new| new.node == node.name)
+            .map_or_else(|| current(module, node), |new| new.weight)
+            == 0
+    });
+    let action = v1::PreviewAction::Weights.into();
+    let request = v1::PreviewRequest { action, module: module.name.clone(), weights, ..Default::default() };
+    Outcome { preview: Some(rpc!(client, preview, request)), all_zero, error: None }
+}
+
+/// Returns the URL of the page that can undo the change.
 async fn save(
     client: &Client,
     visit: &Visit,
-    module: &str,
-    changes: &[(v1::ServerWeight, u32)],
-) -> std::result::Result<(), Markup> {
-    let t = Texts(visit.language);
-    for (done, (change, _)) in changes.iter().enumerate() {
-        let request = v1::ModuleWeightRequest {
-            module: module.into(),
-            node: change.node.clone(),
-            weight: change.weight,
-        };
-        if let Err(problem) = rpc!(client, module_weight, request) {
-            let saved = t.0.list(changes[..done].iter().map(|(change, _)| &change.node));
-            return Err(
-                html! { (ui::problem(t.0, Some(&problem))) @if done > 0 { (ui::notice(Tone::Wait, t.partly_saved(saved))) } },
-            );
-        }
+    module: &v1::Module,
+    weights: Vec<v1::ServerWeight>,
+    outcome: &Outcome,
+) -> std::result::Result<String, Markup> {
+    if (outcome.all_zero || outcome.preview.as_ref().is_some_and(needs_confirmation))
+        && !visit.form.has(CONFIRMED)
+    {
+        return Err(ui::error(Texts(visit.language).unconfirmed()));
     }
-    Ok(())
+    let changed = visit.servers().filter(|(node, _)| weights.iter().any(|new| new.node == node.name));
+    let undo: Vec<_> = changed.map(|(node, _)| format!("{}={}", node.name, current(module, node))).collect();
+    rpc!(client, module_weights, v1::ModuleWeightsRequest { module: module.name.clone(), weights })
+        .map_err(|problem| ui::problem(visit.language, Some(&problem)))?;
+    Ok(url(&["modules", &module.name], &[("undo", &undo.join(","))]))
 }
 
 pub(super) fn form(visit: &Visit, module: &v1::Module, outcome: &Outcome) -> Markup {
@@ -123,6 +126,10 @@ pub(super) fn form(visit: &Visit, module: &v1::Module, outcome: &Outcome) -> Mar
                 h2 { (t.will_change()) }
                 div #effect .stack data-checked aria-live="polite" {
                     @match &outcome.preview {
+                        Some(_) if outcome.all_zero => {
+                            (ui::notice(Tone::Wait, t.all_zero()))
+                            (ui::checkbox(CONFIRMED, t.accept_no_failover(), false))
+                        }
                         Some(preview) => { (shares(preview)) (consequences(visit, preview)) }
                         None => p.soft { (t.unchanged()) }
                     }

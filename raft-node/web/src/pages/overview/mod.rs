@@ -131,13 +131,23 @@ fn modules(visit: &Visit) -> Markup {
                                 a href=(url(&["modules", &module.name], &[])) { (module.name) }
                                 p.small.soft.num { (addresses(module)) }
                             }
-                            @for instance in Instance::all(visit, module, status) {
-                                td data-label=(instance.node.name) { (instance.link()) (instance.share()) (instance.reason()) }
-                            }
+                            (cells(visit, &Instance::all(visit, module, status)))
                         }
                     }
                 }
             } }
+        }
+    }
+}
+
+/// A cell for each server. A mirror runs on only two of them.
+fn cells(visit: &Visit, instances: &[Instance]) -> Markup {
+    html! {
+        @for (node, _) in visit.servers() {
+            @match instances.iter().find(|one| one.node.id == node.id) {
+                Some(one) => td data-label=(node.name) { (one.link()) (one.share()) (one.reason()) }
+                None => td {}
+            }
         }
     }
 }

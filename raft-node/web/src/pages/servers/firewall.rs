@@ -76,7 +76,7 @@ pub(super) fn page(visit: &Visit, found: &v1::FirewallCheckResponse) -> Page {
     Page::new(Section::Servers, title, content)
 }
 
-fn card(visit: &Visit, firewall: &v1::NodeFirewall, blocked: &[v1::BlockedPort]) -> Markup {
+pub(super) fn card(visit: &Visit, firewall: &v1::NodeFirewall, blocked: &[v1::BlockedPort]) -> Markup {
     let (t, node) = (Texts(visit.language), &firewall.node);
     // Several nodes may report the same port.
     let faults: BTreeSet<_> =
@@ -88,11 +88,11 @@ fn card(visit: &Visit, firewall: &v1::NodeFirewall, blocked: &[v1::BlockedPort])
         @match (firewall.failed.as_str(), firewall.manager.as_str()) {
             ("", "") => p { (t.unmanaged()) }
             ("", manager) => p { (t.managed(manager)) }
-            (failed, _) => p lang="en" { (facts::say(t.0, failed, None)) }
+            (failed, _) => p { (facts::say(t.0, failed, None)) }
         }
         details open[!faults.is_empty() && !can_open] { summary { (t.commands(node)) } pre.command { (firewall.commands.join("\n")) } }
         @if can_open {
-            form.buttons method="post" { button.button.first[!faults.is_empty()] name="node" value=(node) { (t.open(node)) } }
+            form.buttons method="post" action=(url(&["firewall"], &[("module", &visit.query.value("module"))])) { button.button.first[!faults.is_empty()] name="node" value=(node) { (t.open(node)) } }
         }
     };
     ui::card(node, content)

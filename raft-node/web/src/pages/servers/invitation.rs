@@ -5,6 +5,7 @@ use farm_telemetry::journal::now_ms;
 use farm_view::State;
 use maud::{Markup, html};
 
+use super::join_check;
 use crate::client::{Client, rpc};
 use crate::console::Visit;
 use crate::language::{Language, texts};
@@ -25,38 +26,40 @@ texts! {
     joined(node) = "{node} is part of the farm.", "{node} fait partie de la ferme.";
 }
 
-pub(in crate::pages) async fn create(client: &Client, role: v1::NodeRole) -> Result<v1::InviteResponse> {
-    rpc!(client, invite, v1::InviteRequest { role: role.into() })
+/// Creates an invitation and shows it. [`progress`] later replaces it by the state of the new node.
+///
+/// Updates are shared by all viewers, so they cannot know the invitation. Instead, its element has the id of the next free place
+/// in the list of nodes, and an update has an element for each place that is taken.
+pub(in crate::pages) async fn create(client: &Client, visit: &Visit, role: v1::NodeRole) -> Result<Markup> {
+    let (t, invited) =
+        (Texts(visit.language), rpc!(client, invite, v1::InviteRequest { role: role.into() })?);
+    client.site.join_check.expect_node(visit);
+    Ok(html! {
+        div.stack id={ "member-" (visit.nodes().count()) } {
+            (secret(t.0, &t.paste(), &invited.command))
+            p.small.soft { (t.valid(visit.node_name(visit.status.answered_by))) " " (ui::time(now_ms() + invited.valid_ms)) }
+            (waiting(t, &t.waiting()))
+        }
+    })
 }
 
 pub(in crate::pages) fn button(visit: &Visit, is_first: bool) -> Markup {
     html! { @if visit.may("invite") { button.button.first[is_first] { (Texts(visit.language).add()) } } }
 }
 
-/// The invitation, which is later replaced by the state of the new node.
-///
-/// Updates are shared by all viewers, so they cannot know the invitation. Instead, its element has the id of the next free place
-/// in the list of nodes, and an update has an element for each place that is taken.
-pub(in crate::pages) fn progress(visit: &Visit, invited: Option<&v1::InviteResponse>) -> Markup {
+pub(in crate::pages) fn progress(client: &Client, visit: &Visit) -> Markup {
     let t = Texts(visit.language);
-    let mut nodes: Vec<_> = visit.nodes().collect();
+    let mut nodes: Vec<_> = visit.nodes().filter(|_| visit.is_update && visit.may("invite")).collect();
     nodes.sort_by_key(|(node, _)| node.id);
     html! {
-        @if let Some(invited) = invited {
-            div.stack id={ "member-" (nodes.len()) } {
-                (secret(t.0, &t.paste(), &invited.command))
-                p.small.soft { (t.valid(visit.node_name(visit.status.answered_by))) " " (ui::time(now_ms() + invited.valid_ms)) }
-                (waiting(t, &t.waiting()))
-            }
-        } @else if visit.is_update {
-            @for (place, (node, status)) in nodes.into_iter().enumerate() {
-                div.stack id={ "member-" (place) } data-live {
-                    @if status.applied > 0 && matches!(State::of(status, visit.status.epoch), State::Ready | State::Behind) {
-                        (ui::notice(Tone::Up, t.joined(&node.name)))
-                    } @else {
-                        (waiting(t, &t.joining(&node.name)))
-                    }
+        @for (place, (node, status)) in nodes.into_iter().enumerate() {
+            div.stack id={ "member-" (place) } data-live {
+                @if status.applied > 0 && matches!(State::of(status, visit.status.epoch), State::Ready | State::Behind) {
+                    (ui::notice(Tone::Up, t.joined(&node.name)))
+                } @else {
+                    (waiting(t, &t.joining(&node.name)))
                 }
+                (join_check::show(client, visit, node))
             }
         }
     }

@@ -26,6 +26,7 @@ texts! {
     begin = "Begin the maintenance", "Lancer la maintenance";
     save = "Save the changes", "Enregistrer les modifications";
     end = "End the maintenance", "Terminer la maintenance";
+    cut = "Cut the remaining connections", "Couper les connexions restantes";
     moving(node) = "{node} still has clients. Do not switch it off yet.",
         "{node} a encore des clients. Ne l’éteignez pas encore.";
     draining[count](node) = "One connection is still open on {node}." | "{count} connections are still open on {node}.",
@@ -50,11 +51,13 @@ pub(super) async fn preview(client: &Client, visit: &Visit) -> Result<v1::Conseq
 
 pub(super) fn request(visit: &Visit) -> Result<v1::MaintenanceOnRequest> {
     let node = visit.path.value("node");
+    let running = visit.node(&node)?.1.maintenance.as_ref();
+    let no_drain = visit.form.get("do") == Some("cut") || running.is_some_and(|running| running.no_drain);
     let until_ms = match visit.form.value("minutes").as_str() {
-        UNCHANGED => visit.node(&node)?.1.maintenance.as_ref().and_then(|running| running.until_ms),
+        UNCHANGED => running.and_then(|running| running.until_ms),
         chosen => chosen.parse::<u16>().ok().map(|minutes| now_ms() + u64::from(minutes) * 60_000),
     };
-    Ok(v1::MaintenanceOnRequest { node, until_ms, reason: visit.form.trimmed("reason") })
+    Ok(v1::MaintenanceOnRequest { node, until_ms, reason: visit.form.trimmed("reason"), no_drain })
 }
 
 pub(super) fn form(
@@ -89,12 +92,14 @@ pub(super) fn form(
                 (Field::new(&visit.form, "minutes", t.ends()).select(ends))
             }
             (refusal(visit, "begin", problem))
+            (refusal(visit, "cut", problem))
             (refusal(visit, "end", problem))
             // Enter in a field uses the first button, which therefore must not end the maintenance.
             div #maintenance-buttons .buttons data-live {
                 @if running.is_some() {
                     button.button data-key="save" name="do" value="begin" { (t.save()) }
                     button.button.first name="do" value="end" { (t.end()) }
+                    @if status.sockets_draining > Some(0) { button.button.risky name="do" value="cut" { (t.cut()) } }
                 } @else {
                     button.button.first name="do" value="begin" { (t.begin()) }
                 }

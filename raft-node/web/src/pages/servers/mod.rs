@@ -2,6 +2,7 @@
 
 mod firewall;
 pub(super) mod invitation;
+mod join_check;
 mod maintenance;
 mod removal;
 mod server;
@@ -11,11 +12,13 @@ pub(super) mod tie_break;
 mod upgrade;
 
 use axum::Router;
+use farm_core::fact;
 use farm_proto::v1;
+pub(crate) use join_check::JoinCheck;
 use maud::{Markup, html};
 
 use crate::client::{Client, rpc};
-use crate::console::{self, Answer, Page, Section, Visit, assets, live, submit, url};
+use crate::console::{self, Answer, Page, Section, Visit, live, submit, url};
 use crate::facts::{self, Fact};
 use crate::language::texts;
 use crate::problem::Problem;
@@ -49,7 +52,7 @@ texts! {
 const CONFIRMED: &str = "confirmed";
 
 pub(super) fn routes() -> Router {
-    assets!("copy.js", "tie-break.css")
+    Router::new()
         .route("/servers", live(show).merge(submit(invite)))
         .route("/servers/{node}", live(server::show).merge(submit(server::act)))
         .route("/servers/{node}/remove", live(removal::show).merge(submit(removal::remove)))
@@ -59,20 +62,20 @@ pub(super) fn routes() -> Router {
 }
 
 async fn show(client: Client, visit: Visit) -> Answer {
-    Ok(page(&visit, &visit.recent.get(losses(&client)).await, None).into())
+    Ok(page(&visit, &visit.recent.get(losses(&client)).await, &invitation::progress(&client, &visit)).into())
 }
 
 async fn invite(client: Client, visit: Visit) -> Answer {
     let role = if visit.form.has("witness") { v1::NodeRole::Witness } else { v1::NodeRole::Server };
-    let invited = invitation::create(&client, role).await?;
-    Ok(page(&visit, &losses(&client).await, Some(&invited)).into())
+    let invitation = invitation::create(&client, &visit, role).await?;
+    Ok(page(&visit, &losses(&client).await, &invitation).into())
 }
 
 async fn losses(client: &Client) -> Vec<v1::Loss> {
     rpc!(client, cluster_check, v1::ClusterCheckRequest {}).unwrap_or_default().losses
 }
 
-fn page(visit: &Visit, losses: &[v1::Loss], invited: Option<&v1::InviteResponse>) -> Page {
+fn page(visit: &Visit, losses: &[v1::Loss], invitation: &Markup) -> Page {
     let t = Texts(visit.language);
     let buttons = html! {
         form.buttons method="post" {
@@ -83,7 +86,7 @@ fn page(visit: &Visit, losses: &[v1::Loss], invited: Option<&v1::InviteResponse>
     };
     let content = html! {
         (ui::title(t.0, t.title(), buttons))
-        (invitation::progress(visit, invited))
+        (invitation)
         section #servers .card data-live {
             (table(visit))
             @if visit.may("maintenance_on") { p.foot.small.soft { (t.choose()) } }
@@ -175,7 +178,11 @@ fn unconfirmed(visit: &Visit) -> Answer {
 }
 
 pub(super) fn no_action() -> Problem {
-    Problem::new("bad_request", "the form names no action", "reload the page")
+    Problem::new(
+        "bad_request",
+        fact!("form_without_action", "the form names no action"),
+        fact!("reload_page", "reload the page"),
+    )
 }
 
 /// Shows `problem` in the form that has caused it: the one whose button has the value `action`.

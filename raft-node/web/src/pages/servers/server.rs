@@ -59,7 +59,7 @@ pub(super) async fn act(client: Client, visit: Visit) -> Answer {
     let node = visit.path.value("node");
     let done = match visit.form.value("do").as_str() {
         "restart" => return restart(&client, &visit).await,
-        "begin" => rpc!(client, maintenance_on, maintenance::request(&visit)?),
+        "begin" | "cut" => rpc!(client, maintenance_on, maintenance::request(&visit)?),
         "end" => rpc!(client, maintenance_off, v1::MaintenanceOffRequest { node }),
         "room" => {
             let room =

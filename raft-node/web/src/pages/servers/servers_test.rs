@@ -32,9 +32,9 @@ fn texts_stay_text_and_a_monitor_gets_no_buttons() {
         .flat_map(|language| [(language, UserRole::Admin), (language, UserRole::Monitor)])
     {
         let visit = visit(language, role);
-        let tie_break = tie_break::page(&visit, &initial, &Markup::default());
+        let tie_break = tie_break::page(&visit, &initial, &Markup::default(), &Markup::default());
         for page in [
-            page(&visit, &losses, None),
+            page(&visit, &losses, &Markup::default()),
             server_page(&visit, Vec::new()),
             firewall::page(&visit, &found),
             tie_break,

@@ -25,8 +25,11 @@ texts! {
         "Si l’un des deux serveurs tombe en panne maintenant, plus aucun client n’est servi.";
     decides[count](routers) = "The router {routers} decides which server continues." | "The routers {routers} decide which server continues.",
         "Le routeur {routers} décide quel serveur continue." | "Les routeurs {routers} décident quel serveur continue.";
-    passed(address) = "The self-test passed: each server claimed {address} in turn, and only that server got an answer. Last run:",
-        "L’autotest a réussi : chaque serveur a revendiqué {address} à son tour, et lui seul a reçu une réponse. Dernière exécution :";
+    passed = "The self-test passed. Last run:", "L’autotest a réussi. Dernière exécution :";
+    testing = "The self-test is running, or waits for a server.", "L’autotest est en cours ou attend un serveur.";
+    found(router) = "The router {router} was found.", "Le routeur {router} a été trouvé.";
+    claimed(node, address, previous) = "{node} claimed {address} and got answers, while {previous} got none.",
+        "{node} a revendiqué {address} et reçu des réponses, tandis que {previous} n’en a reçu aucune.";
     untested = "The tie-break is disabled until it passes its self-test, which needs all voting servers.",
         "L’arbitrage est désactivé tant qu’il n’a pas réussi son autotest, qui nécessite tous les serveurs votants.";
     unused(router) = "The router {router} is not used.", "Le routeur {router} n’est pas utilisé.";
@@ -77,18 +80,18 @@ pub(super) async fn show(client: Client, visit: Visit) -> Answer {
         initial.address = suggested.address;
         initial.routers.extend(initial.routers.is_empty().then_some(suggested.router));
     }
-    Ok(page(&visit, &initial, &invitation::progress(&visit, None)).into())
+    Ok(page(&visit, &initial, &Markup::default(), &invitation::progress(&client, &visit)).into())
 }
 
 pub(super) async fn act(client: Client, visit: Visit) -> Answer {
-    let answer = |result: Markup| page(&visit, &current(&visit), &result);
+    let answer = |result: Markup| page(&visit, &current(&visit), &result, &Markup::default());
     if visit.form.has("test") {
         rpc!(client, tie_break_rehearse, v1::TieBreakRehearseRequest {})?;
         return Ok(redirect(visit.here()));
     }
     if visit.form.get("kind") == Some("witness") {
-        let invited = invitation::create(&client, v1::NodeRole::Witness).await?;
-        return Ok(answer(invitation::progress(&visit, Some(&invited))).into());
+        let invitation = invitation::create(&client, &visit, v1::NodeRole::Witness).await?;
+        return Ok(page(&visit, &current(&visit), &Markup::default(), &invitation).into());
     }
     let self_test = match rpc!(client, tie_break_set, request(&visit)?) {
         Ok(set) => set.tie_break.and_then(|set| set.rehearsed),
@@ -112,7 +115,7 @@ async fn restore(client: &Client, visit: &Visit, failure: &str) -> Markup {
     let problem = rpc!(client, tie_break_set, current(visit)).err();
     let outcome = if problem.is_none() { t.restored() } else { t.not_restored() };
     html! {
-        (ui::error(html! { p { (outcome) " " (t.causes()) } p.small lang="en" { (facts::say(t.0, failure, None)) } }))
+        (ui::error(html! { p { (outcome) " " (t.causes()) } p.small { (facts::say(t.0, failure, None)) } }))
         (ui::problem(t.0, problem.as_ref()))
     }
 }
@@ -136,8 +139,7 @@ fn start_alone_ms(visit: &Visit) -> u64 {
 /// Leaves out the fields that the chosen kind does not use, because browsers also send those that are not displayed.
 pub(super) fn request(visit: &Visit) -> Result<v1::TieBreakRequest> {
     let form = &visit.form;
-    let routers =
-        form.value("routers").replace([',', ';'], " ").split_whitespace().map(String::from).collect();
+    let routers = form.words("routers");
     Ok(match form.value("kind").as_str() {
         "none" => v1::TieBreakRequest::default(),
         "plain" => v1::TieBreakRequest { kind: TieBreakKind::Plain.into(), routers, ..Default::default() },
@@ -152,7 +154,12 @@ pub(super) fn request(visit: &Visit) -> Result<v1::TieBreakRequest> {
 }
 
 /// `result` answers the form.
-pub(super) fn page(visit: &Visit, initial: &v1::TieBreakRequest, result: &Markup) -> Page {
+pub(super) fn page(
+    visit: &Visit,
+    initial: &v1::TieBreakRequest,
+    result: &Markup,
+    invitation: &Markup,
+) -> Page {
     let t = Texts(visit.language);
     let content = html! {
         div.narrow.stack {
@@ -165,6 +172,7 @@ pub(super) fn page(visit: &Visit, initial: &v1::TieBreakRequest, result: &Markup
                 }
             }
             @if visit.may("tie_break_set") { (form(visit, initial, result)) }
+            (invitation)
         }
     };
     Page::new(Section::Servers, t.title(), content).with_asset("tie-break.css").with_asset("copy.js")
@@ -243,8 +251,27 @@ fn state(visit: &Visit) -> Markup {
         }
         @for open in &warnings { (ui::notice(open.level.into(), ui::fact(t.0, &Fact { remedy: String::new(), ..facts::condition(t.0, &visit.status, open) }))) }
         @if let Some(test) = set.rehearsed.as_ref().filter(|test| test.failure.is_empty()) {
-            p.small.soft { (t.passed(&set.address)) " " (ui::time(test.at_ms)) }
-            @for unfit in &test.unfit { p.small { (t.unused(&unfit.router)) " " span lang="en" { (unfit.why) } } }
+            @if test.again { p.marked { (ui::icon(Tone::Wait)) (t.testing()) } }
+            p.small.soft { (t.passed()) " " (ui::time(test.at_ms)) }
+            (steps(visit, set, test))
+            @for unfit in &test.unfit { p.small { (t.unused(&unfit.router)) " " (facts::clause(t.0, &unfit.why, None)) } }
+        }
+    }
+}
+
+/// The steps of a self-test. A router is used only if it has passed them all, with the servers in this order.
+fn steps(visit: &Visit, set: &v1::TieBreak, test: &v1::Rehearsal) -> Markup {
+    let t = Texts(visit.language);
+    let names: Vec<_> = test.nodes.iter().map(|id| visit.node_name(*id)).collect();
+    let step = |text| html! { li.hint { (ui::icon(Tone::Up)) span { (text) } } };
+    html! {
+        @for router in set.routers.iter().filter(|router| test.unfit.iter().all(|unfit| unfit.router != router.ip)) {
+            ol {
+                (step(t.found(&router.ip)))
+                @for (previous, node) in names.iter().zip(names.iter().cycle().skip(1)) {
+                    (step(t.claimed(node, &set.address, previous)))
+                }
+            }
         }
     }
 }

@@ -1,5 +1,5 @@
 "use strict";
-// The set-up link has the code after "#", which browsers do not send to servers or proxies.
+// Set-up and password links have their code after "#", which browsers do not send to servers or proxies.
 function takeCode() {
   if (location.hash.length < 2) return;
   const fields = document.querySelector("form").elements;

@@ -1,0 +1,89 @@
+//! Checks the ports between a node that was invited here and the other nodes, as soon as it has joined.
+//!
+//! A check takes seconds if a port is blocked, so it runs beside the updates of the page. It is repeated only while a page is
+//! open and a port is blocked.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use farm_proto::v1;
+use maud::{Markup, html};
+
+use super::firewall;
+use crate::client::{Client, rpc};
+use crate::console::Visit;
+use crate::language::texts;
+use crate::ui::{self, Tone};
+
+texts! {
+    checking(node) = "Checking the ports to and from {node}…", "Vérification des ports vers et depuis {node}…";
+    open(node) = "No firewall blocks the ports to or from {node}.", "Aucun pare-feu ne bloque les ports vers ou depuis {node}.";
+}
+
+/// Longer than a check can take, so that they do not overlap.
+const REPEAT_AFTER: Duration = Duration::from_secs(5);
+/// How long after an invitation the checks end: twice as long as it is valid.
+const GIVE_UP_AFTER: Duration = Duration::from_mins(30);
+
+/// The check for the latest invitation.
+#[derive(Default)]
+pub(crate) struct JoinCheck(Mutex<Option<Expected>>);
+
+struct Expected {
+    invited: Instant,
+    /// The highest id before the invitation.
+    after: u64,
+    checked: Option<Instant>,
+    /// Only the blocked ports that concern the new node.
+    found: Option<v1::FirewallCheckResponse>,
+}
+
+impl JoinCheck {
+    pub(super) fn expect_node(&self, visit: &Visit) {
+        let after = visit.nodes().map(|(node, _)| node.id).max().unwrap_or_default();
+        *self.lock() = Some(Expected { invited: Instant::now(), after, checked: None, found: None });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Expected>> {
+        // Every change is atomic, so a panic cannot leave it inconsistent.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The latest result, if `node` is the expected one. Starts a check if one is due.
+pub(super) fn show(client: &Client, visit: &Visit, node: &v1::Node) -> Markup {
+    let (t, mut latest) = (Texts(visit.language), client.site.join_check.lock());
+    let next_id = |after| visit.nodes().map(|(node, _)| node.id).filter(|id| *id > after).min();
+    latest.take_if(|expected| expected.invited.elapsed() > GIVE_UP_AFTER);
+    let Some(expected) = latest.as_mut().filter(|expected| next_id(expected.after) == Some(node.id)) else {
+        return Markup::default();
+    };
+    if expected.found.as_ref().is_some_and(|found| found.blocked.is_empty()) {
+        return html! { p.marked { (ui::icon(Tone::Up)) (t.open(&node.name)) } };
+    }
+    if expected.checked.is_none_or(|at| at.elapsed() > REPEAT_AFTER) {
+        expected.checked = Some(Instant::now());
+        tokio::spawn(check(client.clone(), node.name.clone(), expected.invited));
+    }
+    html! {
+        @if let Some(found) = &expected.found {
+            @for one in found.nodes.iter().filter(|one| found.blocked.iter().any(|port| port.node == one.node)) {
+                (firewall::card(visit, one, &found.blocked))
+            }
+        } @else {
+            p.marked { (ui::icon(Tone::Wait)) (t.checking(&node.name)) }
+        }
+    }
+}
+
+async fn check(client: Client, node: String, invited: Instant) {
+    let Ok(mut found) = rpc!(client, firewall_check, v1::FirewallCheckRequest::default()) else { return };
+    // Another node that is down says nothing about the new one.
+    found.blocked.retain(|port| port.node == node || (port.from == node && port.node_responds));
+    let has_reported = found.nodes.iter().any(|one| one.node == node && one.failed.is_empty());
+    if let Some(expected) =
+        client.site.join_check.lock().as_mut().filter(|expected| expected.invited == invited)
+    {
+        expected.found = (has_reported || !found.blocked.is_empty()).then_some(found);
+    }
+}
