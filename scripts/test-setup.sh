@@ -98,6 +98,22 @@ joins() {
 
 asks() { ip netns exec "$name.client" curl --silent --show-error --fail --max-time 2 "http://$VIP/"; }
 
+# Sends a form to page $1 of the console of web1, as a browser without JavaScript does. The other arguments are its fields.
+submits() {
+    local field fields=()
+    for field in "${@:2}"; do fields+=(--data-urlencode "$field"); done
+    ip netns exec "$name.client" curl --silent --show-error --fail --max-time 60 --cacert "$root/farm.crt" --output /dev/null \
+        --cookie "$root/cookies" --cookie-jar "$root/cookies" --header 'Sec-Fetch-Site: same-origin' \
+        "${fields[@]}" "https://192.0.2.11:9010$1"
+}
+
+# Checks that the unit $2 of server $1 is in the state $3, such as "active enabled".
+unit_is() {
+    local state
+    state=$(on "$1" systemctl show --value --property=ActiveState,UnitFileState "$2" | xargs)
+    [ "$state" = "$3" ] || { echo "$2 on web$1 is $state, not $3" && exit 1; }
+}
+
 debian=$(scripts/debian.sh bookworm)
 wire
 ssh-keygen -q -t ed25519 -N '' -f "$root/key"
@@ -110,6 +126,8 @@ on 1 ufw --force enable >/dev/null
 on 2 systemctl start firewalld
 # Rules in the default zone would have no effect.
 on 2 firewall-cmd --quiet --zone=internal --change-interface=eth0
+# As after the installation of its package.
+for place in 1 2; do on "$place" systemctl enable --quiet --now nginx; done
 begun=$SECONDS
 if [ -n "${FARM_PACKAGE:-}" ]; then
     for place in 1 2 3 4; do types "$place" apt-get install -qq -o Dpkg::Use-Pty=0 ./farm.deb; done
@@ -123,16 +141,28 @@ on 3 nft delete table inet own
 
 types 1 farmctl setup --found web | tee "$root/said"
 grep -q 'https://192.0.2.11:9010/setup#' "$root/said" || { echo "setup prints no link for the first user" && exit 1; }
+on 1 farmctl access certificate >"$root/farm.crt"
+submits /setup "code=$(on 1 farmctl access setup-link)" name=admin {password,repeated}='a long password'
 refused 1 already_member --join 192.0.2.12
 invitation=$(on 1 farmctl node invite)
 joins 2 $invitation
 # This one gets its invitation with ssh.
 joins 3 farmctl setup --join 192.0.2.11
-types 1 ufw allow 80/tcp
-types 2 firewall-cmd --zone=internal --add-port=80/tcp
 types 1 farmctl module new pages --template nginx
 types 1 sed -i "s/^address = .*/address = \"$VIP\"/" pages/module.toml
+# A unit that does not compete with the module is left alone, so the port stays in use.
+on 1 farmctl module probe pages --disable-unit ufw >"$root/said" || true
+grep -q 'nginx.service  *must stop' "$root/said" || { cat "$root/said" && exit 1; }
+unit_is 1 ufw 'active enabled'
+submits /new-module 'do=disable nginx.service' name=pages revision=0 "lf:module.toml=$(on 1 cat pages/module.toml)" \
+    {lf,run}:bin/{start,stop}_both=$'#!/bin/sh\n'
+for place in 1 2; do unit_is "$place" nginx 'inactive disabled'; done
 types 1 farmctl module apply pages
+# The button "Open the ports": those of the module, and those of Farm, which are open already.
+for place in 1 2; do
+    submits '/firewall?module=pages' "node=web$place"
+    submits /firewall "node=web$place"
+done
 types 1 farmctl module start pages --wait
 types 1 farmctl status
 printf '\n[%3d s] client$ curl http://%s/\n' "$((SECONDS - begun))" "$VIP"

@@ -117,6 +117,14 @@ impl<'a> Browser<'a> {
         self.set_up_tab()
     }
 
+    /// Closes the other one of two tabs.
+    pub fn close_old_tab(&self) -> Result<()> {
+        let current = self.driver.get("/window")?;
+        self.switch_to_new_tab()?;
+        self.driver.delete("/window")?;
+        self.driver.post("/window", json!({ "handle": current })).map(drop)
+    }
+
     /// Uses the first link, button or box with this name.
     pub fn click(&self, name: &str) -> Result<()> {
         self.find("CLICKABLE", name)?;

@@ -50,6 +50,10 @@ impl<'a> Driver<'a> {
         self.request("POST", path, &body.to_string())
     }
 
+    pub(super) fn delete(&self, path: &str) -> Result<Value> {
+        self.request("DELETE", path, "")
+    }
+
     /// Sends a command to an element that a script has returned.
     pub(super) fn element(&self, element: &Value, command: &str, body: Value) -> Result<()> {
         let id = element.as_object().and_then(|reference| reference.values().next()?.as_str());
@@ -97,7 +101,7 @@ fn read_response(mut reader: impl BufRead) -> Result<Value> {
 impl Drop for Driver<'_> {
     fn drop(&mut self) {
         // An error means that the browser or the driver has already ended.
-        let _ = self.request("DELETE", "", "");
+        let _ = self.delete("");
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

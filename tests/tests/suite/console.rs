@@ -2,6 +2,7 @@
 
 mod admin;
 mod editor;
+mod interrupted;
 mod operate;
 mod updates;
 
@@ -12,16 +13,16 @@ use farm_tests::web::{Caller, HTTP_PORT};
 
 const PASSWORD: &str = "première phrase";
 
-fn address(node: Place, path: &str) -> String {
+pub(crate) fn address(node: Place, path: &str) -> String {
     format!("https://{}:{HTTP_PORT}{path}", node.address())
 }
 
-fn add_user(lab: &Lab, name: &str, role: &str) -> Result<()> {
+pub(crate) fn add_user(lab: &Lab, name: &str, role: &str) -> Result<()> {
     lab.add_user(Place::Node(1), name, role, PASSWORD)
 }
 
 /// A new browser that shows the overview of `node`.
-fn logged_in<'a>(lab: &'a Lab, node: Place, user: &str, options: Options) -> Result<Browser<'a>> {
+pub(crate) fn logged_in<'a>(lab: &'a Lab, node: Place, user: &str, options: Options) -> Result<Browser<'a>> {
     // Waits for the final certificate, because Chromium drops its requests when that changes.
     Caller::new(lab, node)?;
     let browser = Browser::start(lab, options)?;

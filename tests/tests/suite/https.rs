@@ -12,7 +12,7 @@ use farm_tests::web::{HTTP_PORT, ask};
 const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
 const THREE: Place = Place::Node(3);
-const NAME: &str = "farm.example.org";
+pub(crate) const NAME: &str = "farm.example.org";
 /// The exit code of curl for a certificate that it does not trust.
 const UNTRUSTED: i32 = 60;
 
@@ -33,7 +33,7 @@ fn curl(farm: &Farm, node: Place, trusted: &Path, url: &str, more: &[&str]) -> R
 }
 
 /// Whether a client that trusts `trusted` accepts `node` as `host`.
-fn accepts(farm: &Farm, node: Place, trusted: &Path, host: impl ToString) -> Result<bool> {
+pub(crate) fn accepts(farm: &Farm, node: Place, trusted: &Path, host: impl ToString) -> Result<bool> {
     let output =
         curl(farm, node, trusted, &format!("https://{}:{HTTP_PORT}/healthz", host.to_string()), &[])?;
     ensure!(matches!(output.status.code(), Some(0 | UNTRUSTED)), "{output:?}");
@@ -108,11 +108,12 @@ fn every_kind_of_client_is_served(farm: &Farm, trusted: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Makes a certificate for [`NAME`] with a key of `kind`, and returns both files.
-fn issue(stem: &Path, kind: &str) -> Result<[PathBuf; 2]> {
+/// Makes a certificate for [`NAME`] that lasts ten days, with a key of `kind`, and returns both files.
+pub(crate) fn issue(stem: &Path, kind: &str) -> Result<[PathBuf; 2]> {
     let [certificate, key] = ["crt", "key"].map(|extension| stem.with_extension(extension));
-    let options =
-        format!("req -x509 -nodes -subj /CN={NAME} -addext subjectAltName=DNS:{NAME} -newkey {kind}");
+    let options = format!(
+        "req -x509 -days 10 -nodes -subj /CN={NAME} -addext subjectAltName=DNS:{NAME} -newkey {kind}"
+    );
     shell::run(
         Command::new("openssl")
             .args(options.split(' '))
@@ -145,4 +146,36 @@ fn an_own_certificate_is_replaced_without_a_restart() -> Result<()> {
     fs::copy(&new, certificate)?;
     ensure!(accepts(&farm, ONE, &new, NAME)?);
     check().map(drop)
+}
+
+#[test]
+fn console_settings_apply_at_once_and_survive_a_restart_only_if_confirmed() -> Result<()> {
+    let farm = Farm::of("https-set", 2, |spec| spec)?;
+    let console = |words: &[&str]| farm.farmctl(TWO, &[&["access", "console"], words].concat());
+    let restart = || farm.kill_farmd(TWO).and_then(|()| farm.start_farmd(TWO));
+    let await_listening = |wanted: bool| {
+        let listens = || ask(&farm, Place::Client, TWO.address().into(), "/healthz").is_ok();
+        shell::await_value("the listener follows", LIMIT, || Ok((listens() == wanted).then_some(())))
+    };
+    console(&["set", "--names", NAME])?;
+    shell::await_value("the authority covers the new name", LIMIT, || {
+        Ok(accepts(&farm, TWO, &await_authority(&farm, &[TWO], "farm.crt")?, NAME)?.then_some(()))
+    })?;
+    console(&["set", "--listen", "127.0.0.1"])?;
+    await_listening(false)?;
+    restart()?;
+    await_listening(true)?;
+    ensure!(!console(&["show"])?.contains(NAME) && console(&["confirm"]).is_err());
+
+    let [certificate, key] = issue(&farm.directory(TWO)?.join("own"), "rsa:2048")?;
+    console(&["set", "--certificate", &certificate.to_string_lossy(), "--key", &key.to_string_lossy()])?;
+    ensure!(accepts(&farm, TWO, &certificate, NAME)?);
+    console(&["confirm"])?;
+    restart()?;
+    await_listening(true)?;
+    ensure!(accepts(&farm, TWO, &certificate, NAME)?);
+    shell::await_value("the other server warns", LIMIT, || {
+        let status = farm.farmctl(ONE, &["cluster", "status", "--json"]).unwrap_or_default();
+        Ok(status.contains("the HTTPS certificate of node2 expires").then_some(()))
+    })
 }

@@ -71,7 +71,9 @@ fn documented() -> BTreeMap<&'static str, &'static str> {
 fn expected(call: &str, level: &str, who: &str, channel: Channel, open: bool) -> Option<&'static str> {
     match (level, who, channel) {
         (_, _, Channel::Socket) => None,
-        ("public", _, Channel::Plain) if ["Login", "FirstUser"].contains(&call) => Some("tls_required"),
+        ("public", _, Channel::Plain) if ["Login", "FirstUser", "PasswordChoose"].contains(&call) => {
+            Some("tls_required")
+        }
         ("public", ..) => None,
         ("read", ..) if open => None,
         (_, "anonymous", _) => Some(if open { "read_only" } else { "login_required" }),

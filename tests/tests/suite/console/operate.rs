@@ -16,9 +16,9 @@ const ONE: Place = BOTH[0];
 const TWO: Place = BOTH[1];
 const SECRET: &str = "Xk29fjq0Lm3";
 
-/// Two servers that run `small1`. Its start fails while the directory `broken` exists beside the module.
-fn running(prefix: &str) -> Result<(Farm, App)> {
-    let (farm, app) = (Farm::of(prefix, 2, |spec| spec)?, App::small(1)?);
+/// Servers that run `small1`. Its start fails while the directory `broken` exists beside the module.
+pub(super) fn running(prefix: &str, servers: u8) -> Result<(Farm, App)> {
+    let (farm, app) = (Farm::of(prefix, servers, |spec| spec)?, App::small(1)?);
     let broken = app.directory().with_file_name("broken");
     let lines = format!(
         "DB_PASSWORD={SECRET}\necho \"<b>hello</b> from $FARM_NODE\"\n\
@@ -31,7 +31,7 @@ fn running(prefix: &str) -> Result<(Farm, App)> {
     Ok((farm, app))
 }
 
-fn await_state(browser: &Browser, state: &str) -> Result<()> {
+pub(super) fn await_state(browser: &Browser, state: &str) -> Result<()> {
     browser.await_true(
         state,
         &format!("isSettled() && document.getElementById('state').innerText.trim() === {state:?}"),
@@ -46,7 +46,7 @@ fn await_share(farm: &Farm, node: Place, percent: u32) -> Result<()> {
 
 #[test]
 fn a_stop_shows_its_consequences_and_the_last_one_needs_a_tick() -> Result<()> {
-    let (farm, app) = running("con-stop")?;
+    let (farm, app) = running("con-stop", 2)?;
     let browser = logged_in(&farm, ONE, "anne", Options::default())?;
     browser.flow("stop", Goal { clicks: 2, fields: 0, seconds: 2 }, || {
         browser.click("small1 on node2")?;
@@ -74,7 +74,7 @@ fn a_stop_shows_its_consequences_and_the_last_one_needs_a_tick() -> Result<()> {
 
 #[test]
 fn weights_logs_and_downloads_meet_their_goals() -> Result<()> {
-    let (farm, _app) = running("con-daily")?;
+    let (farm, _app) = running("con-daily", 2)?;
     let browser = logged_in(&farm, ONE, "anne", Options::default())?;
     change_weights(&farm, &browser)?;
     read_logs(&farm, &browser)?;
@@ -84,6 +84,7 @@ fn weights_logs_and_downloads_meet_their_goals() -> Result<()> {
         browser.click("Get help")?;
         browser.download("Download the support file")
     })?;
+    BOTH.iter().try_for_each(|node| browser.await_text(&format!("{node}: received")))?;
     let mut files = Vec::new();
     flate2::read::GzDecoder::new(&archive[..]).read_to_end(&mut files)?;
     let files = String::from_utf8_lossy(&files);
@@ -118,7 +119,18 @@ fn change_weights(farm: &Farm, browser: &Browser) -> Result<()> {
     browser.type_more("Slider for node1", "\u{e011}")?;
     browser.await_text("Only node2 will serve small1")?;
     ensure!(browser.value("Weight of node1")? == "0");
-    await_share(farm, TWO, 50)
+    browser.fill("Weight of node2", "0")?;
+    browser.await_text("With weight 0 on all servers")?;
+    browser.click("Save the weights")?;
+    browser.await_text("Nothing was changed")?;
+    browser.screenshot("weights-zero")?;
+    ensure!(farm.farmctl(ONE, &["module", "weights", "small1", "node1=7", "node9=1"]).is_err());
+    ensure!(farm.events(ONE)?.iter().filter(|event| event.kind == "weight_set").count() == 2);
+    browser.fill("Weight of node1", "3")?;
+    browser.fill("Weight of node2", "1")?;
+    browser.await_text("25 % of the clients of small1 go to node1")?;
+    browser.click("Save the weights")?;
+    await_share(farm, TWO, 25)
 }
 
 fn read_logs(farm: &Farm, browser: &Browser) -> Result<()> {
@@ -139,7 +151,7 @@ fn read_logs(farm: &Farm, browser: &Browser) -> Result<()> {
 
 #[test]
 fn a_failure_at_night_takes_one_tap_on_a_french_phone() -> Result<()> {
-    let (farm, app) = running("con-night")?;
+    let (farm, app) = running("con-night", 2)?;
     let browser = logged_in(
         &farm,
         ONE,
@@ -167,7 +179,7 @@ fn a_failure_at_night_takes_one_tap_on_a_french_phone() -> Result<()> {
 
 #[test]
 fn the_keyboard_alone_switches_checks_restarts_and_ends_a_drain() -> Result<()> {
-    let (farm, app) = running("con-keys")?;
+    let (farm, app) = running("con-keys", 2)?;
     let browser = logged_in(&farm, ONE, "anne", Options { keyboard: true, ..Options::default() })?;
     let is_off =
         || farm.farmctl(ONE, &["cluster", "status", "--json"]).map(|status| status.contains("\"check_off\""));
@@ -197,7 +209,7 @@ fn the_keyboard_alone_switches_checks_restarts_and_ends_a_drain() -> Result<()> 
 
 #[test]
 fn forms_work_without_scripts_and_survive_the_end_of_the_login() -> Result<()> {
-    let (farm, app) = running("con-plain")?;
+    let (farm, app) = running("con-plain", 2)?;
     let browser = logged_in(&farm, ONE, "anne", Options { no_script: true, ..Options::default() })?;
     browser.await_text("Without JavaScript")?;
     browser.click("small1 on node2")?;

@@ -1,13 +1,17 @@
 //! Users, tokens and access. The API confirms each change.
 
-use anyhow::{Result, ensure};
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use farm_lab::Place;
 use farm_tests::browser::{Browser, Options};
 use farm_tests::farm::Farm;
-use farm_tests::web::Caller;
+use farm_tests::web::{Caller, ask};
 use serde_json::Value;
 
 use super::{ONE, secret};
-use crate::console::{PASSWORD, add_user, logged_in};
+use crate::console::{PASSWORD, add_user, address, log_in, logged_in};
+use crate::https;
 
 const NEW_PASSWORD: &str = " <another> & longer ";
 
@@ -35,7 +39,7 @@ fn manage_access(prefix: &str, options: Options) -> Result<()> {
         browser.await_text(state)?;
         visitor.api("GET", "/farm", &Value::Null)?.json(status)?;
     }
-    ensure!(browser.download("Download the certificate")? == std::fs::read(farm.authority(ONE)?)?);
+    ensure!(browser.download("Download the certificate")? == fs::read(farm.authority(ONE)?)?);
 
     for (current, repeated, answer) in [
         ("not my password", NEW_PASSWORD, "not your current password"),
@@ -48,7 +52,72 @@ fn manage_access(prefix: &str, options: Options) -> Result<()> {
         browser.click("Change the password")?;
         browser.await_text(answer)?;
     }
-    visitor.log_in("anne", NEW_PASSWORD).map(drop)
+    visitor.log_in("anne", NEW_PASSWORD)?;
+    use_a_password_link(&browser, &visitor, options)?;
+    check_caching(&browser, &visitor)?;
+    move_the_console(&farm, &browser)
+}
+
+fn use_a_password_link(browser: &Browser, visitor: &Caller, options: Options) -> Result<()> {
+    browser.fill("User name", "Dora")?;
+    browser.click("Administrator")?;
+    browser.click("Add the user")?;
+    let link = secret(browser)?;
+    browser.screenshot("password-link")?;
+    ensure!(visitor.log_in("dora", "").is_err());
+    for (password, answer) in [(PASSWORD, "dora (admin)"), (NEW_PASSWORD, "link was already used")] {
+        browser.open(&link)?;
+        if options.no_script {
+            browser.fill("Code", &link)?;
+        }
+        browser.fill("New password", password)?;
+        browser.fill("Repeat the new password", password)?;
+        browser.click("Save and log in")?;
+        browser.await_text(answer)?;
+    }
+    browser.screenshot("password-link-used")?;
+    visitor.log_in("dora", PASSWORD).map(drop)
+}
+
+fn check_caching(browser: &Browser, visitor: &Caller) -> Result<()> {
+    let styles = browser.run("return document.querySelector('[rel=stylesheet]').getAttribute('href')")?;
+    let styles = styles.as_str().context("a path")?;
+    for (path, caching) in
+        [(styles, "immutable"), ("/assets/older/farm.css", "no-store"), ("/login", "no-store")]
+    {
+        let reply = visitor.send("GET", path, b"")?;
+        ensure!(reply.status == 200 && reply.header("cache-control").ends_with(caching), "{reply}");
+    }
+    Ok(())
+}
+
+/// Changes the certificate, and replaces the address that the browser uses.
+fn move_the_console(farm: &Farm, browser: &Browser) -> Result<()> {
+    const NEW: Place = Place::Node(2);
+    farm.namespace(ONE).ip(&format!("address add {}/32 dev eth0\n", NEW.address()))?;
+    let [certificate, key] =
+        https::issue(&farm.directory(ONE)?.join("own"), "ec -pkeyopt ec_paramgen_curve:P-256")?;
+    browser.open(&address(ONE, "/access"))?;
+    browser.click("Change the address or the certificate")?;
+    browser.fill("Addresses", &Place::Client.address().to_string())?;
+    browser.fill("New certificate (optional)", &fs::read_to_string(&certificate)?)?;
+    browser.fill("Its private key", &fs::read_to_string(key)?)?;
+    browser.click("Try these settings")?;
+    browser.await_text("is not an address of this machine")?;
+    browser.fill("Addresses", &format!("127.0.0.1; {}", NEW.address()))?;
+    browser.click("Try these settings")?;
+    browser.await_text("To confirm, open the console")?;
+    ensure!(!browser.has_control("Keep the new settings")?);
+    browser.screenshot("console-reopen")?;
+    browser.click(&address(NEW, "/"))?;
+    log_in(browser, "dora")?;
+    browser.click("Keep the new settings")?;
+    browser.await_text("The settings were saved")?;
+    browser.screenshot("console-settings")?;
+    ensure!(https::accepts(farm, NEW, &certificate, https::NAME)?);
+    ensure!(ask(farm, Place::Client, ONE.address().into(), "/healthz").is_err());
+    browser.click("Overview")?;
+    browser.await_text("The certificate of node1 must be renewed")
 }
 
 fn manage_users(browser: &Browser, visitor: &Caller) -> Result<()> {

@@ -62,7 +62,8 @@ fn two_fresh_servers_serve_a_page_and_survive_a_failure() -> Result<()> {
         browser.click("Servers")?;
         browser.click("Choose what decides")?;
         browser.click("Apply this choice")?;
-        browser.await_text("The self-test passed")
+        browser.await_text("The self-test passed")?;
+        browser.await_text("and got answers, while node1 got none")
     })?;
 
     let client = client_of(&farm, TWO)?;
@@ -102,8 +103,32 @@ fn add_server(farm: &Farm, browser: &Browser) -> Result<()> {
     browser.screenshot("invitation")?;
     paste(farm, TWO, &line)?;
     browser.await_text("node2 is part of the farm")?;
+    browser.await_text("No firewall blocks the ports to or from node2")?;
     browser.await_no_text("--token")?;
     BOTH.iter().try_for_each(|node| farm.await_members(*node, 2).map(drop))
+}
+
+#[test]
+fn a_first_visit_continues_when_its_server_is_back() -> Result<()> {
+    let farm = Farm::bare("con-again", 2)?;
+    let (link, browser) = (found(&farm)?, Browser::start(&farm, Options::default())?);
+    browser.open(&link)?;
+    choose_password(&browser)?;
+    add_server(&farm, &browser)?;
+    browser.click("Add a module")?;
+    browser.fill("Virtual IP", &FIRST_VIP.to_string())?;
+    browser.await_text("Port 80 is free on node1 and node2")?;
+    farm.power_off(ONE)?;
+    browser.await_text("node1 does not answer")?;
+    farm.heal(ONE)?;
+    farm.start_farmd(ONE)?;
+    farm.await_members(ONE, 2)?;
+    Caller::new(&farm, ONE)?;
+    browser.reload()?;
+    browser.await_text("Port 80 is free on node1 and node2")?;
+    browser.click("Apply and start")?;
+    browser.await_text("Runs on 2 of 2 servers")?;
+    fetch_page(&farm, Place::Client.address().into())
 }
 
 #[test]
@@ -178,15 +203,14 @@ fn a_server_is_added_although_the_asked_one_dies_and_a_port_is_blocked() -> Resu
     drop_packets(&farm, NEW, "udp dport 7601")?;
     paste(&farm, NEW, &secret(&browser)?)?;
     browser.await_text("node4 has joined, but is not ready yet")?;
+    browser.await_text("A firewall blocks port 7601 (UDP) of node4")?;
     browser.screenshot("servers")?;
 
-    browser.click("Check the firewalls")?;
-    browser.await_text("A firewall blocks port 7601 (UDP) of node4")?;
-    browser.await_text("of node1 at 10.77.0.11 does not answer")?;
-    browser.screenshot("firewall")?;
-    farm.power_on(ONE)?;
     browser.click("Open the ports on node4")?;
     browser.await_text("The rules were added on node4")?;
     browser.await_no_text("(UDP) of node4")?;
+    browser.await_text("of node1 at 10.77.0.11 does not answer")?;
+    browser.screenshot("firewall")?;
+    farm.power_on(ONE)?;
     farm.add_web_service()
 }

@@ -34,8 +34,9 @@ fn a_maintenance_counts_connections_and_outlives_the_asked_server() -> Result<()
         browser.await_text("connections are still open on node3")
     })?;
     farm.await_owned_by(&BOTH)?;
-    drop(open);
+    browser.click("Cut the remaining connections")?;
     browser.await_text("node3 has no clients. You can work on it now")?;
+    drop(open);
 
     farm.power_off(ONE)?;
     browser.click("Continue on node2")?;
