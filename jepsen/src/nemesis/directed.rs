@@ -25,24 +25,7 @@ pub fn schedule(bug: Bug, seed: u64) -> Schedule {
         Bug::NoBaseCheck => entry_in_between(seed, &mut shift),
         Bug::JointWithoutSeal => electors_of_long_ago(seed, &mut shift),
         Bug::ReportBeforeFlip => slow_flip(seed),
-        Bug::LeaseFromAnswer
-        | Bug::CheckApartFromStamp
-        | Bug::ActivateWithoutWaiting
-        | Bug::WaitEqualsLease
-        | Bug::AcceptFromAnyone
-        | Bug::LateClaim
-        | Bug::PossessionByReceipt
-        | Bug::ClaimAgain
-        | Bug::NoHold
-        | Bug::GapIgnored
-        | Bug::NoMute
-        | Bug::CountInTieBreak
-        | Bug::EligibleByCommitted
-        | Bug::ActBeforeRecord
-        | Bug::AnswerBeforeWithdrawn
-        | Bug::OldGeneration
-        | Bug::OpenAtOnce
-        | Bug::LowerEpochAfterRestart => Schedule::random(seed),
+        _ => Schedule::random(seed),
     }
 }
 

@@ -1,7 +1,10 @@
 //! Commands of the log.
 
+use std::collections::BTreeMap;
+
 use farm_core::command::{Body, Command, Evidence, ModuleBuckets, Transfer};
 use farm_core::id::{ClusterId, EntryId, Epoch, FeatureLevel, Generation, NodeId};
+use farm_core::mirror::Proposal;
 use farm_core::model::{
     HashKey, Mode, ModuleKind, ModuleName, Node, Outline, Profile, Readiness, Service, Weight,
 };
@@ -12,7 +15,7 @@ use v1::command::Body as Proto;
 
 use super::model::{maintenance_to_wire, parse_maintenance};
 
-use super::{Wire, WireError, all_to_wire, parse_all, required, text};
+use super::{Wire, WireError, all_to_wire, module, parse_all, required, text};
 
 impl Wire for Command {
     type Proto = v1::Command;
@@ -127,6 +130,8 @@ fn body_to_wire(body: &Body) -> Proto {
             service: Some(service.to_wire()),
         }),
         Body::WeightSet { module, node, weight } => weight_to_wire(module, *node, *weight),
+        Body::WeightsSet { module, weights } => weights_to_wire(module, weights),
+        Body::Mirror { module, proposal } => mirror_to_wire(module, proposal),
         Body::DrainSet { module, limit } => {
             Proto::DrainSet(v1::DrainSet { module: module.0.clone(), drain_ms: limit.as_millis() })
         }
@@ -190,6 +195,8 @@ fn parse_body(body: Proto) -> Result<Body, WireError> {
             service: required::<Service>("ServiceRemove.service", p.service)?,
         },
         Proto::WeightSet(p) => parse_weight(p)?,
+        Proto::WeightsSet(p) => parse_weights(p)?,
+        Proto::Mirror(p) => parse_mirror(p)?,
         Proto::DrainSet(p) => Body::DrainSet {
             module: text::module("DrainSet.module", p.module)?,
             limit: Span::millis(p.drain_ms.min(Span::MAX_MILLIS)),
@@ -239,6 +246,29 @@ fn module_apply_to_wire(module: &ModuleName, outline: &Outline, content: &[u8]) 
 
 fn weight_to_wire(module: &ModuleName, node: NodeId, weight: Weight) -> Proto {
     Proto::WeightSet(v1::WeightSet { module: module.0.clone(), node: node.0, weight: weight.0.into() })
+}
+
+fn weights_to_wire(name: &ModuleName, weights: &BTreeMap<NodeId, Weight>) -> Proto {
+    Proto::WeightsSet(v1::WeightsSet {
+        module: name.0.clone(),
+        weights: weights.iter().map(module::weight_to_wire).collect(),
+    })
+}
+
+fn parse_weights(p: v1::WeightsSet) -> Result<Body, WireError> {
+    Ok(Body::WeightsSet {
+        module: text::module("WeightsSet.module", p.module)?,
+        weights: p.weights.into_iter().map(module::parse_weight).collect::<Result<_, _>>()?,
+    })
+}
+
+fn mirror_to_wire(module: &ModuleName, proposal: &Proposal) -> Proto {
+    Proto::Mirror(v1::MirrorProposal { module: module.0.clone(), ..proposal.to_wire() })
+}
+
+fn parse_mirror(mut p: v1::MirrorProposal) -> Result<Body, WireError> {
+    let module = text::module("MirrorProposal.module", std::mem::take(&mut p.module))?;
+    Ok(Body::Mirror { module, proposal: Proposal::from_wire(p)? })
 }
 
 fn readiness_to_wire(module: &ModuleName, node: NodeId, readiness: Readiness) -> Proto {

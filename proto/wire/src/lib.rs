@@ -31,6 +31,7 @@ mod fact;
 mod ids;
 mod keys;
 mod lease;
+mod mirror;
 mod model;
 mod module;
 mod problem;

@@ -15,7 +15,7 @@ use super::{Wire, WireError, all_to_wire, parse_all, text};
 
 wire_enum!(Role = NodeRole, "Node.role", { Server, Witness });
 wire_enum!(Membership = NodePhase, "Node.phase", { Member, Leaving, Away, Overruled });
-wire_enum!(ModuleKind = ModuleKind, "Module.kind", { Farm, Light });
+wire_enum!(ModuleKind = ModuleKind, "Module.kind", { Farm, Light, Mirror });
 wire_enum!(Protocol = Protocol, "Service.protocol", { Tcp, Udp });
 wire_enum!(Criterion = Criterion, "Service.criterion", { SourceAddress, SourcePort, SourceNetwork });
 wire_enum!(Mode = Mode, "VirtualIp.mode", { Directed, Flood });
@@ -129,11 +129,12 @@ pub fn maintenance_to_wire(node: NodeId, maintenance: &Maintenance) -> v1::Maint
         since_ms: maintenance.since.0,
         until_ms: maintenance.until.map(|until| until.0),
         reason: maintenance.reason.clone(),
+        no_drain: maintenance.no_drain,
     }
 }
 
 pub(super) fn parse_maintenance(p: v1::Maintenance) -> Result<(NodeId, Maintenance), WireError> {
     let node = text::node("Maintenance.node", p.node)?;
     let (since, until) = (UnixTime(p.since_ms), p.until_ms.map(UnixTime));
-    Ok((node, Maintenance { since, until, reason: p.reason }))
+    Ok((node, Maintenance { since, until, reason: p.reason, no_drain: p.no_drain }))
 }

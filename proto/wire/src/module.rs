@@ -34,6 +34,7 @@ pub fn module_to_wire(name: &ModuleName, module: &Module) -> v1::Module {
         slot: module.slot.into(),
         drain_ms: module.drain.map(Span::as_millis),
         definition: module.definition.as_ref().map(definition_to_wire),
+        mirror: module.mirror.as_ref().map(Wire::to_wire),
     }
 }
 
@@ -78,6 +79,7 @@ impl Wire for Outline {
             weights: self.weights.iter().map(weight_to_wire).collect(),
             drain_ms: self.drain.map(Span::as_millis),
             application: self.application,
+            pair: self.pair.as_ref().map(Wire::to_wire),
             content: Default::default(),
         }
     }
@@ -92,11 +94,12 @@ impl Wire for Outline {
             weights: p.weights.into_iter().map(parse_weight).collect::<Result<_, _>>()?,
             drain: p.drain_ms.map(|ms| Span::millis(ms.min(Span::MAX_MILLIS))),
             application: p.application,
+            pair: p.pair.map(Wire::from_wire).transpose()?,
         })
     }
 }
 
-fn weight_to_wire((node, weight): (&NodeId, &Weight)) -> v1::NodeWeight {
+pub(super) fn weight_to_wire((node, weight): (&NodeId, &Weight)) -> v1::NodeWeight {
     v1::NodeWeight { node: node.0, weight: weight.0.into() }
 }
 
@@ -113,6 +116,7 @@ pub(super) fn parse_module(p: v1::Module) -> Result<(ModuleName, Module), WireEr
         weights: p.weights.into_iter().map(parse_weight).collect::<Result<_, _>>()?,
         drain: p.drain_ms.map(|ms| Span::millis(ms.min(Span::MAX_MILLIS))),
         definition: p.definition.map(parse_definition).transpose()?,
+        mirror: p.mirror.map(Wire::from_wire).transpose()?,
         assignment: parse_groups(assignment.groups)?,
     };
     Ok((name, module))
@@ -122,7 +126,7 @@ fn parse_vip(p: v1::VirtualIp) -> Result<(VirtualIp, Mode), WireError> {
     Ok((text::vip("VirtualIp.ip", &p.ip, &p.vlan)?, Mode::from_wire(p.mode)?))
 }
 
-fn parse_weight(p: v1::NodeWeight) -> Result<(NodeId, Weight), WireError> {
+pub(super) fn parse_weight(p: v1::NodeWeight) -> Result<(NodeId, Weight), WireError> {
     Ok((text::node("NodeWeight.node", p.node)?, Weight(text::u16("NodeWeight.weight", p.weight)?)))
 }
 

@@ -12,6 +12,9 @@ use farm_core::id::{
 };
 use farm_core::keyring::{DataKeys, KeyChange, Keyring, Newcomer, NodeKey, SecretUse, Ticket};
 use farm_core::lease::{Grant, Renewal};
+use farm_core::mirror::{
+    Data, Entry, Ledger, Mirror, MirrorGeneration, Pair, Proposal, Reason, Record, Report, Side, VolumeId,
+};
 use farm_core::model::{
     BUCKETS, BucketSet, BucketState, Criterion, Definition, HashKey, Link, Maintenance, Membership, Mode,
     Module, ModuleKind, ModuleName, Node, Outline, Pending, Phase, Profile, Protocol, Readiness, Revision,
@@ -24,6 +27,7 @@ use farm_core::tiebreak::{SelfTest, TieBreak};
 use farm_core::time::{Span, UnixTime};
 use farm_proto::v1;
 use farm_wire::{Wire, WireError, decode, encode};
+use proptest::array::uniform2;
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
@@ -160,6 +164,7 @@ fn maintenance() -> impl Strategy<Value = Maintenance> {
         since: UnixTime(since),
         until: until.map(UnixTime),
         reason,
+        no_drain: since % 2 == 0,
     })
 }
 
@@ -228,7 +233,7 @@ fn members() -> impl Strategy<Value = Body> {
 }
 
 fn configuration() -> impl Strategy<Value = Body> {
-    let kind = select(vec![ModuleKind::Farm, ModuleKind::Light]);
+    let kind = select(vec![ModuleKind::Farm, ModuleKind::Light, ModuleKind::Mirror]);
     prop_oneof![
         (module(), kind).prop_map(|(name, kind)| Body::ModulePut { name, kind }),
         (module(), outline(), vec(any::<u8>(), 0..40)).prop_map(|(module, outline, content)| {
@@ -253,6 +258,9 @@ fn configuration() -> impl Strategy<Value = Body> {
         }),
         (module(), 0..Span::MAX_MILLIS)
             .prop_map(|(module, ms)| Body::DrainSet { module, limit: Span::millis(ms) }),
+        (module(), btree_map(node_id(), any::<u16>().prop_map(Weight), 0..4))
+            .prop_map(|(module, weights)| Body::WeightsSet { module, weights }),
+        (module(), proposal()).prop_map(|(module, proposal)| Body::Mirror { module, proposal }),
         profile().prop_map(Body::ProfileSet),
         name().prop_map(Body::ClusterRename),
         any::<u32>().prop_map(|level| Body::FinalizeLevel(FeatureLevel(level))),
@@ -417,17 +425,77 @@ fn readiness() -> impl Strategy<Value = Readiness> {
     select(vec![Readiness::Closed, Readiness::Closing, Readiness::Open])
 }
 
+fn side() -> impl Strategy<Value = Side> {
+    select(Side::BOTH.to_vec())
+}
+
+fn volume() -> impl Strategy<Value = VolumeId> {
+    prop_oneof![Just(0), any::<u64>()].prop_map(VolumeId)
+}
+
+fn reason() -> impl Strategy<Value = Reason> {
+    select(vec![Reason::First, Reason::Swap, Reason::DiskFailed, Reason::Lost])
+}
+
+fn pair() -> impl Strategy<Value = Pair> {
+    (uniform2(name()), option::of(side())).prop_map(|(servers, prefer)| Pair { servers, prefer })
+}
+
+fn mirror_generation() -> impl Strategy<Value = MirrorGeneration> {
+    (generation(), any::<u64>()).prop_map(|(cluster, index)| MirrorGeneration { cluster, index })
+}
+
+fn report() -> impl Strategy<Value = Report> {
+    let data = select(vec![Data::Blank, Data::Incomplete, Data::Complete, Data::Failed]);
+    (volume(), data, any::<[bool; 6]>()).prop_map(|(volume, data, flags)| {
+        let [ahead, diverged, has_files, promoted, willing, comparable] = flags;
+        Report { volume, data, ahead, diverged, has_files, promoted, willing, comparable }
+    })
+}
+
+fn proposal() -> impl Strategy<Value = Proposal> {
+    let entry = prop_oneof![
+        report().prop_map(Entry::Report),
+        volume().prop_map(Entry::First),
+        (volume(), any::<u64>()).prop_map(|(volume, at)| Entry::Alone(volume, UnixTime(at))),
+        volume().prop_map(Entry::Fresh),
+        volume().prop_map(Entry::Found),
+        volume().prop_map(Entry::Force),
+        option::of(reason()).prop_map(Entry::Handover),
+        Just(Entry::Stable)
+    ];
+    (mirror_generation(), side(), entry).prop_map(|(generation, side, entry)| Proposal {
+        generation,
+        side,
+        entry,
+    })
+}
+
+fn mirror() -> BoxedStrategy<Mirror> {
+    let volumes = (uniform2(option::of(volume())), option::of(volume()));
+    let record = (side(), reason(), option::of(reason()), volumes, any::<(Option<u64>, bool, u8)>());
+    let record =
+        record.prop_map(|(primary, reason, handover, (fresh, discarded), (since, doubt, failbacks))| {
+            let (alone_since, declared) = (since.map(UnixTime), (failbacks % 2 == 0).then_some(Data::Blank));
+            Record { primary, reason, fresh, alone_since, doubt, handover, declared, discarded, failbacks }
+        });
+    let ledger = (mirror_generation(), option::of(record), uniform2(option::of(report())));
+    let ledger = ledger.prop_map(|(generation, record, reports)| Ledger { generation, record, reports });
+    (pair(), ledger).prop_map(|(pair, ledger)| Mirror { pair, ledger }).boxed()
+}
+
 fn outline() -> impl Strategy<Value = Outline> {
-    let kind = select(vec![ModuleKind::Farm, ModuleKind::Light]);
+    let kind = select(vec![ModuleKind::Farm, ModuleKind::Light, ModuleKind::Mirror]);
     let weights = btree_map(node_id(), any::<u16>().prop_map(Weight), 0..4);
     let drain = option::of((0..Span::MAX_MILLIS).prop_map(Span::millis));
-    let parts = (kind, vec((service(), mode()), 0..4), weights, drain, any::<bool>());
-    parts.prop_map(|(kind, services, weights, drain, application)| Outline {
+    let parts = (kind, vec((service(), mode()), 0..4), weights, drain, any::<bool>(), option::of(pair()));
+    parts.prop_map(|(kind, services, weights, drain, application, pair)| Outline {
         kind,
         services,
         weights,
         drain,
         application,
+        pair,
     })
 }
 
@@ -443,15 +511,15 @@ fn definition() -> impl Strategy<Value = Definition> {
 }
 
 fn a_module() -> impl Strategy<Value = Module> {
-    let kind = select(vec![ModuleKind::Farm, ModuleKind::Light]);
+    let kind = select(vec![ModuleKind::Farm, ModuleKind::Light, ModuleKind::Mirror]);
     let services = vec(service(), 0..4);
     let weights = btree_map(node_id(), any::<u16>().prop_map(Weight), 0..4);
     let parts = (kind, any::<u8>(), btree_map(vip(), mode(), 0..3), services, weights, assignment());
-    (parts, option::of(definition())).prop_map(
-        |((kind, slot, vips, services, weights, assignment), definition)| {
+    (parts, option::of(definition()), option::of(mirror())).prop_map(
+        |((kind, slot, vips, services, weights, assignment), definition, mirror)| {
             let services = services.into_iter().map(|s| (s.key(), s.settings)).collect();
             let drain = (slot % 2 == 0).then_some(Span::millis(slot.into()));
-            Module { kind, slot, vips, services, weights, drain, definition, assignment }
+            Module { kind, slot, vips, services, weights, drain, definition, mirror, assignment }
         },
     )
 }
@@ -705,4 +773,63 @@ fn module_names_and_bitmaps_are_checked() {
     Evidence::from_wire(v1::Evidence { node: 0, released: true, epoch: 1, entry: None }).expect_err("node 0");
     Evidence::from_wire(v1::Evidence { node: 1, released: false, epoch: 1, entry: None })
         .expect_err("no entry");
+}
+
+/// Checks that the next line of `stored` is `value`, in hexadecimal.
+#[track_caller]
+fn reads<T>(stored: &mut std::str::Lines<'_>, value: &T)
+where
+    T: Wire + PartialEq + std::fmt::Debug,
+    T::Proto: prost::Message + Default,
+{
+    let byte = |hex| u8::from_str_radix(hex, 16).unwrap();
+    let bytes: Vec<u8> = stored.next().unwrap_or_default().split_whitespace().map(byte).collect();
+    assert_eq!(decode::<T>(&bytes).as_ref(), Ok(value), "this version writes {:02x?}", encode(value));
+}
+
+/// The other stored formats are opened by real daemons (`tests/released`), whose labs have no replication engine.
+#[test]
+fn mirrors_of_feature_level_4_stay_readable() {
+    let stored = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/level-4.hex")).unwrap();
+    let (stored, name) = (&mut stored.lines(), ModuleName("db".into()));
+    let (volume, data) = (VolumeId(10), Data::Complete);
+    let cluster = Generation { number: 2, lonely: 0, survivor: NodeId(1), nonce: 7 };
+    let generation = MirrorGeneration { cluster, index: 40 };
+    let report = Report {
+        volume,
+        data,
+        ahead: true,
+        diverged: false,
+        has_files: false,
+        promoted: true,
+        willing: true,
+        comparable: false,
+    };
+    for entry in [
+        Entry::Report(report),
+        Entry::First(volume),
+        Entry::Alone(volume, UnixTime(5)),
+        Entry::Fresh(volume),
+        Entry::Found(volume),
+        Entry::Force(volume),
+        Entry::Handover(Some(Reason::Lost)),
+        Entry::Stable,
+    ] {
+        reads(stored, &Proposal { generation, side: Side::B, entry }.command(&name));
+    }
+    let record = Record {
+        primary: Side::B,
+        reason: Reason::Forced,
+        fresh: [Some(VolumeId(9)), Some(volume)],
+        alone_since: Some(UnixTime(5)),
+        doubt: true,
+        handover: Some(Reason::Swap),
+        declared: Some(Data::Incomplete),
+        discarded: Some(VolumeId(8)),
+        failbacks: 2,
+    };
+    let peer = Report { ahead: false, diverged: true, has_files: true, comparable: true, ..report };
+    let ledger = Ledger { generation, record: Some(record), reports: [Some(peer), Some(report)] };
+    let pair = Pair { servers: ["node1".into(), "node2".into()], prefer: Some(Side::A) };
+    reads(stored, &Mirror { pair, ledger });
 }

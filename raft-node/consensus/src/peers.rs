@@ -303,7 +303,21 @@ impl Peers {
         request: v1::ProbeDraftRequest,
     ) -> Result<v1::ProbedServer, Problem> {
         self.ensure_alive(node)?;
-        ask!(self, node, probe_draft(request), Purpose::Probe, PROBE_TIMEOUT)
+        let timeout = if request.disable_unit.is_empty() { PROBE_TIMEOUT } else { EXAMINE_TIMEOUT };
+        ask!(self, node, probe_draft(request), Purpose::Probe, timeout)
+    }
+
+    /// Checks whether `node` could hold a copy of a mirror.
+    ///
+    /// # Errors
+    /// `node_silent`.
+    pub async fn preflight(
+        &self,
+        node: NodeId,
+        request: v1::PreflightRequest,
+    ) -> Result<v1::PreflightResponse, Problem> {
+        self.ensure_alive(node)?;
+        ask!(self, node, preflight(request), Purpose::Probe, EXAMINE_TIMEOUT)
     }
 
     /// Reports or opens the firewall of `node`, even if it seems dead: only its lease port may be blocked.

@@ -72,6 +72,12 @@ pub trait PeerHandler: Send + Sync + 'static {
         from: Caller,
         request: v1::ProbeDraftRequest,
     ) -> Result<v1::ProbedServer, Status>;
+    /// Checks whether this server could hold a copy of a mirror.
+    async fn preflight(
+        &self,
+        from: Caller,
+        request: v1::PreflightRequest,
+    ) -> Result<v1::PreflightResponse, Status>;
     /// Reports or opens the firewall of this node.
     async fn firewall(
         &self,
@@ -302,6 +308,14 @@ impl v1::peer_server::Peer for PeerService {
     ) -> Result<Response<v1::ProbedServer>, Status> {
         let from = server(&request)?;
         self.answer(self.handler.probe_draft(from, request.into_inner()).await?)
+    }
+
+    async fn preflight(
+        &self,
+        request: Request<v1::PreflightRequest>,
+    ) -> Result<Response<v1::PreflightResponse>, Status> {
+        let from = server(&request)?;
+        self.answer(self.handler.preflight(from, request.into_inner()).await?)
     }
 
     async fn firewall(

@@ -17,6 +17,7 @@ use std::io;
 use farm_core::command::{Body, Command, Trait};
 use farm_core::id::{Generation, NodeId};
 use farm_core::state::Snapshot;
+use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_store::{Done, LogStore};
 use farm_wire::{Wire, required};
@@ -104,16 +105,30 @@ impl Overruled {
 
 /// Why this node must not continue without its peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{}", self.to_fact())]
 pub enum Ineligible {
     /// The voters differ from the pair, or are being changed.
-    #[error("the voters are not exactly this node and its peer")]
     Voters,
     /// The electors differ from the voters, or are being changed.
-    #[error("the electors are not exactly this node and its peer")]
     Electors,
     /// The log cannot be read.
-    #[error("the log cannot be read")]
     Log,
+}
+
+impl Ineligible {
+    /// The message, with its code and values.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        match self {
+            Self::Voters => {
+                fact!("takeover_other_voters", "the voters are not exactly this node and its peer")
+            }
+            Self::Electors => {
+                fact!("takeover_other_electors", "the electors are not exactly this node and its peer")
+            }
+            Self::Log => fact!("takeover_log_unreadable", "the log cannot be read"),
+        }
+    }
 }
 
 impl Handle {

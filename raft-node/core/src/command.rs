@@ -1,11 +1,13 @@
 //! The commands of the replicated log. `farm-wire` converts to and from `farm/v1/command.proto`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::access::AccessChange;
 use crate::id::{ClusterId, EntryId, Epoch, FeatureLevel, Generation, NodeId};
 use crate::keyring::{KeyChange, Keyring, Newcomer};
 use crate::lease::Timing;
+use crate::mirror::{Entry, Proposal};
 use crate::model::{
     BucketSet, HashKey, Maintenance, Mode, ModuleKind, ModuleName, Node, Outline, Profile, Readiness, Role,
     Service, Weight,
@@ -135,6 +137,13 @@ pub enum Body {
         /// The new readiness.
         readiness: Readiness,
     },
+    /// An entry for the ledger of a mirror.
+    Mirror {
+        /// The module.
+        module: ModuleName,
+        /// The entry.
+        proposal: Proposal,
+    },
     /// Removes a module and its services (*epoch*).
     ModuleRemove(ModuleName),
     /// Adds a service; creates the module (kind farm) if it is new (*epoch*).
@@ -161,6 +170,13 @@ pub enum Body {
         node: NodeId,
         /// 0 drains.
         weight: Weight,
+    },
+    /// Several weights of a module, all or none.
+    WeightsSet {
+        /// The module.
+        module: ModuleName,
+        /// The weights that change.
+        weights: BTreeMap<NodeId, Weight>,
     },
     /// Sets the drain timeout: how long connections may stay on their previous node after a planned change.
     DrainSet {
@@ -309,6 +325,14 @@ impl Body {
             Self::NodeUpdate(_) | Self::NodeRemove(_) => (1, &[Epoch]),
             Self::NodeAway(_) | Self::NodeBack(_) | Self::NodeLeave(_) | Self::NodeOverrule(_) => (1, &[]),
             Self::TakeOver { .. } => (1, &[Epoch, Electors]),
+            Self::ModulePut { kind: ModuleKind::Mirror, .. }
+            | Self::ModuleApply { outline: Outline { kind: ModuleKind::Mirror, .. }, .. } => {
+                (4, &[Asked, Epoch, Repeatable, CanWait])
+            }
+            Self::Mirror { proposal: Proposal { entry: Entry::First(_) | Entry::Force(_), .. }, .. } => {
+                (4, &[Asked])
+            }
+            Self::Mirror { .. } => (4, &[Repeatable]),
             Self::ModulePut { .. } => (1, &[Asked, Epoch, CanWait]),
             Self::ModuleApply { .. } => (1, &[Asked, Epoch, Repeatable, CanWait]),
             Self::ModuleReadiness { .. } => (1, &[Repeatable]),
@@ -316,7 +340,9 @@ impl Body {
             Self::ServiceAdd { .. } => (1, &[Asked, Epoch, CanWait]),
             Self::ServiceRemove { .. } => (1, &[Asked, Epoch, CanWait]),
             Self::WeightSet { .. } => (1, &[Asked, Repeatable, CanWait]),
+            Self::WeightsSet { .. } => (4, &[Asked, Repeatable, CanWait]),
             Self::DrainSet { .. } => (1, &[Asked, Repeatable, CanWait]),
+            Self::MaintenanceOn { maintenance, .. } if maintenance.no_drain => (4, &[Asked, CanWait]),
             Self::MaintenanceOn { .. } => (1, &[Asked, CanWait]),
             Self::MaintenanceOff { due: None, .. } => (1, &[Asked]),
             Self::MaintenanceOff { due: Some(_), .. } => (1, &[]),

@@ -6,6 +6,7 @@ pub(crate) use text::with_end_and_reason;
 
 use crate::access::AccessEvent;
 use crate::id::{EntryId, Epoch, FeatureLevel, NodeId};
+use crate::mirror::MirrorEvent;
 use crate::model::{Mode, ModuleName, Profile, Protocol, VirtualIp, Weight};
 use crate::tiebreak::TieBreak;
 use crate::time::{Span, UnixTime};
@@ -44,6 +45,7 @@ pub enum Kind {
     ModuleClosing { module: ModuleName, name: String },
     ModuleClosed { module: ModuleName, name: String },
     ModuleRemoved { module: ModuleName },
+    Mirror(MirrorEvent),
     ServiceAdded { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: u16, mode: Mode },
     ServiceRemoved { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: u16 },
     WeightSet { module: ModuleName, name: String, weight: Weight },
@@ -80,6 +82,7 @@ impl Kind {
             Self::SecretEnded => "secret_ended",
             Self::DataKeyReplaced => "data_key_replaced",
             Self::Access(event) => event.code(),
+            Self::Mirror(event) => event.code(),
             Self::NodeUpdated { .. } => "node_updated",
             Self::NodeAway { .. } => "node_away",
             Self::NodeBack { .. } => "node_back",
@@ -150,6 +153,7 @@ impl Kind {
             | Self::ModuleClosing { module, .. }
             | Self::ModuleClosed { module, .. }
             | Self::ModuleRemoved { module }
+            | Self::Mirror(MirrorEvent { module, .. })
             | Self::ServiceAdded { module, .. }
             | Self::ServiceRemoved { module, .. }
             | Self::WeightSet { module, .. }
@@ -173,6 +177,7 @@ impl Kind {
             | Self::ModuleClosing { name, .. }
             | Self::ModuleClosed { name, .. }
             | Self::WeightSet { name, .. } => vec![name.clone()],
+            Self::Mirror(event) => vec![event.primary.clone(), event.secondary.clone()],
             Self::Moved { modules, .. } => modules.clone(),
             _ => Vec::new(),
         }

@@ -37,6 +37,13 @@ number!(
     FeatureLevel(u32), "f"
 );
 
+impl FeatureLevel {
+    /// Keys for each node, users and API tokens.
+    pub const KEYS: Self = Self(3);
+    /// Mirror modules.
+    pub const MIRRORS: Self = Self(4);
+}
+
 impl Epoch {
     /// The epoch after this one.
     #[must_use]

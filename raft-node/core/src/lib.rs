@@ -35,6 +35,7 @@ pub mod keyring;
 pub mod lease;
 pub mod life;
 pub mod limits;
+pub mod mirror;
 pub mod model;
 pub mod notice;
 pub mod outage;

@@ -1,14 +1,18 @@
 //! The types of the replicated state. Plain values: `Clone + Eq + Ord + Hash + Debug`.
 
+mod bucket_set;
+
 use core::fmt;
 use core::net::{IpAddr, SocketAddr};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use bucket_set::BucketSet;
 pub use farm_common::vlan::{NoVlan, Vlan};
 
 use crate::id::{EntryId, Epoch, NodeId};
 use crate::limits;
+use crate::mirror::{Mirror, Pair};
 use crate::time::{Span, UnixTime};
 
 /// Buckets of a module.
@@ -105,6 +109,8 @@ pub struct Maintenance {
     pub until: Option<UnixTime>,
     /// The operator's reason; may be empty.
     pub reason: String,
+    /// Open connections are cut instead of awaited.
+    pub no_drain: bool,
 }
 
 /// A virtual IP: an address in a client network. The same address in another VLAN is a different virtual IP, or unrelated to
@@ -240,6 +246,8 @@ pub enum ModuleKind {
     Farm,
     /// One node, supervision only.
     Light,
+    /// Active on one of two servers, whose data is replicated to the other.
+    Mirror,
 }
 
 impl ModuleKind {
@@ -247,18 +255,17 @@ impl ModuleKind {
     #[must_use]
     pub const fn has_traffic(self) -> bool {
         match self {
-            Self::Farm => true,
+            Self::Farm | Self::Mirror => true,
             Self::Light => false,
         }
     }
 
-    /// Whether its application runs on all servers, so that another one can take over at once. Otherwise it runs where an
-    /// operator starts it.
+    /// Whether its application runs on all servers, so that another one can take over at once.
     #[must_use]
     pub const fn runs_everywhere(self) -> bool {
         match self {
             Self::Farm => true,
-            Self::Light => false,
+            Self::Light | Self::Mirror => false,
         }
     }
 }
@@ -418,64 +425,6 @@ pub struct BucketState {
     pub pending: Vec<Pending>,
 }
 
-/// A set of buckets as a bitmap: bucket b is bit b%8 of byte b/8.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct BucketSet(Vec<u8>);
-
-impl BucketSet {
-    /// The empty set over `n` buckets.
-    #[must_use]
-    pub fn empty(n: usize) -> Self {
-        Self(vec![0; n.div_ceil(8)])
-    }
-
-    /// From a bitmap.
-    #[must_use]
-    pub fn from_bytes(bytes: Vec<u8>) -> Self {
-        Self(bytes)
-    }
-
-    /// The bitmap.
-    #[must_use]
-    pub fn as_bytes(&self) -> &[u8] {
-        &self.0
-    }
-
-    /// Adds `bucket`. Panics when it lies outside the set's range.
-    pub fn insert(&mut self, bucket: usize) {
-        self.0[bucket / 8] |= 1 << (bucket % 8);
-    }
-
-    /// Whether `bucket` is in the set.
-    #[must_use]
-    pub fn contains(&self, bucket: usize) -> bool {
-        self.0.get(bucket / 8).is_some_and(|byte| byte & (1 << (bucket % 8)) != 0)
-    }
-
-    /// How many.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.0.iter().map(|b| b.count_ones() as usize).sum()
-    }
-
-    /// Whether it holds nothing.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0.iter().all(|b| *b == 0)
-    }
-
-    /// The buckets, ascending.
-    pub fn iter(&self) -> impl Iterator<Item = usize> + '_ {
-        (0..self.0.len() * 8).filter(|b| self.contains(*b))
-    }
-}
-
-impl fmt::Debug for BucketSet {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} buckets", self.len())
-    }
-}
-
 /// One application made highly available.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Module {
@@ -493,6 +442,8 @@ pub struct Module {
     pub drain: Option<Span>,
     /// Its definition, if it was created by `module apply`.
     pub definition: Option<Definition>,
+    /// Its servers and their record, if it is a mirror.
+    pub mirror: Option<Mirror>,
     /// One state per bucket.
     pub assignment: Vec<BucketState>,
 }
@@ -509,6 +460,7 @@ impl Module {
             weights: BTreeMap::new(),
             drain: None,
             definition: None,
+            mirror: None,
             assignment: vec![BucketState::UNOWNED; buckets],
         }
     }
@@ -595,4 +547,6 @@ pub struct Outline {
     pub drain: Option<Span>,
     /// Whether it has scripts.
     pub application: bool,
+    /// The servers of a mirror.
+    pub pair: Option<Pair>,
 }

@@ -66,6 +66,50 @@ pub enum Bug {
     /// A survivor, the only elector, opens what its peer had without waiting for its lease to run out. Planted by
     /// the shell.
     OpenAtOnce,
+    /// A primary that loses its peer does not freeze. Planted by the shell.
+    GoOnUnasked,
+    /// A void `Alone` counts as a permission. Planted by the shell.
+    VoidIsYes,
+    /// A frozen primary is resumed before its disk is detached. Planted by the shell.
+    ResumeBeforeDetach,
+    /// A volume that is not fresh may take over.
+    AnybodyTakesOver,
+    /// A primary does not ask for `Alone` if its record names no other fresh volume.
+    LookInsteadOfAsk,
+    /// Entries of a mirror apply whatever generation they were made for.
+    NoGeneration,
+    /// `Fresh` names a generation that was read after the engine was observed. Planted by the shell.
+    ReadAfterAsking,
+    /// An unused permission stays valid.
+    KeepPermission,
+    /// A secondary may be the source of a resynchronization. Planted by the shell.
+    AnybodyCopies,
+    /// `Fresh` is proposed during the resynchronization.
+    FreshTooEarly,
+    /// A secondary tells the primary that it leaves, which then does not freeze. Planted by the shell.
+    PlainDisconnect,
+    /// The record names members, whose ids change at a rejoin, instead of volumes. Planted by the shell.
+    NamesMembers,
+    /// The record names servers instead of volumes.
+    NamesServers,
+    /// The record is trusted after a recovery.
+    NoDoubt,
+    /// A frozen primary stays frozen while the record is in doubt.
+    FrozenInDoubt,
+    /// A permission outlives the log that granted it. Planted by the shell.
+    KeepOverJoin,
+    /// The engine forgets in a crash which writes were under way. Planted by the shell.
+    NoActivityLog,
+    /// A resynchronization copies only the blocks that the source has changed. Planted by the shell.
+    OneBitmap,
+    /// A secondary is promoted while it still accepts the old primary.
+    PromoteBeforeRefusing,
+    /// A secondary that is in sync is promoted without `Alone`.
+    PromoteConnected,
+    /// An incomplete volume may take over.
+    AloneUnable,
+    /// A primary writes alone without marking its volume as ahead.
+    NoMark,
 }
 
 impl Bug {
@@ -92,6 +136,32 @@ impl Bug {
 
     /// The bugs of [`crate::tiebreak::decide`] that show with two nodes, a router and one answer in flight.
     pub const DECIDER: [Self; 4] = [Self::LateClaim, Self::ClaimAgain, Self::NoHold, Self::GapIgnored];
+
+    /// The bugs of [`crate::mirror`] and of the engines that it drives.
+    pub const MIRROR: [Self; 22] = [
+        Self::GoOnUnasked,
+        Self::VoidIsYes,
+        Self::ResumeBeforeDetach,
+        Self::AnybodyTakesOver,
+        Self::LookInsteadOfAsk,
+        Self::NoGeneration,
+        Self::ReadAfterAsking,
+        Self::KeepPermission,
+        Self::AnybodyCopies,
+        Self::FreshTooEarly,
+        Self::PlainDisconnect,
+        Self::NamesMembers,
+        Self::NamesServers,
+        Self::NoDoubt,
+        Self::FrozenInDoubt,
+        Self::KeepOverJoin,
+        Self::NoActivityLog,
+        Self::OneBitmap,
+        Self::PromoteBeforeRefusing,
+        Self::PromoteConnected,
+        Self::AloneUnable,
+        Self::NoMark,
+    ];
 
     /// The takeover bugs, which the model of two voters with a log detects.
     pub const ALONE: [Self; 7] = [

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use farm_consensus::{Cluster, Handle, Peers};
+use farm_consensus::{Cluster, Denied, Handle, Peers};
 use farm_core::id::NodeId;
 use farm_core::state::Snapshot;
 use farm_lease::{LeaseHandle, Order};
@@ -39,7 +39,7 @@ impl Generations {
     /// state may be outdated.
     pub async fn end_lease_on_conflict(self) {
         let mut trouble = self.raft.gate().trouble();
-        let Ok(denied) = trouble.wait_for(Option::is_some).await.map(|d| d.as_ref().map(ToString::to_string))
+        let Ok(denied) = trouble.wait_for(Option::is_some).await.map(|d| d.as_ref().map(Denied::to_fact))
         else {
             return;
         };

@@ -8,7 +8,7 @@ use std::path::Path;
 use farm_auth::{KeyFiles, random};
 use farm_consensus::{StoredState, TakeOver};
 use farm_core::id::NodeId;
-use farm_core::{Fact, Problem};
+use farm_core::{Fact, Problem, fact};
 use farm_telemetry::journal::Journal;
 
 use crate::config::Config;
@@ -121,6 +121,9 @@ fn summary(config: &Config, stored: &StoredState, decision: &TakeOver) -> String
     lines.push("    otherwise both halves of the cluster answer the same clients (split brain).".into());
     lines.push("  * When they start again, they set their logs aside and rejoin automatically.".into());
     lines.push("  * If one of these members was removed in the meantime, remove it again afterwards.".into());
+    for (name, _) in state.mirrors() {
+        lines.push(format!("  * The mirror {name} does not start until both of its servers are back, or you choose one: farmctl module prim {name} NODE"));
+    }
     lines.join("\n")
 }
 
@@ -146,12 +149,13 @@ fn confirmed() -> bool {
 /// Records the recovery in the journal.
 fn record_recovery(config: &Config, stored: &StoredState, decision: &TakeOver) {
     let others = stored.state.names(&decision.overruled);
-    let text = format!(
-        "an operator let {} continue without {} (farmctl recover): generation {} begins at entry {}",
-        config.name,
-        others.join(" and "),
-        decision.generation.number,
-        stored.last.index
+    let text = fact!(
+        "recovered",
+        "an operator let {name} continue without {others} (farmctl recover): generation {generation} begins at entry {index}",
+        name = config.name,
+        others = Fact::all_of(others),
+        generation = decision.generation.number,
+        index = stored.last.index
     );
     Journal::open(&config.data_dir, &config.name).of(stored.me).note_about("recovered", "cluster", text, "");
 }

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use farm_auth::{KeyFiles, PrivateKey, Secret, random};
 use farm_consensus::Endpoint;
-use farm_core::Problem;
 use farm_core::apply::NewCluster;
 use farm_core::id::{ClusterId, NodeId};
 use farm_core::keyring::{Keyring, SecretUse};
 use farm_core::state::ClusterState;
+use farm_core::{Problem, fact};
 use farm_store::Store;
 use farm_telemetry::journal::Journal;
 
@@ -44,7 +44,13 @@ pub fn restore(config: &Path, file: &Path, assume_yes: bool) -> Result<(), Probl
         Secret::load_or_create(&config.secret_file)?;
     }
     create_store(config, me, &state, &seed)?;
-    let text = format!("cluster {} was restored from {}, made {}", state.name, file.display(), backup.made());
+    let text = fact!(
+        "restored",
+        "cluster {name} was restored from {file}, made {made}",
+        name = state.name,
+        file = file.display(),
+        made = backup.made()
+    );
     Journal::open(&config.data_dir, &config.name).of(me).note_about("restored", "cluster", text, "");
     println!("Restored. Start the daemon.\n  next: systemctl restart farmd");
     if state.keyring.secret == SecretUse::JoinOnly {
@@ -92,7 +98,9 @@ fn summary(config: &Config, backup: &Backup, state: &ClusterState) -> String {
             .into(),
         "    and runs farmctl node join; under its old name it gets its room, weights and maintenance back.".into(),
         "  * Applications are stopped: start them with farmctl module start.".into(),
-    ]
+    ].into_iter().chain(state.mirrors().map(|(name, _)| {
+format!("  * The backup has no data of the mirror {name}. Both of its servers compare their volumes before it starts.")
+})).collect::<Vec<_>>()
     .join("\n")
 }
 

@@ -1,5 +1,6 @@
 //! Arms the tie-break while there are exactly two voters, and carries out its decision when they lose contact.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
@@ -19,7 +20,7 @@ use farm_core::{Fact, fact};
 use farm_host::router::{Place, Plain, Port};
 use farm_host::{Netlink, links};
 use farm_lease::{Order, PeerWatch};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
 
 use super::TieBreaker;
@@ -81,6 +82,7 @@ enum Route {
 struct Armed {
     plan: Plan,
     routes: Vec<Route>,
+    rank: watch::Sender<Ordering>,
     /// Its decisions. Each armed tie-break has its own channel, so none comes from an earlier one.
     decided: mpsc::UnboundedReceiver<Decision>,
     /// A decision that is on disk, but neither acted on nor withdrawn yet.
@@ -155,6 +157,11 @@ impl TieBreaker {
             if plan.as_ref() != armed.as_ref().map(|armed| &armed.plan) || (due && !self.status.in_progress())
             {
                 armed = self.rearm(armed, plan).await;
+            }
+            if let Some(armed) = &armed {
+                armed
+                    .rank
+                    .send_replace(self.cluster.snapshot().state.rank(self.cluster.me(), armed.plan.peer));
             }
             if due {
                 missed = self.report_missed(armed.as_ref().map(|armed| armed.plan.peer), missed);
@@ -248,10 +255,12 @@ impl TieBreaker {
         let mute = Arc::new(move |muted| gate.mute(muted));
         let (decide, decided) = mpsc::unbounded_channel();
         let phase = self.status.phase.clone();
-        let watch = TieBreakWatch::new(plan.peer, decider, routers, mute, decide, phase);
+        let mut watch = TieBreakWatch::new(plan.peer, decider, routers, mute, decide, phase);
+        let rank = watch::Sender::new(Ordering::Equal);
+        watch.rank = Some(rank.subscribe());
         tracing::info!(peer = %plan.peer, "if the peer is lost, the routers decide");
         self.replace_watch(Some(Box::new(watch)));
-        Some(Armed { plan, routes, decided, written: None })
+        Some(Armed { plan, routes, rank, decided, written: None })
     }
 
     /// Replaces the watch of the lease thread. The old one is dropped on a blocking thread, because closing its sockets

@@ -1,6 +1,7 @@
 //! The part of the tie-break that runs on the lease thread. It pings the routers, passes their answers and the peer's
 //! to the [`Decider`], and sends the decisions to the task that records them.
 
+use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -52,6 +53,8 @@ pub struct TieBreakWatch {
     decided: mpsc::UnboundedSender<Decision>,
     /// Publishes the phase for status and events.
     phase: watch::Sender<Phase>,
+    /// The rank of this node. It changes in place, because a new watch knows no contact with the peer, and could not claim.
+    pub rank: Option<watch::Receiver<Ordering>>,
     pings: VecDeque<(u64, BootTime)>,
     number: u64,
     listening: bool,
@@ -75,6 +78,7 @@ impl TieBreakWatch {
             mute,
             decided,
             phase,
+            rank: None,
             pings: VecDeque::new(),
             number: 0,
             listening: false,
@@ -192,6 +196,9 @@ impl PeerWatch for TieBreakWatch {
     }
 
     fn step(&mut self, now: BootTime) {
+        if let Some(rank) = &self.rank {
+            self.decider.set_rank(*rank.borrow());
+        }
         self.receive_answers(now);
         let acts = self.decider.tick(now, true);
         self.carry_out(&acts, now);

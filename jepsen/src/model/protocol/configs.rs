@@ -304,7 +304,7 @@ pub const CHECKED: [(Config, &[Reached]); 19] = [
     (MOVING_ELECTORS, &[Reached::ElectorsChanged, Reached::VotersChanged]),
 ];
 
-/// The configuration in which `bug` breaks a promise; `None` for planned restarts, which are no part of the model.
+/// The configuration in which `bug` breaks a promise; `None` if its rule is not part of this model.
 #[must_use]
 pub fn planted(bug: Bug) -> Option<Config> {
     let config = match bug {
@@ -325,17 +325,7 @@ pub fn planted(bug: Bug) -> Option<Config> {
         Bug::CountInTieBreak => Config { leaders: 0b01, fragile: 0b01, survivors: 0b01, ..THIRD_GRANTS },
         Bug::ActBeforeRecord | Bug::AnswerBeforeWithdrawn => PAIR,
         Bug::OpenAtOnce => OPENS,
-        Bug::RestartForgotten
-        | Bug::RefusedRestart
-        | Bug::LongerBeforeSettled
-        | Bug::ForgottenByLaggard
-        | Bug::LateClaim
-        | Bug::PossessionByReceipt
-        | Bug::ClaimAgain
-        | Bug::NoHold
-        | Bug::GapIgnored => {
-            return None;
-        }
+        _ => return None,
     };
     Some(config)
 }

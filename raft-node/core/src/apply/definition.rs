@@ -47,6 +47,7 @@ impl ClusterState {
                 cause: None,
             });
         }
+        events.extend(next.define_mirror(name, outline, entry)?);
         *self = next;
         Ok((events, None))
     }
@@ -120,6 +121,9 @@ impl ClusterState {
 
     pub(super) fn module_readiness(&mut self, name: &ModuleName, id: NodeId, to: Readiness) -> Done {
         let node = self.member(id)?.name.clone();
+        if to != Readiness::Closed {
+            self.ensure_primary(name, &node)?;
+        }
         let module = self.modules.get_mut(name).ok_or_else(|| unknown_module(name))?;
         let application = module.application_mut().ok_or_else(|| {
             Problem::new(

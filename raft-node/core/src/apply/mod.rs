@@ -7,6 +7,7 @@ mod definition;
 mod electors;
 mod keys;
 mod maintenance;
+mod mirror;
 mod modules;
 mod nodes;
 mod restart;
@@ -14,6 +15,7 @@ mod restore;
 mod survivor;
 mod tiebreak;
 
+pub(crate) use modules::unknown_module;
 pub use restore::NewCluster;
 
 use crate::command::{Body, Command, Trait};
@@ -24,7 +26,7 @@ use crate::{Fact, Problem, fact};
 
 /// The highest feature level that this build supports. After a command above it, the node cannot take part until it is
 /// upgraded.
-pub const LEVEL: FeatureLevel = FeatureLevel(3);
+pub const LEVEL: FeatureLevel = FeatureLevel::MIRRORS;
 
 /// The log holds a command that this build does not support. The state is unchanged and now out of date: the node must stop
 /// applying the log and stop accepting clients.
@@ -132,7 +134,10 @@ impl ClusterState {
     }
 
     /// Applies a command that is not in the log. For copies of the state only.
-    pub(crate) fn suppose(&mut self, command: &Command) -> Result<(), Problem> {
+    ///
+    /// # Errors
+    /// The refusal.
+    pub fn suppose(&mut self, command: &Command) -> Result<(), Problem> {
         let next = EntryId { index: u64::MAX, ..EntryId::default() };
         let outcome = self.apply(command, next);
         outcome.map_err(|e| Problem::new("old_version", e.to_fact(), "farmd --version"))?.result.map(drop)
@@ -207,7 +212,7 @@ impl ClusterState {
             Body::NodeLeave(node) => self.node_leave(*node),
             Body::NodeRemove(node) => self.node_remove(*node),
             Body::NodeOverrule(node) => self.node_overrule(*node),
-            Body::TakeOver { generation, overruled } => self.take_over(*generation, overruled),
+            Body::TakeOver { generation, overruled } => self.take_over(*generation, overruled, entry),
             Body::ModulePut { name, kind } => self.module_put(name, *kind),
             Body::ModuleApply { module, outline, content } => {
                 self.module_apply(module, outline, content, entry)
@@ -215,10 +220,12 @@ impl ClusterState {
             Body::ModuleReadiness { module, node, readiness } => {
                 self.module_readiness(module, *node, *readiness)
             }
+            Body::Mirror { module, proposal } => self.mirror_change(module, *proposal, entry),
             Body::ModuleRemove(name) => self.module_remove(name),
             Body::ServiceAdd { module, service, mode } => self.service_add(module, service, *mode),
             Body::ServiceRemove { module, service } => self.service_remove(module, service),
-            Body::WeightSet { module, node, weight } => self.weight_set(module, *node, *weight),
+            Body::WeightSet { module, node, weight } => self.weight_set(module, &[(*node, *weight)].into()),
+            Body::WeightsSet { module, weights } => self.weight_set(module, weights),
             Body::DrainSet { module, limit } => self.drain_set(module, *limit),
             Body::MaintenanceOn { node, maintenance } => self.maintenance_on(*node, maintenance),
             Body::MaintenanceOff { node, due } => self.maintenance_off(*node, *due),

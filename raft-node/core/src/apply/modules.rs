@@ -1,10 +1,10 @@
 //! Commands about modules, services and weights.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::definition::kind_conflict;
 use super::nodes::{check_name, own_addresses};
-use super::{Done, ensure, happened};
+use super::{Done, ensure, happened, mirror};
 use crate::event::{Event, Kind, mode_name, protocol_name};
 use crate::id::NodeId;
 use crate::limits;
@@ -18,6 +18,7 @@ use crate::{Problem, fact};
 
 impl ClusterState {
     pub(super) fn module_put(&mut self, name: &ModuleName, kind: ModuleKind) -> Done {
+        ensure(kind != ModuleKind::Mirror, || mirror::undefined(name))?;
         match self.modules.get(name) {
             Some(module) => {
                 ensure(module.kind == kind, || kind_conflict(name))?;
@@ -116,17 +117,22 @@ impl ClusterState {
         happened(Kind::ServiceRemoved { module: name.clone(), vip, protocol, port })
     }
 
-    pub(super) fn weight_set(&mut self, name: &ModuleName, node: NodeId, weight: Weight) -> Done {
-        let member = self.member(node)?;
-        let member_name = member.name.clone();
-        ensure(member.role == Role::Server, || {
-            let fact =
-                fact!("witness_weight", "{name} is a witness and serves no clients", name = member_name);
-            Problem::new("witness", fact, "farmctl node list")
-        })?;
+    pub(super) fn weight_set(&mut self, name: &ModuleName, weights: &BTreeMap<NodeId, Weight>) -> Done {
+        let mut events = Vec::new();
+        for (&node, &weight) in weights {
+            let member = self.member(node)?;
+            ensure(member.role == Role::Server, || {
+                let fact =
+                    fact!("witness_weight", "{name} is a witness and serves no clients", name = member.name);
+                Problem::new("witness", fact, "farmctl node list")
+            })?;
+            let kind = Kind::WeightSet { module: name.clone(), name: member.name.clone(), weight };
+            events.push(Event { kind, cause: None });
+        }
         let module = self.modules.get_mut(name).ok_or_else(|| unknown_module(name))?;
-        module.weights.insert(node, weight);
-        happened(Kind::WeightSet { module: name.clone(), name: member_name, weight })
+        ensure(module.mirror.is_none(), || mirror::no_weights(name))?;
+        module.weights.extend(weights);
+        Ok((events, None))
     }
 
     pub(super) fn drain_set(&mut self, name: &ModuleName, limit: Span) -> Done {
@@ -300,7 +306,7 @@ fn check_same_vip(module: &Module, service: &Service, mode: Mode) -> Result<(), 
     })
 }
 
-pub(super) fn unknown_module(name: &ModuleName) -> Problem {
+pub(crate) fn unknown_module(name: &ModuleName) -> Problem {
     Problem::new(
         "unknown_module",
         fact!("unknown_module", "there is no module {name}", name),

@@ -59,6 +59,7 @@ impl ClusterState {
         state.restarts = Restarts::new();
         state.fences.clear();
         state.retired.clear();
+        state.doubt_mirrors(me.0);
         state.tie_break = self.tie_break.as_ref().map(|tie_break| tie_break.untested());
         for node in state.nodes.values_mut() {
             node.membership = Membership::Overruled;

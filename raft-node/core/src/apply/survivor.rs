@@ -6,14 +6,14 @@ use super::nodes::{busy, is_former};
 use super::{Done, ensure, happened};
 use crate::electors::Electors;
 use crate::event::Kind;
-use crate::id::{Generation, NodeId};
+use crate::id::{EntryId, Generation, NodeId};
 use crate::model::{Membership, Node};
 use crate::state::ClusterState;
 use crate::{Problem, fact};
 
 impl ClusterState {
     /// From now on only the survivor votes and grants leases. Its own elector knows the earlier grants to other nodes.
-    pub(super) fn take_over(&mut self, generation: Generation, overruled: &[NodeId]) -> Done {
+    pub(super) fn take_over(&mut self, generation: Generation, overruled: &[NodeId], entry: EntryId) -> Done {
         let survivor = self.member(generation.survivor)?;
         let name = survivor.name.clone();
         ensure(generation > self.generation, || {
@@ -41,7 +41,12 @@ impl ClusterState {
             self.nodes.entry(*id).and_modify(|n| n.membership = Membership::Overruled);
         }
         let overruled = self.names(&known);
-        happened(Kind::TakenOver { name, overruled, generation: generation.number })
+        let (mut events, _) = happened(Kind::TakenOver { name, overruled, generation: generation.number })?;
+        // Only the winner of a tie-break is sure to have every entry, and to be the only one that continues.
+        if generation.is_by_hand() || generation.lonely > 0 {
+            events.extend(self.doubt_mirrors(entry.index));
+        }
+        Ok((events, None))
     }
 
     /// Refuses changes while a server that started alone is serving, because they would be lost if the peer had taken over

@@ -3,7 +3,7 @@
 use core::net::IpAddr;
 
 use super::nodes::own_addresses;
-use super::{Done, ensure, happened};
+use super::{Done, ensure, happened, mirror};
 use crate::model::is_unicast;
 use crate::state::ClusterState;
 use crate::tiebreak::decide::Kind;
@@ -29,6 +29,7 @@ impl ClusterState {
         if let Some(to) = to {
             self.check_tie_break(to)?;
         }
+        self.mirrors().try_for_each(|(name, _)| mirror::check_tie_break(name, to))?;
         self.ensure_none_can_start_alone()?;
         let before = self.tie_break.take();
         self.tie_break = to.map(|to| to.set_after(before));

@@ -6,17 +6,17 @@ use super::{At, Misstep, Step};
 use crate::command::Transfer;
 use crate::id::NodeId;
 use crate::model::{BucketSet, BucketState, Module, ModuleName};
+use crate::{Fact, fact};
 
 type Modules = BTreeMap<ModuleName, Module>;
 
 /// Why a batch does not apply.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{}", self.to_fact())]
 pub enum BatchError {
     /// No such module.
-    #[error("there is no module {0}")]
     NoModule(ModuleName),
     /// A bucket is outside the module's range.
-    #[error("module {module} has no bucket {bucket}")]
     NoBucket {
         /// The module.
         module: ModuleName,
@@ -24,7 +24,6 @@ pub enum BatchError {
         bucket: usize,
     },
     /// A bucket is named twice.
-    #[error("bucket {bucket} of module {module} is named twice")]
     Twice {
         /// The module.
         module: ModuleName,
@@ -32,7 +31,6 @@ pub enum BatchError {
         bucket: usize,
     },
     /// A bucket cannot take the step.
-    #[error("bucket {bucket} of module {module}: {misstep}")]
     Misstep {
         /// The module.
         module: ModuleName,
@@ -41,6 +39,32 @@ pub enum BatchError {
         /// Why.
         misstep: Misstep,
     },
+}
+
+impl BatchError {
+    /// The message, with its code and values.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        match self {
+            Self::NoModule(name) => fact!("unknown_module", "there is no module {name}", name),
+            Self::NoBucket { module, bucket } => {
+                fact!("unknown_bucket", "module {module} has no bucket {bucket}", module, bucket)
+            }
+            Self::Twice { module, bucket } => fact!(
+                "bucket_named_twice",
+                "bucket {bucket} of module {module} is named twice",
+                bucket,
+                module
+            ),
+            Self::Misstep { module, bucket, misstep } => fact!(
+                "bucket_misstep",
+                "bucket {bucket} of module {module}: {misstep}",
+                bucket,
+                module,
+                misstep
+            ),
+        }
+    }
 }
 
 /// New states of buckets, collected before any is written.

@@ -9,6 +9,7 @@ pub use group::{Group, groups};
 use crate::command::Evidence;
 use crate::id::{EntryId, Epoch, NodeId};
 use crate::model::{BucketState, Pending, Phase};
+use crate::{Fact, fact};
 
 /// A step of a change. All buckets of one entry take the same step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,24 +37,45 @@ pub enum Step<'a> {
 
 /// Why a bucket cannot take a step.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, thiserror::Error)]
+#[error("{}", self.to_fact())]
 pub enum Misstep {
     /// The step does not follow from the phase.
-    #[error("the step does not follow from phase {0:?}")]
     Phase(Phase),
     /// It would go to the node it comes from.
-    #[error("the bucket already belongs to node {0}")]
     Same(NodeId),
     /// The bucket has no owner, so there is nothing to prepare.
-    #[error("the bucket has no owner")]
     Unowned,
     /// A node of the pending set may still accept.
-    #[error("it is not proven that node {node} lost the bucket by the Move at epoch {epoch}")]
     NotEvidenced {
         /// The node.
         node: NodeId,
         /// Target epoch of its Move.
         epoch: Epoch,
     },
+}
+
+impl Misstep {
+    /// The message, with its code and values.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        match self {
+            Self::Phase(phase) => fact!(
+                "misstep_phase",
+                "the step does not follow from phase {phase}",
+                phase = format!("{phase:?}")
+            ),
+            Self::Same(node) => {
+                fact!("misstep_same_owner", "the bucket already belongs to node {node}", node)
+            }
+            Self::Unowned => fact!("misstep_unowned", "the bucket has no owner"),
+            Self::NotEvidenced { node, epoch } => fact!(
+                "misstep_unproven",
+                "it is not proven that node {node} lost the bucket by the Move at epoch {epoch}",
+                node,
+                epoch
+            ),
+        }
+    }
 }
 
 /// Where and when a step applies.

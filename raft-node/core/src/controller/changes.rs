@@ -268,7 +268,7 @@ impl View<'_> {
         if closed || stopped || self.has_lapsed(previous) {
             return all();
         }
-        let (handshakes, datagrams) = (self.controller.patience.requests, self.drain_limit(module));
+        let (handshakes, datagrams) = (self.controller.patience.requests, self.drain_limit(module, previous));
         let report = self.observed.drains.get(&(previous, module.clone()));
         let Some(report) = report.filter(|r| r.epoch >= group.state.changed) else {
             return if known_for >= handshakes { all() } else { Vec::new() };
@@ -282,8 +282,11 @@ impl View<'_> {
         if patient && clear.len() < group.buckets.len() { Vec::new() } else { clear }
     }
 
-    /// The drain timeout of `module`.
-    fn drain_limit(&self, module: &ModuleName) -> Span {
+    /// The drain timeout of `module` on `node`.
+    fn drain_limit(&self, module: &ModuleName, node: NodeId) -> Span {
+        if self.state.maintenance.get(&node).is_some_and(|maintenance| maintenance.no_drain) {
+            return Span::ZERO;
+        }
         let said = self.state.modules.get(module).and_then(|m| m.drain);
         said.unwrap_or(self.controller.patience.drain)
     }
@@ -299,7 +302,7 @@ impl View<'_> {
         let cut_off = self.state.modules.get(module).is_some_and(|m| self.is_cut_off(m, previous));
         let gone_for = if cut_off { known_for } else { silent_for.min(known_for) };
         let dead = gone_for >= self.controller.patience.hold;
-        if dead || known_for >= self.drain_limit(module) {
+        if dead || known_for >= self.drain_limit(module, previous) {
             return all();
         }
         let report = self.observed.drains.get(&(previous, module.clone()));

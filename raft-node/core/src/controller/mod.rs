@@ -6,6 +6,7 @@
 mod changes;
 pub mod evidence;
 mod members;
+mod mirrors;
 mod presence;
 mod restarts;
 mod view;
@@ -258,6 +259,7 @@ pub struct Controller {
     /// again.
     ordinary_since: BTreeMap<EntryId, BootTime>,
     digest: Digest,
+    mirrors: mirrors::Needs,
     /// When buckets of a change were last settled while others were still draining.
     settled_part: BootTime,
     /// When buckets of a change were activated while others still waited.
@@ -295,6 +297,7 @@ impl Controller {
             first_seen: BTreeMap::new(),
             ordinary_since: BTreeMap::new(),
             digest: Digest::default(),
+            mirrors: mirrors::Needs::new(),
             settled_part: now,
             activated_part: now,
             at_rest: None,
@@ -351,6 +354,7 @@ impl Controller {
         self.follow_restarts(now, state, observed);
         let deaf = !View::new(self, now, state, observed, &timing).hears_majority();
         self.deaf_since = deaf.then(|| self.deaf_since.unwrap_or(now));
+        self.mirrors = View::new(self, now, state, observed, &timing).mirror_needs();
         let mut effects: Vec<Effect> = notices.into_iter().map(Effect::Notice).collect();
         effects.extend(self.ask(now, state, observed, &timing));
         effects.extend(self.change_raft(now, state, observed, &timing));
@@ -438,6 +442,9 @@ impl Controller {
                 self.activated_part = now;
             }
             return Some(Command::at(state.epoch, body));
+        }
+        if let Some(command) = view.change_mirror() {
+            return Some(command);
         }
         if let Some((body, part)) = view.settle() {
             if part {

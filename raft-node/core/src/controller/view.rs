@@ -81,7 +81,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether `node` may have its first clients.
-    fn is_let_in(&self, node: NodeId) -> bool {
+    pub(super) fn is_let_in(&self, node: NodeId) -> bool {
         self.controller.presence.is_eligible(node, self.now) && !self.is_doubtful(node)
     }
 

@@ -20,6 +20,7 @@ impl Kind {
                 fact!("data_key_replaced", "the data key was replaced, because a former server knew it")
             }
             Self::Access(event) => event.text(),
+            Self::Mirror(event) => event.text(),
             Self::TieBreakSet { to } => tie_break(to.as_ref()),
             Self::TieBreakTested { failure, unfit } => rehearsed(failure, unfit),
             Self::ProfileSet { profile } => {

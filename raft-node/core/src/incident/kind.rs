@@ -38,10 +38,19 @@ pub(super) fn part(kind: &str) -> Part {
         | "contest_won"
         | "served_alone"
         | "taken_over"
-        | "filter_not_restored" => Part::Follows,
+        | "filter_not_restored"
+        | "mirror_handover"
+        | "mirror_handover_cancelled"
+        | "mirror_primary"
+        | "mirror_failover"
+        | "mirror_forced"
+        | "mirror_alone"
+        | "mirror_doubt" => Part::Follows,
         "module_opened" | "node_heard" | "node_leased" | "node_back" | "maintenance_off"
         | "restart_ended" | "drill_over" | "check_up" | "filter_restored" | "filter_attached"
-        | "address_restored" | "node_reached" | "lease_regained" | "service_resumed" => Part::Ends,
+        | "address_restored" | "node_reached" | "lease_regained" | "service_resumed" | "mirror_fresh" => {
+            Part::Ends
+        }
         _ => Part::Nothing,
     }
 }

@@ -8,6 +8,11 @@
 //! first answer comes within `gap` of that. The winner has received nothing for `quiet` before its claim, answers nothing
 //! from then on, and has held the lock for `hold`. With k(back + gap) < quiet + hold, k the ratio of the fastest to the
 //! slowest clock, the other server's first answer, if it ever gets one, lies within that possession, and breaks it.
+//!
+//! If both reach the router, the later claim wins. So a node that ranks above its peer starts its claim again for as long as one may
+//! start. The argument above holds for its last start.
+
+use core::cmp::Ordering;
 
 use crate::lease::Timing;
 use crate::lease::timing::{EPSILON, RATE_ERROR_PERCENT};
@@ -153,6 +158,8 @@ pub struct Decider {
     kind: Kind,
     /// This node waits for a moment before it claims, so that two rarely claim at once.
     later: bool,
+    /// How this node ranks against its peer.
+    rank: Ordering,
     phase: Phase,
     /// When the last message that the peer answered was sent.
     contact: Option<BootTime>,
@@ -171,6 +178,7 @@ impl Decider {
             rules,
             kind,
             later,
+            rank: Ordering::Equal,
             phase: Phase::Together,
             contact: None,
             heard: BootTime(0),
@@ -184,6 +192,11 @@ impl Decider {
     #[must_use]
     pub fn of(self, all: usize) -> Self {
         Self { all, ..self }
+    }
+
+    /// Sets which node wins if both reach the routers. Nodes that disagree about it may both lose, but never both win.
+    pub fn set_rank(&mut self, rank: Ordering) {
+        self.rank = rank;
     }
 
     /// The current phase.
@@ -244,7 +257,8 @@ impl Decider {
         if let Some(router) = self.routers.get_mut(router) {
             router.lost = true;
         }
-        if !self.can_still_win() {
+        // A node that ranks higher may start again, or else loses at its next tick.
+        if !self.can_still_win() && self.rank.is_le() {
             self.lose(Loss::Claimed);
         }
     }
@@ -270,6 +284,7 @@ impl Decider {
     pub fn tick(&mut self, now: BootTime, eligible: bool) -> Vec<Act> {
         match self.phase {
             Phase::Together if eligible && self.may_begin(now) => self.begin(now),
+            Phase::Claiming { .. } if self.insists(now) => self.begin(now),
             Phase::Claiming { since } => self.tick_claiming(now, since),
             Phase::Recording { .. } => {
                 self.expire_routers(now);
@@ -308,12 +323,16 @@ impl Decider {
     }
 
     fn claim_delay(&self) -> Span {
-        self.rules.quiet + if self.later { self.rules.ping } else { Span::ZERO }
+        self.rules.quiet + if self.later && self.rank.is_eq() { self.rules.ping } else { Span::ZERO }
     }
 
     fn may_begin(&self, now: BootTime) -> bool {
         let in_time = self.contact.is_some_and(|at| now.since(at) <= self.rules.back || planted!(LateClaim));
         in_time && now.since(self.heard) >= self.claim_delay()
+    }
+
+    fn insists(&self, now: BootTime) -> bool {
+        self.rank.is_gt() && self.may_begin(now) && (now >= self.next_ping || !self.can_still_win())
     }
 
     fn begin(&mut self, now: BootTime) -> Vec<Act> {

@@ -4,10 +4,12 @@ pub mod decide;
 pub mod start_alone;
 pub mod suggest;
 
+use core::cmp::Ordering;
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::NodeId;
+use crate::mirror::Mirror;
 use crate::model::{Membership, Node, Profile, Role};
 use crate::state::ClusterState;
 use crate::tiebreak::decide::Kind;
@@ -120,6 +122,20 @@ impl ClusterState {
         let servers = || self.nodes.values().filter(serves).map(|n| n.id).collect();
         let nodes: BTreeSet<NodeId> = if electors.len() == 1 { servers() } else { electors.clone() };
         (nodes.len() == 2).then_some(nodes)
+    }
+
+    /// Whether `me` or `peer` should win a tie-break: the one with the only fresh volume of more mirrors, or else the primary of
+    /// more mirrors, which saves a failover.
+    #[must_use]
+    pub fn rank(&self, me: NodeId, peer: NodeId) -> Ordering {
+        let stake = |node| {
+            let name = self.name_of(node);
+            let is_needed =
+                |m: &Mirror| m.pair.side_of(&name).is_some_and(|side| m.ledger.is_only_fresh(side));
+            let needed = self.mirrors().filter(|(_, mirror)| is_needed(mirror)).count();
+            (needed, self.mirrors().filter(|(_, mirror)| mirror.primary() == Some(&name)).count())
+        };
+        stake(me).cmp(&stake(peer))
     }
 
     /// The peer of `me`, if they are the only two electors and no change of electors is in progress.

@@ -343,6 +343,7 @@ fn outline(services: &[Service]) -> Outline {
         weights: [(NodeId(1), Weight(50))].into(),
         drain: Some(Span::seconds(30)),
         application: true,
+        pair: None,
     }
 }
 
@@ -708,7 +709,7 @@ fn transfers() -> impl Strategy<Value = Vec<Transfer>> {
 }
 
 fn maintenance(until: Option<u64>) -> Maintenance {
-    Maintenance { since: UnixTime(1_000), until: until.map(UnixTime), reason: String::new() }
+    Maintenance { since: UnixTime(1_000), until: until.map(UnixTime), reason: String::new(), no_drain: false }
 }
 
 #[test]

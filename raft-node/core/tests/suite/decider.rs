@@ -1,5 +1,7 @@
 //! Typical runs of the tie-break between two voters. The model check covers all interleavings (`docs/model.md`).
 
+use std::cmp::Ordering;
+
 use farm_core::lease::Timing;
 use farm_core::lease::timing::RATE_ERROR_PERCENT;
 use farm_core::model::Profile;
@@ -160,4 +162,54 @@ fn an_ineligible_node_does_not_claim() {
     play(&mut decider, 1_110, |_, _| true);
     decider.refused();
     assert!(matches!(decider.phase(), Phase::Spent { loss: Loss::Ineligible, .. }));
+}
+
+/// Who records a decision if both nodes reach the router. `contacts`: their last round trips, in ms. Each was last heard when it
+/// sent that renewal or answered the peer's. With `overheard` they see each other's claims.
+fn duel(rules: Rules, ranks: [Ordering; 2], contacts: [u64; 2], overheard: bool) -> [bool; 2] {
+    let mut nodes = [0, 1].map(|n| {
+        let mut decider = Decider::new(rules, Kind::Exclusive, 1, n == 1);
+        decider.set_rank(ranks[n]);
+        decider.answered(ms(contacts[n]));
+        decider.heard(ms(contacts[0].max(contacts[1])));
+        decider
+    });
+    let (mut holder, mut won) = (None, [false; 2]);
+    for (at, n) in (1_000..5_000).flat_map(|at| [(ms(at), 0), (ms(at), 1)]) {
+        for act in nodes[n].tick(at, true) {
+            won[n] |= act == Act::Record;
+            if act == Act::Claim(0) {
+                holder = Some(n);
+                if overheard {
+                    nodes[1 - n].foreign(0);
+                }
+            }
+            if holder == Some(n) {
+                nodes[n].pong(0, at, at);
+            }
+        }
+    }
+    won
+}
+
+#[test]
+fn the_higher_rank_wins_however_the_renewals_were_timed() {
+    for timing in PROFILES.map(Timing::of) {
+        let skews = (0..=timing.renewal.as_millis()).step_by(5);
+        for contacts in skews.flat_map(|skew| [[1_000, 1_000 + skew], [1_000 + skew, 1_000]]) {
+            for ranks in [[Ordering::Greater, Ordering::Less], [Ordering::Less, Ordering::Greater]] {
+                let won = [false, true].map(|overheard| duel(Rules::of(&timing), ranks, contacts, overheard));
+                assert_eq!(won, [ranks.map(Ordering::is_gt); 2], "{timing:?} {contacts:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn either_rank_wins_if_the_peer_is_dead() {
+    for rank in [Ordering::Less, Ordering::Greater] {
+        let mut decider = silent(Kind::Exclusive, 1);
+        decider.set_rank(rank);
+        assert!(matches!(play(&mut decider, 1_270, |_, _| true)[..], [(_, Act::Record)]), "{rank:?}");
+    }
 }

@@ -10,6 +10,7 @@ mod electors;
 mod holder;
 mod keys;
 mod life;
+mod mirror;
 mod planner;
 mod planted;
 mod preview;

@@ -19,7 +19,8 @@ const FOUNDER: NodeId = NodeId(90);
 /// Three servers in two rooms; one has half the weight, one is in maintenance. The module has an application.
 fn kept() -> ClusterState {
     let mut state = settled(3, 0, &["north", "south", "south"], 4);
-    let maintenance = Maintenance { since: UnixTime(1), until: None, reason: "a disk".into() };
+    let maintenance =
+        Maintenance { since: UnixTime(1), until: None, reason: "a disk".into(), no_drain: false };
     state.maintenance.insert(OLD[2], maintenance);
     state.fences.insert(OLD[1], Epoch(3));
     let module = state.modules.get_mut(&web()).expect("it is there");

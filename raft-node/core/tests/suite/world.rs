@@ -359,6 +359,7 @@ impl World {
             weights: BTreeMap::new(),
             drain: None,
             application: true,
+            pair: None,
         };
         self.propose(Body::ModuleApply { module: module(), outline, content: [1, 2, 3].into() });
     }
@@ -389,7 +390,8 @@ impl World {
 
     /// Keeps a node free of clients.
     pub fn maintain(&mut self, node: NodeId) {
-        let maintenance = Maintenance { since: UnixTime(1), until: None, reason: "new disks".into() };
+        let maintenance =
+            Maintenance { since: UnixTime(1), until: None, reason: "new disks".into(), no_drain: false };
         self.propose(Body::MaintenanceOn { node, maintenance });
     }
 

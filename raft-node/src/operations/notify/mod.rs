@@ -26,6 +26,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Local events that trigger a notification directly, because no lasting condition reflects them.
 const CRITICAL: [&str; 5] =
     ["keeper_failed", "restart_failed", "drill_began", "drill_failed", "module_unusable"];
+/// The same for events of the log. Every node has them, so only the leader reports them.
+const CRITICAL_IN_LOG: [&str; 2] = ["mirror_failover", "mirror_forced"];
 
 /// Sends the notifications of this node.
 pub struct Notifier {
@@ -61,6 +63,11 @@ impl Notifier {
         v1::NotifyTestResponse { ways: deliveries.into_iter().map(way).collect() }
     }
 
+    fn is_critical(&self, event: &v1::Event) -> bool {
+        let kind = event.kind.as_str();
+        CRITICAL.contains(&kind) || (CRITICAL_IN_LOG.contains(&kind) && self.cluster.leads() && !event.late)
+    }
+
     /// Checks the conditions and sends notifications while this node is a member.
     pub async fn run(self: Arc<Self>) {
         let config = self.config.clone();
@@ -81,7 +88,7 @@ impl Notifier {
             }
             loop {
                 match events.try_recv() {
-                    Ok(event) if CRITICAL.contains(&event.kind.as_str()) => notices.note(&event.text),
+                    Ok(event) if self.is_critical(&event) => notices.note(&event.text),
                     Ok(_) | Err(TryRecvError::Lagged(_)) => {}
                     Err(TryRecvError::Empty) => break,
                     Err(TryRecvError::Closed) => return,

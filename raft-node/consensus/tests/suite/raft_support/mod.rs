@@ -159,6 +159,10 @@ impl PeerHandler for JoinHandler {
         Err(Status::unimplemented("probe_draft"))
     }
 
+    async fn preflight(&self, _: Caller, _: v1::PreflightRequest) -> Result<v1::PreflightResponse, Status> {
+        Err(Status::unimplemented("preflight"))
+    }
+
     async fn firewall(
         &self,
         _: Caller,
