@@ -1,0 +1,249 @@
+//! The real storage: combines the volume, the engine, the mounts and the directories.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use farm_core::fact;
+use farm_core::mirror::VolumeId;
+use farm_module::EngineKind;
+use tokio::sync::Notify;
+
+use crate::copy::copy_trees;
+use crate::drbd::Drbd;
+use crate::error::{At, Result, failed};
+use crate::loop_device::LoopDevice;
+use crate::md::Md;
+use crate::mounts::{self, MountTable};
+use crate::volume::{Volume, free_bytes, remove_tree};
+use crate::{
+    Disk, Engine, EngineConfig, LinkState, LocalCopy, Plan, Storage, Survey, directories, preflight,
+};
+
+/// The storage of this machine.
+#[derive(Clone, Copy, Debug)]
+pub struct Disks;
+
+impl Storage for Disks {
+    fn preflight(&self, plan: &Plan, units: &[String]) -> Survey {
+        let mut survey = preflight::survey(plan);
+        survey.problems.extend(preflight::check_engine(plan.engine).err());
+        survey.problems.extend(units.iter().filter_map(|unit| preflight::check_unit(unit).err()));
+        survey
+    }
+
+    fn has_volume(&self, plan: &Plan) -> bool {
+        Volume::exists(&plan.home)
+    }
+
+    fn open(&self, plan: &Plan, changed: Arc<Notify>) -> Result<Arc<dyn LocalCopy>> {
+        preflight::check_engine(plan.engine)?;
+        let copy = DiskCopy::open(plan, changed, |config| match plan.engine {
+            EngineKind::Drbd => Ok(Box::new(Drbd::open(config)?)),
+            EngineKind::Md => Ok(Box::new(Md::open(config)?)),
+        })?;
+        Ok(Arc::new(copy))
+    }
+}
+
+struct DiskCopy {
+    plan: Plan,
+    volume: Volume,
+    engine: Box<dyn Engine>,
+    /// Where the whole file system is mounted.
+    root: PathBuf,
+}
+
+impl DiskCopy {
+    fn open(
+        plan: &Plan,
+        changed: Arc<Notify>,
+        engine: impl FnOnce(EngineConfig) -> Result<Box<dyn Engine>>,
+    ) -> Result<Self> {
+        let volume = Volume::open(&plan.home, plan.size)?;
+        let backing = LoopDevice::attach(&volume.image())?.path();
+        let root = volume.directory.with_file_name("mount");
+        // A daemon that was killed while it moved data has left the loop device mounted, and no engine could open it.
+        if MountTable::read()?.device_at(&root) == Some(backing.metadata().at(&backing)?.rdev()) {
+            mounts::unmount_all(&root)?;
+        }
+        let Plan { module, slot, position, size, .. } = plan.clone();
+        let directory = volume.directory.clone();
+        let engine = engine(EngineConfig { module, slot, position, backing, size, directory, changed })?;
+        Ok(Self { plan: plan.clone(), volume, engine, root })
+    }
+
+    fn attached_disk(&self) -> Result<Disk> {
+        self.engine.attach()?;
+        Ok(self.engine.state()?.disk)
+    }
+
+    fn stop(&self) -> Result<()> {
+        self.unmount()?;
+        self.engine.detach()
+    }
+
+    fn backing(&self) -> Result<PathBuf> {
+        Ok(LoopDevice::attach(&self.volume.image())?.path())
+    }
+
+    fn release_backing(&self) -> Result<()> {
+        LoopDevice::find(&self.volume.image())?.map_or(Ok(()), LoopDevice::detach)
+    }
+
+    /// Copies to or from the volume, which is mounted without its engine for that time.
+    fn copy_offline(&self, trees: &[(PathBuf, PathBuf)]) -> Result<()> {
+        mounts::mount(&self.backing()?, &self.root)?;
+        let copied = copy_trees(trees);
+        copied.and(self.unmount())
+    }
+
+    /// Copies the content of the volume next to each directory. A marker says that all copies are complete.
+    fn stage_outgoing(&self) -> Result<()> {
+        if self.is_staged() {
+            return Ok(());
+        }
+        let directories = directories::seal(&self.plan)?;
+        let clear = || directories.iter().try_for_each(|directory| remove_tree(&directory.outgoing));
+        clear()?;
+        let trees: Vec<_> = directories.iter().map(|d| (d.within(&self.root), d.outgoing.clone())).collect();
+        // A partial copy may have filled the disk.
+        self.copy_offline(&trees).or_else(|problem| clear().and(Err(problem)))?;
+        farm_files::replace(&self.staged_marker(), &[]).at(self.staged_marker())
+    }
+
+    fn staged_marker(&self) -> PathBuf {
+        self.volume.directory.join("moved-out")
+    }
+
+    fn is_staged(&self) -> bool {
+        self.staged_marker().exists()
+    }
+}
+
+impl LocalCopy for DiskCopy {
+    fn id(&self) -> VolumeId {
+        self.volume.id
+    }
+
+    fn engine(&self) -> &dyn Engine {
+        &*self.engine
+    }
+
+    fn is_ahead(&self) -> bool {
+        self.volume.is_ahead()
+    }
+
+    fn mark_ahead(&self, ahead: bool) -> Result<()> {
+        self.volume.mark_ahead(ahead)
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        free_bytes(&self.root).ok()
+    }
+
+    fn has_files(&self) -> Result<bool> {
+        directories::have_files(&self.plan)
+    }
+
+    fn seal(&self) -> Result<()> {
+        directories::seal(&self.plan).map(drop)
+    }
+
+    fn move_in(&self) -> Result<()> {
+        match self.attached_disk()? {
+            Disk::Empty => {}
+            Disk::Complete => return Ok(()),
+            Disk::Detached | Disk::Incomplete | Disk::Outdated | Disk::Failed => {
+                let path = self.volume.image();
+                return Err(failed(fact!(
+                    "volume_not_empty",
+                    "{path} already has data, which Farm does not overwrite",
+                    path = path.display()
+                )));
+            }
+        }
+        let directories = directories::seal(&self.plan)?;
+        self.stop()?;
+        mounts::format(&self.backing()?, self.volume.size)?;
+        let trees: Vec<_> = directories.iter().map(|d| (d.original.clone(), d.within(&self.root))).collect();
+        self.copy_offline(&trees)?;
+        // This promotion commits the move: until then the engine calls the volume empty, and the next call starts again.
+        self.engine.attach()?;
+        self.engine.promote(true)?;
+        self.engine.detach()?;
+        self.engine.attach()
+    }
+
+    fn mount(&self) -> Result<()> {
+        let directories = directories::seal(&self.plan)?;
+        if MountTable::read()?.device_at(&self.root).is_none() {
+            mounts::mount(&self.engine.device(), &self.root)?;
+        }
+        let table = MountTable::read()?;
+        let mut missing =
+            directories.iter().filter(|d| table.device_at(&d.path) != table.device_at(&self.root));
+        missing.try_for_each(|directory| mounts::bind(&directory.within(&self.root), &directory.path))
+    }
+
+    fn is_mounted(&self) -> Result<bool> {
+        let table = MountTable::read()?;
+        let volume = table.device_at(&self.root);
+        Ok(volume.is_some() && self.plan.directories.iter().all(|path| table.device_at(path) == volume))
+    }
+
+    fn unmount(&self) -> Result<()> {
+        mounts::unmount_all(&self.root)
+    }
+
+    fn keep_fallback(&self) {
+        let is_at_rest = self.engine.state().is_ok_and(|state| {
+            matches!(state.disk, Disk::Complete | Disk::Outdated)
+                && !state.primary
+                && state.connection == LinkState::Isolated
+        });
+        if is_at_rest && let Err(problem) = self.volume.keep_fallback() {
+            tracing::debug!(
+                module = self.plan.module,
+                "keeping no copy during the resynchronization: {}",
+                problem.fact
+            );
+        }
+    }
+
+    fn drop_fallback(&self) {
+        if let Err(problem) = self.volume.drop_fallback() {
+            tracing::warn!(module = self.plan.module, "{}", problem.fact);
+        }
+    }
+
+    fn kept(&self) -> Vec<PathBuf> {
+        self.volume.kept()
+    }
+
+    fn set_aside(&self) -> Result<PathBuf> {
+        self.stop()?;
+        self.release_backing()?;
+        self.volume.set_aside()
+    }
+
+    fn move_out(&self, fresh: bool) -> Result<Option<PathBuf>> {
+        let disk = self.attached_disk()?;
+        self.stop()?;
+        if self.is_staged() || (fresh && disk == Disk::Complete) {
+            self.stage_outgoing()?;
+            directories::release(&self.plan, |directory| &directory.outgoing)?;
+        } else {
+            directories::release(&self.plan, |directory| &directory.original)?;
+            if disk != Disk::Empty {
+                return self.set_aside().map(Some);
+            }
+        }
+        self.release_backing()?;
+        self.volume.delete().map(|()| None)
+    }
+}
+
+#[cfg(test)]
+#[path = "disks_test.rs"]
+mod tests;

@@ -1,0 +1,338 @@
+//! Moves data in and out on real loop devices, in a private mount namespace. The engine replicates nothing.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{FileExt, PermissionsExt, lchown, symlink};
+use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
+use std::process::{Child, Command};
+
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::{CloneFlags, unshare};
+use rustix::fs::{XattrFlags, lgetxattr, lsetxattr};
+use tempfile::TempDir;
+
+use super::*;
+use crate::tool::{command, run};
+use crate::volume::MIB;
+use crate::{EngineStatus, Link};
+
+/// user::rwx, user:1234:r-x, group::---, mask::r-x, other::---
+const ACL: &[u8] =
+    b"\x02\0\0\0\x01\0\x07\0\xff\xff\xff\xff\x02\0\x05\0\xd2\x04\0\0\x04\0\0\0\xff\xff\xff\xff\
+                     \x10\0\x05\0\xff\xff\xff\xff\x20\0\0\0\xff\xff\xff\xff";
+
+/// The file, the name and the value.
+const ATTRIBUTES: [(&str, &str, &[u8]); 5] = [
+    ("base", "system.posix_acl_default", ACL),
+    ("base/table", "system.posix_acl_access", ACL),
+    ("base/table", "security.selinux", b"system_u:object_r:var_lib_t:s0\0"),
+    ("base/table", "user.note", b"kept"),
+    ("program", "security.capability", b"\x01\0\0\x02\0\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
+];
+
+/// Remembers only whether it was ever promoted.
+struct Unreplicated(EngineConfig);
+
+impl Engine for Unreplicated {
+    fn state(&self) -> Result<EngineStatus> {
+        let disk = if self.0.directory.join("promoted").exists() { Disk::Complete } else { Disk::Empty };
+        Ok(EngineStatus { disk, ..EngineStatus::default() })
+    }
+    fn promote(&self, _: bool) -> Result<()> {
+        fs::write(self.0.directory.join("promoted"), "").at(&self.0.directory)
+    }
+    fn device(&self) -> PathBuf {
+        self.0.backing.clone()
+    }
+    fn attach(&self) -> Result<()> {
+        Ok(())
+    }
+    fn detach(&self) -> Result<()> {
+        Ok(())
+    }
+    fn follow(&self, _: &Link) -> Result<()> {
+        unreachable!()
+    }
+    fn lead(&self, _: &Link) -> Result<()> {
+        unreachable!()
+    }
+    fn isolate(&self) -> Result<()> {
+        unreachable!()
+    }
+    fn resume(&self) -> Result<()> {
+        unreachable!()
+    }
+    fn abort(&self) -> Result<()> {
+        unreachable!()
+    }
+    fn verify(&self) -> Result<()> {
+        unreachable!()
+    }
+}
+
+/// A server with a system disk of 256 MiB in memory.
+struct Server {
+    scratch: TempDir,
+    disk: PathBuf,
+    data: PathBuf,
+    plan: Plan,
+}
+
+impl Server {
+    fn new() -> Self {
+        const NONE: Option<&str> = None;
+        unshare(CloneFlags::CLONE_NEWNS).expect("these tests need root");
+        mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        mount(Some("tmpfs"), scratch.path(), Some("tmpfs"), MsFlags::empty(), NONE).unwrap();
+        let (image, disk) = (scratch.path().join("disk.img"), scratch.path().join("disk"));
+        File::create(&image).unwrap().set_len(256 * MIB).unwrap();
+        mounts::format(&image, 256 * MIB).unwrap();
+        run(command("mount").args(["-o", "loop,X-mount.mkdir"]).args([&image, &disk])).unwrap();
+        let directories = ["lib/my data", "lib/log", "missing/etc"].map(|name| disk.join(name)).to_vec();
+        let (data, home) = (directories[0].clone(), disk.join("farm"));
+        populate(&data, &directories[1]);
+        // Files that are moved out must not inherit this.
+        lsetxattr(disk.join("lib"), "system.posix_acl_default", ACL, XattrFlags::empty()).unwrap();
+        let plan = Plan {
+            module: "shop".into(),
+            slot: 0,
+            position: 0,
+            home,
+            directories,
+            size: 64 * MIB,
+            engine: EngineKind::Drbd,
+        };
+        Self { scratch, disk, data, plan }
+    }
+
+    /// What a new daemon gets.
+    fn open(&self) -> DiskCopy {
+        DiskCopy::open(&self.plan, Arc::default(), |config| Ok(Box::new(Unreplicated(config)))).unwrap()
+    }
+
+    fn start(&self) -> DiskCopy {
+        let copy = self.open();
+        copy.move_in().unwrap();
+        copy.mount().unwrap();
+        copy
+    }
+
+    fn content(&self) -> BTreeMap<PathBuf, String> {
+        self.plan.directories[..2].iter().flat_map(|directory| describe(directory)).collect()
+    }
+
+    fn visitor(&self) -> Child {
+        Command::new("sleep").arg("60").current_dir(self.data.join("base")).spawn().unwrap()
+    }
+
+    fn fill_disk(&self) -> PathBuf {
+        let path = self.disk.join("filler");
+        let mode = rustix::fs::FallocateFlags::empty();
+        rustix::fs::fallocate(File::create(&path).unwrap(), mode, 0, 256 * MIB).unwrap_err();
+        path
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        if let Ok(Some(device)) = LoopDevice::find(&self.plan.home.join("volume/data.img")) {
+            let _ = device.detach();
+        }
+        let _ = umount2(self.scratch.path(), MntFlags::MNT_DETACH);
+    }
+}
+
+fn populate(data: &Path, log: &Path) {
+    fs::create_dir_all(data.join("base")).unwrap();
+    fs::create_dir_all(log).unwrap();
+    for name in ["base/table", "base/no\nacl", "program"] {
+        fs::write(data.join(name), name.repeat(10_000)).unwrap();
+    }
+    let sparse = File::create(data.join("sparse")).unwrap();
+    sparse.write_all_at(b"middle", 2 * MIB).unwrap();
+    sparse.set_len(4 * MIB).unwrap();
+    fs::hard_link(data.join("base/table"), data.join("same")).unwrap();
+    fs::hard_link(data.join("base/table"), log.join("same")).unwrap();
+    symlink("nowhere", data.join("link")).unwrap();
+    nix::unistd::mkfifo(&data.join("fifo"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+    for name in ["", "base/table", "program", "link"] {
+        lchown(data.join(name), Some(54321), Some(54322)).unwrap();
+    }
+    fs::set_permissions(data.join("program"), Permissions::from_mode(0o6755)).unwrap();
+    for (file, name, value) in ATTRIBUTES {
+        lsetxattr(data.join(file), name, value, XattrFlags::empty()).unwrap();
+    }
+}
+
+/// All that a copy must preserve.
+fn describe(path: &Path) -> Vec<(PathBuf, String)> {
+    let file = path.symlink_metadata().unwrap();
+    let attributes = ATTRIBUTES.map(|(_, name, _)| {
+        let mut value = [0_u8; 256];
+        lgetxattr(path, name, &mut value[..]).ok().map(|length| value[..length].to_vec())
+    });
+    let content = file.is_file().then(|| (blake3::hash(&fs::read(path).unwrap()), file.blocks() * 512 / MIB));
+    let inode = (file.mode(), file.uid(), file.gid(), file.nlink(), file.modified().unwrap());
+    let mut all =
+        vec![(path.to_owned(), format!("{inode:?} {attributes:?} {content:?} {:?}", path.read_link().ok()))];
+    if file.is_dir() {
+        all.extend(fs::read_dir(path).unwrap().flat_map(|entry| describe(&entry.unwrap().path())));
+    }
+    all
+}
+
+#[test]
+fn data_moves_in_and_out_unchanged() {
+    let server = Server::new();
+    let before = server.content();
+    assert!(server.open().has_files().unwrap());
+    let copy = server.start();
+    assert!(copy.is_mounted().unwrap());
+    assert_eq!(server.content(), before);
+    fs::write(server.data.join("new"), "written in the volume").unwrap();
+    let after = server.content();
+    assert_eq!(server.start().id(), copy.id());
+    assert_eq!(copy.move_out(true).unwrap(), None);
+    assert_eq!(server.content(), after);
+    assert!(!Volume::exists(&server.plan.home));
+
+    // The directories from before the first mirror are still there, and must not be taken for the data.
+    server.start();
+    assert_eq!(server.content(), after);
+}
+
+#[test]
+fn an_unmounted_directory_is_empty_and_immutable_despite_a_visitor() {
+    let server = Server::new();
+    let copy = server.start();
+    let mut visitor = server.visitor();
+    copy.unmount().unwrap();
+    assert_eq!(visitor.wait().unwrap().signal(), Some(nix::libc::SIGKILL));
+    assert!(!copy.is_mounted().unwrap());
+    for directory in &server.plan.directories {
+        assert_eq!(fs::read_dir(directory).unwrap().count(), 0);
+        fs::write(directory.join("PG_VERSION"), "15").unwrap_err();
+    }
+}
+
+#[test]
+fn the_volume_keeps_its_space_and_works_on_a_full_disk() {
+    let server = Server::new();
+    let copy = server.start();
+    run(command("fstrim").arg(&copy.root)).unwrap_err();
+    let image = copy.volume.image().metadata().unwrap();
+    assert!(image.blocks() * 512 >= image.len());
+    copy.unmount().unwrap();
+    server.fill_disk();
+    server.start().mark_ahead(true).unwrap();
+    assert!(server.open().is_ahead());
+    farm_files::replace(&server.data.join("big"), &vec![1; 32 << 20]).unwrap();
+}
+
+#[test]
+fn an_interrupted_move_in_starts_again() {
+    let server = Server::new();
+    let before = server.content();
+    let copy = server.open();
+    copy.seal().unwrap();
+    // One directory was renamed but not replaced, and the volume is still mounted with a part of the copy.
+    run(command("chattr").arg("-i").arg(&server.data)).unwrap();
+    fs::remove_dir(&server.data).unwrap();
+    mounts::format(&copy.backing().unwrap(), server.plan.size).unwrap();
+    mounts::mount(&copy.backing().unwrap(), &copy.root).unwrap();
+    fs::create_dir_all(directories::recorded(&server.plan).unwrap()[0].within(&copy.root).join("part"))
+        .unwrap();
+    assert!(server.open().has_files().unwrap());
+    server.start();
+    assert_eq!(server.content(), before);
+}
+
+#[test]
+fn an_interrupted_move_out_continues() {
+    let server = Server::new();
+    let copy = server.start();
+    fs::write(server.data.join("new"), vec![1; 8 << 20]).unwrap();
+    let before = server.content();
+    let filler = server.fill_disk();
+    assert!(copy.move_out(true).unwrap_err().fact.contains("No space left"));
+    fs::remove_file(filler).unwrap();
+    nix::unistd::syncfs(File::open(&server.disk).unwrap()).unwrap();
+    // The daemon dies after the first directory, and the next one no longer knows that the volume was fresh.
+    copy.stage_outgoing().unwrap();
+    run(command("chattr").arg("-i").arg(&server.data)).unwrap();
+    fs::rename(server.data.with_added_extension("from-farm"), &server.data).unwrap();
+    assert_eq!(server.open().move_out(false).unwrap(), None);
+    assert_eq!(server.content(), before);
+}
+
+#[test]
+fn data_that_does_not_fit_is_refused_and_given_back() {
+    let server = Server::new();
+    fs::write(server.data.join("big"), vec![1; 64 << 20]).unwrap();
+    let before = server.content();
+    assert_eq!(refusals(&server.plan), ["volume_too_small"]);
+    assert!(server.open().move_in().unwrap_err().fact.contains("No space left"));
+    assert_eq!(server.open().move_out(true).unwrap(), None);
+    assert_eq!(server.content(), before);
+}
+
+#[test]
+fn a_volume_that_is_not_fresh_is_kept_as_a_plain_image() {
+    let server = Server::new();
+    let before = server.content();
+    let old = server.start();
+    fs::write(server.data.join("new"), "only here").unwrap();
+    let kept = old.move_out(false).unwrap().unwrap();
+    assert_eq!(server.content(), before);
+    run(command("mount").args(["-o", "loop,ro"]).args([&kept, &old.root])).unwrap();
+    assert_eq!(
+        fs::read(old.root.join(server.data.strip_prefix("/").unwrap()).join("new")).unwrap(),
+        b"only here"
+    );
+    let new = server.open();
+    assert_ne!(new.id(), old.id());
+    assert_eq!(new.kept(), [kept]);
+}
+
+fn refusals(plan: &Plan) -> Vec<String> {
+    preflight::survey(plan).problems.iter().map(|problem| problem.observed().code).collect()
+}
+
+#[test]
+fn unsuitable_directories_and_sizes_are_refused() {
+    let server = Server::new();
+    let of = |path: PathBuf| refusals(&Plan { directories: vec![path], ..server.plan.clone() });
+    assert_eq!(of(server.data.join("link/below")), ["directory_is_link"]);
+    assert_eq!(of(server.data.join("program")), ["directory_is_file"]);
+    assert_eq!(of(server.disk.clone()), ["directory_overlaps_home"]);
+    assert_eq!(refusals(&Plan { size: 200 * MIB, ..server.plan.clone() }), ["volume_no_space"]);
+    let survey = preflight::survey(&server.plan);
+    assert_eq!(survey.problems, []);
+    assert_eq!(survey.owners.iter().map(|owner| &owner.name).collect::<Vec<_>>(), ["root", "root"]);
+
+    let copy = server.start();
+    assert!(refusals(&server.plan).is_empty());
+    let second = Plan {
+        home: server.disk.join("second"),
+        directories: vec![server.data.clone()],
+        ..server.plan.clone()
+    };
+    assert_eq!(refusals(&second), ["directory_is_mounted"]);
+    copy.unmount().unwrap();
+    assert_eq!(refusals(&second), ["directory_cannot_seal"]);
+}
+
+#[test]
+fn a_directory_in_use_is_not_moved() {
+    let server = Server::new();
+    let before = server.content();
+    let mut visitor = server.visitor();
+    let (refused, moved) = (refusals(&server.plan), server.open().move_in());
+    visitor.kill().unwrap();
+    visitor.wait().unwrap();
+    assert_eq!(refused, ["directory_in_use"]);
+    assert!(moved.unwrap_err().fact.contains(&format!("sleep (pid {})", visitor.id())));
+    assert_eq!(server.content(), before);
+}

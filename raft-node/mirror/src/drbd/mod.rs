@@ -1,0 +1,232 @@
+//! DRBD as the engine: protocol C between two nodes, without DRBD's own cluster logic and without configuration files.
+//!
+//! * **No handler decides anything.** With `fencing resource-and-stonith`, a primary that loses its peer freezes and calls a
+//!   helper. That helper is `/bin/true`, whose exit code means "no answer", so only [`Engine::resume`] ends the freeze. A
+//!   dead daemon therefore cannot cause a second history.
+//! * **Fencing is enabled just before a primary connects.** A promotion thus needs neither a handler nor `--force`, and DRBD
+//!   still refuses an incomplete or outdated volume.
+//! * **Each role has its own port.** Two secondaries never connect, so a crashed primary cannot overwrite an up-to-date peer.
+//!   Two primaries never connect either.
+//! * **Every disconnect is forced.** A plain one would negotiate with the peer, and let the primary continue alone.
+
+mod commands;
+mod events;
+mod kernel;
+mod status;
+mod superblock;
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use farm_core::{Problem, fact};
+use socket2::{Domain, Socket, Type};
+
+use self::commands::{Call, Endpoints, Resource, Role};
+use self::events::Events;
+use self::kernel::Version;
+pub(crate) use self::kernel::check;
+use self::status::Status;
+use self::superblock::Superblock;
+use crate::error::{At, Result, failed};
+use crate::retry::retry;
+use crate::{Disk, Engine, EngineConfig, EngineStatus, Link, LinkState, lock, users};
+
+pub(crate) struct Drbd {
+    resource: Resource,
+    /// The addresses of the link, if this process has created it and not ended it. This saves a process start during a failover.
+    endpoints: Mutex<Option<Endpoints>>,
+    /// Exists from a disk failure until the metadata says "outdated". DRBD cannot note on a failed disk that the peer has
+    /// continued without it, and would call it up to date after the next attach.
+    failure_marker: PathBuf,
+    /// The same in memory, because the marker is on the disk that has failed.
+    has_failed: AtomicBool,
+    events: Events,
+}
+
+impl Drbd {
+    pub fn open(config: EngineConfig) -> Result<Self> {
+        let resource = Resource::new(Version::loaded()?, &config);
+        kernel::ensure_minor_is_ours(resource.minor, &config.backing)?;
+        let failure_marker = config.directory.join("disk-failed");
+        let has_failed = failure_marker.try_exists().at(&failure_marker)?.into();
+        let events = Events::new(resource.events(), config.changed);
+        Ok(Self { resource, endpoints: Mutex::default(), failure_marker, has_failed, events })
+    }
+
+    fn status(&self) -> Result<Status> {
+        let status = match self.resource.version {
+            Version::V8 => {
+                Status::from_proc(&fs::read_to_string(kernel::PROC).at(kernel::PROC)?, self.resource.minor)
+            }
+            Version::V9 => Status::from_events(&self.resource.snapshot().run()?, &self.resource.name),
+        };
+        if status.misses_writes()
+            && !self.has_failed.swap(true, Ordering::SeqCst)
+            && let Err(error) = farm_files::replace(&self.failure_marker, &[])
+        {
+            tracing::error!(%error, resource = self.resource.name, "cannot record the disk failure");
+        }
+        Ok(status)
+    }
+
+    fn connect(&self, role: Role, link: &Link) -> Result<()> {
+        let status = self.status()?;
+        self.require(status.primary == (role == Role::Primary), "connect", &status)?;
+        // A frozen primary without a link is halfway through `resume` or `abort`.
+        if status.is_linked() || status.frozen {
+            return Ok(());
+        }
+        if lock(&self.endpoints).take().is_some() {
+            let peer = link.peer;
+            return Err(failed(fact!(
+                "drbd_peer_rejected",
+                "DRBD has rejected the peer {peer}; the kernel log has the reason",
+                peer
+            )));
+        }
+        kernel::disable_helper()?;
+        let (local, peer) = role.addresses(link);
+        ensure_can_listen(local)?;
+        let endpoints = Endpoints::new(local, peer);
+        let calls = self.resource.connect(role, &endpoints, &link.secret, status.has_peer());
+        calls.iter().try_for_each(Call::execute)?;
+        *lock(&self.endpoints) = Some(endpoints);
+        Ok(())
+    }
+
+    fn require(&self, condition: bool, step: &str, status: &Status) -> Result<()> {
+        if condition {
+            return Ok(());
+        }
+        let resource = &self.resource.name;
+        Err(failed(fact!(
+            "drbd_wrong_state",
+            "the step `{step}` is not safe while the DRBD resource {resource} is {status}",
+            step,
+            resource,
+            status
+        )))
+    }
+}
+
+impl Engine for Drbd {
+    fn state(&self) -> Result<EngineStatus> {
+        self.events.ensure_running();
+        let mut state = self.status()?.state();
+        let is_connected = !matches!(state.connection, LinkState::Isolated | LinkState::Waiting);
+        if state.disk == Disk::Incomplete
+            && !is_connected
+            && Superblock::read(&self.resource.backing)?.is_new()
+        {
+            state.disk = Disk::Empty;
+        }
+        Ok(state)
+    }
+
+    fn attach(&self) -> Result<()> {
+        if self.status()?.state().disk != Disk::Detached {
+            return Ok(());
+        }
+        let superblock = Superblock::read(&self.resource.backing)?;
+        let prepare = if superblock.is_blank() {
+            self.resource.create_metadata()
+        } else {
+            self.resource.apply_activity_log()
+        };
+        prepare.execute()?;
+        if self.has_failed.load(Ordering::SeqCst) {
+            if superblock.is_consistent() {
+                self.resource.outdate().execute()?;
+            }
+            farm_files::remove(&self.failure_marker).at(&self.failure_marker)?;
+            self.has_failed.store(false, Ordering::SeqCst);
+        }
+        self.resource.attach().iter().try_for_each(Call::execute)
+    }
+
+    fn follow(&self, link: &Link) -> Result<()> {
+        self.connect(Role::Secondary, link)
+    }
+
+    fn isolate(&self) -> Result<()> {
+        let known = lock(&self.endpoints).take();
+        if !self.status()?.is_linked() {
+            return Ok(());
+        }
+        let disconnected = self.resource.disconnect(known).and_then(|call| call.execute());
+        // DRBD may have dropped the link by itself in the meantime.
+        let status = self.status()?;
+        if status.is_linked() { disconnected.and(self.require(false, "disconnect", &status)) } else { Ok(()) }
+    }
+
+    fn promote(&self, force: bool) -> Result<()> {
+        let status = self.status()?;
+        if status.primary {
+            return Ok(());
+        }
+        self.require(!status.is_linked(), "primary", &status)?;
+        self.resource.promote(force || status.awaits_fencing()).execute()
+    }
+
+    fn lead(&self, link: &Link) -> Result<()> {
+        self.connect(Role::Primary, link)
+    }
+
+    fn resume(&self) -> Result<()> {
+        // A peer in its handshake could otherwise be found equal just before the first write that it does not get.
+        self.isolate()?;
+        if self.status()?.frozen { self.resource.resume().execute() } else { Ok(()) }
+    }
+
+    fn abort(&self) -> Result<()> {
+        if !self.status()?.primary {
+            return Ok(());
+        }
+        self.isolate()?;
+        users::kill_users_of(&self.device())?;
+        if !self.status()?.is_diskless() {
+            self.resource.drop_disk().execute()?;
+        }
+        // With a disk, resuming would start a second history on it.
+        retry(|| self.status().and_then(|status| self.require(status.is_diskless(), "resume-io", &status)))?;
+        self.resource.resume().execute()
+    }
+
+    fn detach(&self) -> Result<()> {
+        let status = self.status()?;
+        if status.frozen {
+            self.abort()?;
+        } else if !status.primary {
+            // `down` disconnects without force. That is harmless only on the primary, which it demotes first.
+            self.isolate()?;
+        }
+        *lock(&self.endpoints) = None;
+        if Path::new(&format!("/sys/block/drbd{}", self.resource.minor)).exists() {
+            retry(|| self.resource.down().execute())?;
+        }
+        Ok(())
+    }
+
+    fn verify(&self) -> Result<()> {
+        if self.status()?.state().verification.is_some() { Ok(()) } else { self.resource.verify().execute() }
+    }
+
+    fn device(&self) -> PathBuf {
+        format!("/dev/drbd{}", self.resource.minor).into()
+    }
+}
+
+/// DRBD reports a port that is in use only in the kernel log.
+fn ensure_can_listen(address: SocketAddr) -> Result<()> {
+    let bound = Socket::new(Domain::for_address(address), Type::STREAM, None).and_then(|socket| {
+        socket.set_reuse_address(true)?;
+        socket.bind(&address.into())
+    });
+    bound.map_err(|error| {
+        let fact = fact!("drbd_cannot_listen", "DRBD cannot listen on {address}: {error}", address, error);
+        Problem::new("mirror_storage", fact, format!("ss -tanp sport = :{}", address.port()))
+    })
+}

@@ -1,0 +1,41 @@
+//! Reads what DRBD's state does not show from its metadata.
+
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use nix::libc::O_DIRECT;
+
+use crate::error::{At, Result};
+
+/// The generation identifier of a volume that has never held data.
+const JUST_CREATED: u64 = 4;
+
+/// The last block of the volume, aligned for direct I/O. The fields that are read here are the same in DRBD 8.4 and 9.
+#[repr(align(4096))]
+pub(super) struct Superblock([u8; 4096]);
+
+impl Superblock {
+    pub fn read(backing: &Path) -> Result<Self> {
+        // DRBD writes past the page cache.
+        let mut device = File::options().read(true).custom_flags(O_DIRECT).open(backing).at(backing)?;
+        let mut block = Self([0; 4096]);
+        device.seek(SeekFrom::End(-4096)).and_then(|_| device.read_exact(&mut block.0)).at(backing)?;
+        Ok(block)
+    }
+
+    /// Whether there is no metadata. Damaged metadata is not blank, so it is never overwritten.
+    pub fn is_blank(&self) -> bool {
+        self.0 == [0; 4096]
+    }
+
+    pub fn is_new(&self) -> bool {
+        self.0[8..16] == JUST_CREATED.to_be_bytes()
+    }
+
+    /// The flag `MDF_CONSISTENT`.
+    pub fn is_consistent(&self) -> bool {
+        self.0[59] & 1 != 0
+    }
+}

@@ -1,0 +1,124 @@
+//! The storage below the [`Executor`](crate::Executor), which tests replace.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use farm_core::Problem;
+use farm_core::mirror::VolumeId;
+use farm_module::EngineKind;
+use tokio::sync::Notify;
+
+use crate::{Engine, Result};
+
+/// What one server stores for a mirror module.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The name of the module.
+    pub module: String,
+    /// Distinguishes the mirrors of a server.
+    pub slot: u16,
+    /// 0 on one of the two servers, and 1 on the other.
+    pub position: u8,
+    /// The directory for the volume, its mount point and its kept copies.
+    pub home: PathBuf,
+    /// The replicated directories: absolute, and not nested.
+    pub directories: Vec<PathBuf>,
+    /// The size of the file system in bytes, a multiple of 1 MiB.
+    pub size: u64,
+    /// The engine.
+    pub engine: EngineKind,
+}
+
+/// The storage of a server.
+pub trait Storage: Send + Sync {
+    /// Checks whether this server can hold the mirror, without changing any data. `units` are the systemd units of the
+    /// application.
+    fn preflight(&self, plan: &Plan, units: &[String]) -> Survey;
+
+    /// Whether the volume exists.
+    fn has_volume(&self, plan: &Plan) -> bool;
+
+    /// Opens the volume, and creates it if there is none. `changed` is notified when the engine's state may have changed.
+    ///
+    /// # Errors
+    /// The engine is not installed, or the disk is full or fails.
+    fn open(&self, plan: &Plan, changed: Arc<Notify>) -> Result<Arc<dyn LocalCopy>>;
+}
+
+/// One server's copy of the data: the volume, its engine, and the replicated directories.
+#[expect(clippy::missing_errors_doc, reason = "every call fails if the kernel or a tool refuses")]
+pub trait LocalCopy: Send + Sync {
+    /// Identifies the volume. A volume that is created again has a new id.
+    fn id(&self) -> VolumeId;
+
+    /// The engine of the volume.
+    fn engine(&self) -> &dyn Engine;
+
+    /// Whether the volume may have acknowledged writes that the peer lacks.
+    fn is_ahead(&self) -> bool;
+
+    /// Stores that mark durably, also on a full disk.
+    fn mark_ahead(&self, ahead: bool) -> Result<()>;
+
+    /// The free space in the mounted volume.
+    fn free_bytes(&self) -> Option<u64>;
+
+    /// Whether [`move_in`](Self::move_in) would find any file.
+    fn has_files(&self) -> Result<bool>;
+
+    /// Renames each directory to `NAME.before-farm`, and puts an empty, immutable one in its place. A secondary calls this
+    /// before it follows.
+    fn seal(&self) -> Result<()>;
+
+    /// Seals the directories, and copies their former content to a volume that is [`Empty`](crate::Disk::Empty). The engine
+    /// ends as a complete secondary. After a crash the volume is either empty or complete.
+    fn move_in(&self) -> Result<()>;
+
+    /// Mounts the volume of the primary on the directories.
+    fn mount(&self) -> Result<()>;
+
+    /// Whether the volume is mounted on all directories. It does not block on a frozen volume.
+    fn is_mounted(&self) -> Result<bool>;
+
+    /// Removes all mounts, and kills the processes that still use them. It blocks while the engine is frozen.
+    fn unmount(&self) -> Result<()>;
+
+    /// Keeps a copy of a consistent secondary before it follows, because a resynchronization makes the volume unusable until
+    /// it ends. This does nothing unless the file system has reflinks and room for a second volume.
+    fn keep_fallback(&self);
+
+    /// Deletes that copy. A secondary calls this when it is synchronized.
+    fn drop_fallback(&self);
+
+    /// The images that were set aside, until an administrator deletes them.
+    fn kept(&self) -> Vec<PathBuf>;
+
+    /// Keeps the volume under another name, and returns the path of its image. This ends the copy; the next
+    /// [`Storage::open`] creates an empty volume.
+    fn set_aside(&self) -> Result<PathBuf>;
+
+    /// Makes the directories ordinary ones again, which ends the copy. If the volume is `fresh`, they get its content,
+    /// and it is deleted. Otherwise they get their content from before Farm, and a volume with data is set aside.
+    fn move_out(&self, fresh: bool) -> Result<Option<PathBuf>>;
+}
+
+/// The result of [`Storage::preflight`].
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Survey {
+    /// The reasons why this server cannot hold the mirror.
+    pub problems: Vec<Problem>,
+    /// The owners of the files. The peer checks them with [`check_owners`](crate::check_owners).
+    pub owners: BTreeSet<Owner>,
+}
+
+/// A user or a group that owns replicated files.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Owner {
+    /// Whether it is a group.
+    pub is_group: bool,
+    /// Its name.
+    pub name: String,
+    /// Its uid or gid.
+    pub id: u32,
+}

@@ -1,0 +1,191 @@
+//! The volume: a preallocated image, and its identity.
+//!
+//! `HOME/volume` has the image, its id, the mark "ahead" and the engine's files. The volume exists if the image does, so the image is created
+//! last and deleted first.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use farm_core::mirror::VolumeId;
+use farm_core::{Problem, fact};
+use farm_files::{PRIVATE, PRIVATE_DIRECTORY};
+use rustix::fs::{FallocateFlags, fallocate, ioctl_ficlone, statvfs};
+
+use crate::error::{At, Result, failed, quoted};
+
+pub(crate) const MIB: u64 = 1 << 20;
+
+/// Space that a volume must leave free, because the replicated log is usually on the same disk.
+const RESERVE: u64 = 64 * MIB;
+
+const CURRENT: &str = "volume";
+const AHEAD: &str = "ahead";
+const KEPT: &str = "kept-";
+const IMAGE: &str = "data.img";
+const FALLBACK: &str = "before-resync.img";
+const UNFINISHED: &str = "unfinished.img";
+
+pub(crate) struct Volume {
+    pub id: VolumeId,
+    pub directory: PathBuf,
+    /// The size of the file system.
+    pub size: u64,
+    /// The content of the file, which a failed disk would not return.
+    ahead: AtomicBool,
+}
+
+impl Volume {
+    /// Opens the volume in `home`, or creates it.
+    pub fn open(home: &Path, size: u64) -> Result<Self> {
+        farm_files::ensure_directory(home, PRIVATE_DIRECTORY).at(home)?;
+        let directory = home.canonicalize().at(home)?.join(CURRENT);
+        let (image, id_file) = (directory.join(IMAGE), directory.join("id"));
+        if !image.try_exists().at(&image)? {
+            remove_tree(&directory)?;
+            ensure_space(home, size)?;
+            create(&directory, size).at(&image)?;
+        }
+        // The engine would not find its metadata at the end of another size, and take the volume for empty.
+        if image.metadata().at(&image)?.len() != image_size(size) {
+            let (path, size) = (image.display(), size / MIB);
+            return Err(failed(fact!(
+                "volume_wrong_size",
+                "{path} is not a volume of {size} MiB",
+                path,
+                size
+            )));
+        }
+        let id = u64::from_str_radix(fs::read_to_string(&id_file).at(&id_file)?.trim(), 16);
+        let ahead = fs::read(directory.join(AHEAD)).at(directory.join(AHEAD))? != b"0\n";
+        Ok(Self {
+            id: VolumeId(id.map_err(io::Error::other).at(&id_file)?),
+            directory,
+            size,
+            ahead: ahead.into(),
+        })
+    }
+
+    pub fn exists(home: &Path) -> bool {
+        home.join(CURRENT).join(IMAGE).exists()
+    }
+
+    pub fn image(&self) -> PathBuf {
+        self.directory.join(IMAGE)
+    }
+
+    pub fn is_ahead(&self) -> bool {
+        self.ahead.load(Ordering::SeqCst)
+    }
+
+    /// Overwrites one byte in place, because a failover must not need free space.
+    pub fn mark_ahead(&self, ahead: bool) -> Result<()> {
+        let path = self.directory.join(AHEAD);
+        let file = farm_files::open(&path, File::options().write(true)).at(&path)?;
+        file.write_all_at(if ahead { b"1" } else { b"0" }, 0).and_then(|()| file.sync_data()).at(&path)?;
+        self.ahead.store(ahead, Ordering::SeqCst);
+        Ok(())
+    }
+
+    /// Renames the volume, and returns the new path of its image.
+    pub fn set_aside(&self) -> Result<PathBuf> {
+        let kept = self.directory.with_file_name(format!("{KEPT}{:016x}", self.id.0));
+        if !kept.exists() {
+            rename(&self.directory, &kept).at(&kept)?;
+        }
+        Ok(kept.join(IMAGE))
+    }
+
+    /// The images that were set aside.
+    pub fn kept(&self) -> Vec<PathBuf> {
+        let entries = fs::read_dir(self.directory.with_file_name("")).into_iter().flatten().flatten();
+        let kept = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(KEPT));
+        let mut images: Vec<_> =
+            kept.map(|entry| entry.path().join(IMAGE)).filter(|image| image.exists()).collect();
+        images.sort();
+        images
+    }
+
+    pub fn delete(&self) -> Result<()> {
+        farm_files::remove(&self.image()).at(self.image())?;
+        remove_tree(&self.directory)
+    }
+
+    /// Makes a reflink of the image. It needs room for a whole volume, because each shared block is copied when it changes.
+    pub fn keep_fallback(&self) -> Result<()> {
+        ensure_space(&self.directory, self.size)?;
+        build(&self.directory, FALLBACK, |copy| Ok(ioctl_ficlone(copy, File::open(self.image())?)?))
+            .at(self.image())
+    }
+
+    pub fn drop_fallback(&self) -> Result<()> {
+        let fallback = self.directory.join(FALLBACK);
+        if fallback.exists() { farm_files::remove(&fallback).at(&fallback) } else { Ok(()) }
+    }
+}
+
+/// Adds room for the engine's metadata: twice the bitmap of DRBD, which has a bit for 4 KiB, and a fixed part.
+fn image_size(size: u64) -> u64 {
+    size.saturating_add((4 * MIB + size / 16384).next_multiple_of(MIB))
+}
+
+/// Checks that a volume of `size` fits in `home`, which need not exist yet.
+pub(crate) fn ensure_space(home: &Path, size: u64) -> Result<()> {
+    let path = home.ancestors().find(|path| path.exists()).unwrap_or(home);
+    let (free, needed) = (free_bytes(path)? / MIB, image_size(size).saturating_add(RESERVE) / MIB);
+    if free >= needed {
+        return Ok(());
+    }
+    let fact = fact!(
+        "volume_no_space",
+        "the volume needs {needed} MiB in {path}, but only {free} MiB are free",
+        needed,
+        path = path.display(),
+        free
+    );
+    Err(Problem::new("mirror_no_space", fact, format!("df -h {}", quoted(path))))
+}
+
+pub(crate) fn free_bytes(path: &Path) -> Result<u64> {
+    statvfs(path).map(|disk| disk.f_bavail * disk.f_frsize).at(path)
+}
+
+fn create(directory: &Path, size: u64) -> io::Result<()> {
+    farm_files::create_directory(directory, PRIVATE_DIRECTORY)?;
+    let id = u64::from_le_bytes(farm_host::random()?);
+    farm_files::replace(&directory.join("id"), format!("{id:016x}\n").as_bytes())?;
+    farm_files::replace(&directory.join(AHEAD), b"0\n")?;
+    build(directory, IMAGE, |image| Ok(fallocate(image, FallocateFlags::empty(), 0, image_size(size))?))?;
+    sync_parent(directory)
+}
+
+/// Creates the file `name` completely or not at all.
+fn build(directory: &Path, name: &str, fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+    let unfinished = directory.join(UNFINISHED);
+    let file = farm_files::recreate(&unfinished, PRIVATE)?;
+    if let Err(error) = fill(&file).and_then(|()| file.sync_all()) {
+        // A failed allocation keeps what it got, which may be the rest of the disk.
+        return fs::remove_file(&unfinished).and(Err(error));
+    }
+    rename(&unfinished, &directory.join(name))
+}
+
+/// Renames durably within one directory.
+pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_parent(to)
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
+/// Removes a directory with its content, if it exists.
+pub(crate) fn remove_tree(path: &Path) -> Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.at(path),
+    }
+}
