@@ -58,7 +58,9 @@ pub fn carried(
 pub fn is_local(node: &Node, module: &Module) -> bool {
     let me = node.id;
     let weight = module.weights.get(&me).copied().unwrap_or(Weight::DEFAULT);
-    let open = module.readiness(me) == Readiness::Open;
+    // The secondary of a mirror has the address too, because only then can probes show that clients would reach it.
+    let open = module.readiness(me) == Readiness::Open
+        || module.mirror.as_ref().is_some_and(|m| m.is_willing(&node.name));
     let willing = node.membership == Membership::Member && node.role == Role::Server && weight.0 > 0 && open;
     willing || module.assignment.iter().any(|b| b.current == Some(me) || b.previous == Some(me))
 }
