@@ -377,12 +377,12 @@ mod tests {
     #[test]
     fn a_torn_line_costs_only_itself() {
         let dir = tempfile::tempdir().expect("tempdir");
-        Journal::open(dir.path(), "node1").note_about("a", "b", "c", "");
+        Journal::open(dir.path(), "node1").note_about("a", "b", "c".into(), "");
         let path = dir.path().join("events.jsonl");
         let mut bytes = std::fs::read(&path).expect("written");
         bytes.extend_from_slice(b"{\"id\":\"half of a character: \xc3");
         std::fs::write(&path, bytes).expect("torn");
-        Journal::open(dir.path(), "node1").note_about("d", "b", "c", "");
+        Journal::open(dir.path(), "node1").note_about("d", "b", "c".into(), "");
         let kinds: Vec<String> =
             Journal::open(dir.path(), "node1").tail(10).0.into_iter().map(|r| r.kind).collect();
         assert_eq!(kinds, ["a", "d"]);
