@@ -31,7 +31,7 @@ pub struct Condition {
 /// All others are red, also unknown codes.
 #[must_use]
 pub fn is_passing(code: &str) -> bool {
-    const PASSING: [&str; 24] = [
+    const PASSING: [&str; 27] = [
         "application_not_started",
         "application_starting",
         "application_stopping",
@@ -40,6 +40,9 @@ pub fn is_passing(code: &str) -> bool {
         "check_unknown",
         "disk_low",
         "electors_changing",
+        "mirror_degraded",
+        "mirror_resynchronizing",
+        "mirror_space_low",
         "network_lost",
         "node_away",
         "node_learner",
@@ -226,7 +229,7 @@ fn going(name: &str, membership: Membership) -> Option<Condition> {
 }
 
 fn maintained(name: &str, maintenance: &Maintenance) -> Condition {
-    let Maintenance { since, until, reason } = maintenance;
+    let Maintenance { since, until, reason, .. } = maintenance;
     let state = fact!("in_maintenance", "{name} has been in maintenance since {since}", name, since);
     Condition {
         code: "node_maintenance",

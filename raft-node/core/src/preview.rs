@@ -9,6 +9,7 @@ use crate::id::NodeId;
 use crate::model::{Maintenance, Module, ModuleName, Readiness, Weight};
 use crate::planner::shares;
 use crate::state::ClusterState;
+use crate::survival::mirror_successor;
 use crate::time::{Span, UnixTime};
 
 /// What an operator is about to do.
@@ -26,7 +27,12 @@ pub enum PlannedAction {
     /// Change some weights of a module.
     Weights(ModuleName, BTreeMap<NodeId, Weight>),
     /// Begin the maintenance of a server.
-    Maintenance(NodeId),
+    Maintenance {
+        /// The server.
+        node: NodeId,
+        /// Whether it waits for open connections.
+        drain: bool,
+    },
     /// Remove a node.
     Leave {
         /// The node.
@@ -99,7 +105,12 @@ impl PlannedAction {
                 shares(&heirs.map(|node| (node.id, module.weight(node.id))).collect(), later.buckets);
             let drain =
                 if self.drains() && !after.is_empty() { module.drain.unwrap_or(DRAIN) } else { Span::ZERO };
-            if after.is_empty() {
+            let is_available = |id: &NodeId| healthy.contains(id) && !self.stops(*id);
+            if let Some(successor) =
+                mirror_successor(&later, module).filter(|id| after.is_empty() && is_available(id))
+            {
+                after.insert(successor, later.buckets);
+            } else if after.is_empty() {
                 // Buckets move only if a server can take them. Otherwise their owners serve them for as long as they run.
                 after.clone_from(&before);
                 after.retain(|node, _| !self.stops(*node));
@@ -128,8 +139,13 @@ impl PlannedAction {
                 let set = |(&node, &weight)| Body::WeightSet { module: module.clone(), node, weight };
                 weights.iter().map(set).collect()
             }
-            Self::Maintenance(node) => {
-                let maintenance = Maintenance { since: UnixTime(0), until: None, reason: String::new() };
+            Self::Maintenance { node, .. } => {
+                let maintenance = Maintenance {
+                    since: UnixTime(0),
+                    until: None,
+                    reason: String::new(),
+                    no_drain: !self.drains(),
+                };
                 vec![Body::MaintenanceOn { node: *node, maintenance }]
             }
             Self::Leave { node, .. } => vec![Body::NodeLeave(*node)],
@@ -139,14 +155,14 @@ impl PlannedAction {
     fn concerns(&self, name: &ModuleName) -> bool {
         match self {
             Self::Stop { module, .. } | Self::Weights(module, _) => module == name,
-            Self::Maintenance(_) | Self::Leave { .. } => true,
+            Self::Maintenance { .. } | Self::Leave { .. } => true,
         }
     }
 
     fn drains(&self) -> bool {
         match self {
-            Self::Stop { drain, .. } | Self::Leave { drain, .. } => *drain,
-            Self::Weights(..) | Self::Maintenance(_) => true,
+            Self::Stop { drain, .. } | Self::Maintenance { drain, .. } | Self::Leave { drain, .. } => *drain,
+            Self::Weights(..) => true,
         }
     }
 
@@ -154,7 +170,7 @@ impl PlannedAction {
         match self {
             Self::Stop { nodes, .. } => nodes.contains(&server),
             Self::Leave { node, .. } => *node == server,
-            Self::Weights(..) | Self::Maintenance(_) => false,
+            Self::Weights(..) | Self::Maintenance { .. } => false,
         }
     }
 }

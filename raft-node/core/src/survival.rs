@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::NodeId;
-use crate::model::Role;
+use crate::model::{Module, Readiness, Role};
 use crate::state::ClusterState;
 use crate::{Fact, fact};
 
@@ -85,6 +85,11 @@ pub fn notes(view: &View<'_>) -> Vec<Fact> {
     found
 }
 
+/// The server that could take over, if `module` is a mirror.
+pub(crate) fn mirror_successor(state: &ClusterState, module: &Module) -> Option<NodeId> {
+    state.node_named(module.mirror.as_ref()?.successor()?).filter(|id| state.takes_part(&state.nodes[id]))
+}
+
 impl View<'_> {
     /// Why the cluster would not serve all clients without `lost`, called `who`; empty if it would.
     #[must_use]
@@ -119,11 +124,28 @@ impl View<'_> {
             let owns =
                 module.assignment.iter().any(|bucket| bucket.current.is_some_and(|id| lost.contains(&id)));
             let mut others = self.state.nodes.values().filter(|other| stays(&other.id));
-            if owns && !others.any(|other| self.state.may_serve(other, module)) {
+            if self.strands_mirror(module, lost) {
+                found.push(fact!(
+                    "loss_of_mirror",
+                    "{name} has no up-to-date secondary that could take over",
+                    name
+                ));
+            } else if owns
+                && module.mirror.is_none()
+                && !others.any(|other| self.state.may_serve(other, module))
+            {
                 found.push(fact!("loss_of_module", "no other node could serve the clients of {name}", name));
             }
         }
         found
+    }
+
+    /// Whether `module` is a mirror that runs on a lost server, and cannot continue on the other one.
+    fn strands_mirror(&self, module: &Module, lost: &BTreeSet<NodeId>) -> bool {
+        let stays = |id| !lost.contains(&id) && self.present.contains(&id);
+        module.mirror.is_some()
+            && lost.iter().any(|id| module.readiness(*id) == Readiness::Open)
+            && !mirror_successor(self.state, module).is_some_and(stays)
     }
 
     /// Whether the tie-break lets the remaining one of two voters take over.
@@ -183,6 +205,12 @@ impl View<'_> {
         }
         if let Some(node) = idle {
             return format!("farmctl node maintenance off {}", node.name).into();
+        }
+        let lacks_successor = |module: &Module| {
+            self.strands_mirror(module, nodes) && mirror_successor(self.state, module).is_none()
+        };
+        if let Some((name, _)) = self.state.modules.iter().find(|(_, module)| lacks_successor(module)) {
+            return format!("farmctl module show {name}").into();
         }
         match lost {
             Lost::Node(_)

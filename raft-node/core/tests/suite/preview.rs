@@ -21,7 +21,7 @@ fn only_healthy_servers_take_over() {
     assert_eq!(predict(&leave, &[1, 2, 4]).after, [(NodeId(2), 12)].into());
     let last = predict(&leave, &[1, 4]);
     assert_eq!((last.after.len(), last.moved(), last.drain), (0, 4, Span::ZERO));
-    assert_eq!(predict(&PlannedAction::Maintenance(NodeId(1)), &[1, 4]).moved(), 0);
+    assert_eq!(predict(&PlannedAction::Maintenance { node: NodeId(1), drain: true }, &[1, 4]).moved(), 0);
 }
 
 #[test]
@@ -33,8 +33,8 @@ fn connections_count_in_proportion_to_the_lost_buckets() {
 
 #[test]
 fn an_action_that_would_be_refused_has_no_consequences() {
-    let refused =
-        PlannedAction::Maintenance(NodeId(1)).consequences(&settled(1, 0, &[], 4), &[NodeId(1)].into());
+    let refused = PlannedAction::Maintenance { node: NodeId(1), drain: true }
+        .consequences(&settled(1, 0, &[], 4), &[NodeId(1)].into());
     assert!(refused.is_err_and(|problem| problem.fact.contains("last server")));
 }
 
