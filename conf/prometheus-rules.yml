@@ -40,7 +40,9 @@ groups:
           description: "farmctl module show {{ $labels.module }}"
 
       - alert: FarmModuleServedByOne
-        expr: sum by (job, module) (farm_module_ready) == 1 and on (job) count by (job) (farm_member == 1) > 1
+        expr: >-
+          sum by (job, module) (farm_module_ready) == 1 and on (job) count by (job) (farm_member == 1) > 1
+          unless on (job, module) farm_mirror_copies
         for: 5m
         labels:
           severity: warning
@@ -97,6 +99,33 @@ groups:
         annotations:
           summary: "{{ $labels.script }} of {{ $labels.module }} failed on {{ $labels.instance }}"
           description: "farmctl module applog {{ $labels.module }}"
+
+      - alert: FarmMirrorFrozen
+        expr: farm_mirror_frozen == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Writes of {{ $labels.module }} wait on {{ $labels.instance }}, which has lost its peer"
+          description: "farmctl help mirror_frozen"
+
+      - alert: FarmMirrorDegraded
+        expr: farm_module_state{state="alone"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Only {{ $labels.instance }} has the latest data of {{ $labels.module }}: no failover is possible"
+          description: "farmctl module show {{ $labels.module }}"
+
+      - alert: FarmMirrorSpaceLow
+        expr: farm_mirror_free_bytes / farm_mirror_size_bytes < 0.1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The volume of {{ $labels.module }} is nearly full"
+          description: "farmctl help mirror_space_low"
 
       - alert: FarmNotGreen
         expr: max by (job, code) (farm_conditions{level="red"}) > 0

@@ -16,6 +16,7 @@ const OMITTED: &[&str] = &[
     "BackupPart.content",
     "CollectedPart.content",
     "Module.assignment",
+    "Module.mirror",
     "ModuleFile.content",
     "ModuleImportRequest.archive",
     "Revision.content",

@@ -8,6 +8,7 @@
 mod archive;
 pub mod firewall;
 mod live;
+pub mod mirror;
 mod state;
 
 use farm_proto::{json, v1};

@@ -65,9 +65,9 @@ not_audited! {
     AccessShowRequest AuthorityRequest ClusterCheckRequest CountersRequest DoctorRequest EventsRequest ExplainRequest
     LoginRenewRequest ModuleApplogRequest ModuleTemplateRequest ModuleTemplatesRequest SetupCodeRequest StatusRequest
     TokenListRequest UserListRequest WhoAmIRequest WhyRequest
-    FirewallCheckRequest ModuleHistoryRequest ModuleImportRequest ModuleProbeRequest PreviewRequest TieBreakSuggestRequest
+    ConsoleShowRequest FirewallCheckRequest ModuleHistoryRequest ModuleImportRequest ModuleProbeRequest PreviewRequest TieBreakSuggestRequest
     // Their handlers write events, because only they find out who calls.
-    FirstUserRequest LoginRequest ScriptRequest
+    FirstUserRequest LoginRequest PasswordChooseRequest ScriptRequest
 }
 
 audited! {
@@ -123,6 +123,21 @@ audited! {
         action(Verb::Set, fact!("object_drain", "the drain timeout of {module}", module = shown(&r.module)))
             .about(&r.module);
     ModuleControlRequest(r, _) => control(r).about(&r.module);
+    ModuleSwapRequest(r, _) =>
+        action(Verb::Start, fact!("object_swap", "a swap of {module}", module = shown(&r.module)))
+            .about(&r.module).unless(r.dry_run);
+    ModulePrimRequest(r, _) =>
+        action(Verb::Start, fact!("object_primary", "{module} as primary on {node}",
+            module = shown(&r.module), node = shown(&r.node))).about(&r.module).unless(r.dry_run);
+    ModuleForceRequest(r, _) =>
+        action(Verb::Start, fact!("object_forced_primary", "{module} as primary on {node} by force",
+            module = shown(&r.module), node = shown(&r.node))).about(&r.module).unless(r.dry_run);
+    ModuleVerifyRequest(r, _) =>
+        action(Verb::Start, fact!("object_verification", "a verification of {module}", module = shown(&r.module)))
+            .about(&r.module).unless(r.dry_run);
+    ModuleWeightsRequest(r, _) =>
+        action(Verb::Set, fact!("object_weights", "the weights of {module}", module = shown(&r.module))).about(&r.module);
+    UnitDisableRequest(r, _) => action(Verb::Disable, fact!("object_unit", "the systemd unit {unit}", unit = shown(&r.unit)));
     ModuleWeightRequest(r, _) =>
         action(Verb::Set, fact!("object_weight", "the weight of {node} for {module} to {weight}",
             node = shown(&r.node), module = shown(&r.module), weight = r.weight)).about(&r.module);
@@ -132,12 +147,16 @@ audited! {
     UserAddRequest(r, _) =>
         action(Verb::Add, fact!("object_new_user", "the user {name} with the role {role}",
             name = shown(&r.name), role = word(r.role())));
+    PasswordLinkRequest(r, _) =>
+        action(Verb::Create, fact!("object_password_link", "a password link for {name}", name = shown(&r.name)));
     UserSetRequest(r, _) => user_set(r);
     UserRemoveRequest(r, _) => action(Verb::Remove, fact!("object_user", "the user {name}", name = shown(&r.name)));
     TokenCreateRequest(r, _) =>
         action(Verb::Create, fact!("object_new_token", "the token {name} with the role {role}",
             name = shown(&r.name), role = word(r.role())));
     TokenRevokeRequest(r, _) => action(Verb::Revoke, fact!("object_token", "the token {name}", name = shown(&r.name)));
+    ConsoleSetRequest(_, here) => action(Verb::Test, fact!("object_console", "new console settings on {node}", node = shown(here)));
+    ConsoleConfirmRequest(_, here) => action(Verb::Apply, fact!("object_console", "new console settings on {node}", node = shown(here)));
     AccessSetRequest(r, _) => action(if r.open { Verb::Open } else { Verb::Close }, fact!("object_farm", "the farm"));
 }
 
@@ -163,6 +182,7 @@ fn control(request: &v1::ModuleControlRequest) -> Action {
         v1::ModuleAction::Restart | v1::ModuleAction::Stopstart => of_module(Verb::Restart),
         v1::ModuleAction::CheckOff => of_check(Verb::Disable),
         v1::ModuleAction::CheckOn => of_check(Verb::Enable),
+        v1::ModuleAction::Verify => of_module(Verb::Test),
         v1::ModuleAction::Unspecified => of_module(Verb::Change),
     }
 }

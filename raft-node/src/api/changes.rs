@@ -1,5 +1,6 @@
 //! Calls that change the cluster: parse, check what only this host can check, propose.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -84,7 +85,7 @@ pub(super) async fn maintenance_on(
 ) -> Result<v1::Done, Status> {
     let node = named_or_own(handles, &request.node)?;
     let (since, until) = (UnixTime(now_ms()), request.until_ms.map(UnixTime));
-    let maintenance = Maintenance { since, until, reason: request.reason };
+    let maintenance = Maintenance { since, until, reason: request.reason, no_drain: request.no_drain };
     propose(handles, Body::MaintenanceOn { node, maintenance }).await
 }
 
@@ -213,7 +214,38 @@ pub(super) async fn module_weight(
     propose(handles, Body::WeightSet { module: ModuleName(request.module), node, weight }).await
 }
 
-pub(super) fn parsed_weight(weight: u32) -> Result<Weight, Status> {
+pub(super) async fn module_weights(
+    handles: &Handles,
+    request: v1::ModuleWeightsRequest,
+) -> Result<v1::Done, Status> {
+    let (module, weights) = (ModuleName(request.module), parsed_weights(handles, &request.weights)?);
+    let body = match weights.first_key_value() {
+        Some(_) if weights.len() > 1 => Body::WeightsSet { module, weights },
+        // This command also works before an upgrade is finalized.
+        Some((&node, &weight)) => Body::WeightSet { module, node, weight },
+        None => {
+            let fact = fact!("weights_missing", "give the weight of at least one server");
+            return Err(invalid("bad_request", fact, "farmctl module weights --help"));
+        }
+    };
+    propose(handles, body).await
+}
+
+pub(super) fn parsed_weights(
+    handles: &Handles,
+    given: &[v1::ServerWeight],
+) -> Result<BTreeMap<NodeId, Weight>, Status> {
+    let mut weights = BTreeMap::new();
+    for v1::ServerWeight { node, weight } in given {
+        if weights.insert(named(handles, node)?, parsed_weight(*weight)?).is_some() {
+            let fact = fact!("weight_repeated", "the weight of {node} is given twice", node);
+            return Err(invalid("bad_request", fact, "farmctl module weights --help"));
+        }
+    }
+    Ok(weights)
+}
+
+fn parsed_weight(weight: u32) -> Result<Weight, Status> {
     let weight = u16::try_from(weight).map_err(|_| {
         let fact = fact!("weight_too_high", "the weight {weight} is more than {max}", weight, max = u16::MAX);
         invalid("bad_weight", fact, "farmctl module weight MODULE NODE 100")

@@ -4,12 +4,14 @@ use farm_core::id::NodeId;
 use farm_doctor::{Answered, Node, across};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
+use farm_view::mirror::MirrorView;
 use futures::future::join_all;
 use tonic::Status;
 
 use super::changes::named_or_all;
 use crate::handles::Handles;
 use crate::operations::doctor::wire;
+use crate::operations::mirrors::data_findings;
 
 /// Examines one node, or all nodes concurrently. An unreachable node is reported as a finding.
 pub(super) async fn doctor(
@@ -36,6 +38,14 @@ pub(super) async fn doctor(
     }
     findings.extend(across(&compared).into_iter().map(|finding| wire(finding, "")));
     findings.extend(handles.health.recommendations().into_iter().map(advice));
+    if request.node.is_empty() {
+        let status = handles.health.status().await;
+        findings.extend(
+            MirrorView::all(&status)
+                .flat_map(|mirror| data_findings(&mirror))
+                .map(|finding| wire(finding, "")),
+        );
+    }
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     Ok(v1::DoctorResponse { findings })
 }
@@ -48,6 +58,8 @@ fn advice(recommendation: v1::Recommendation) -> v1::DoctorFinding {
         resource: "cluster".into(),
         fact: recommendation.text,
         remedy: recommendation.next,
+        coded_fact: recommendation.coded_text,
+        coded_remedy: None,
     }
 }
 

@@ -7,7 +7,7 @@ use tonic::metadata::MetadataMap;
 use super::refuse::invalid;
 
 /// The calls whose handlers change nothing except through [`super::changes::submit`].
-const CALLS: [&str; 13] = [
+const CALLS: [&str; 14] = [
     "cluster_finalize",
     "cluster_rename",
     "leave",
@@ -15,6 +15,7 @@ const CALLS: [&str; 13] = [
     "maintenance_on",
     "module_set",
     "module_weight",
+    "module_weights",
     "node_restart",
     "node_set",
     "preview",

@@ -6,9 +6,9 @@ use std::time::Duration;
 use farm_auth::Vault;
 use farm_auth::invitation::VALID_FOR;
 use farm_consensus::Endpoint;
-use farm_core::command::{Body, Command};
+use farm_core::command::Body;
 use farm_core::condition::Absence;
-use farm_core::id::NodeId;
+use farm_core::id::{FeatureLevel, NodeId};
 use farm_core::keyring::{KeyChange, NodeKey, SecretUse};
 use farm_core::model::Role;
 use farm_core::{Fact, Problem, fact};
@@ -137,7 +137,7 @@ fn check_ready(handles: &Handles) -> Result<(), Problem> {
     if state.nodes.get(&handles.cluster.me()).is_none_or(|own| own.role == Role::Witness) {
         return Err(farm_consensus::servers_only());
     }
-    handles.proposer.too_early(Command::any(Body::Keys(KeyChange::EndSecret)).level).map_or(Ok(()), Err)
+    handles.proposer.too_early(FeatureLevel::KEYS).map_or(Ok(()), Err)
 }
 
 /// Returns when this node has applied `change`, because the next step builds on its state.

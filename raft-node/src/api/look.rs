@@ -17,6 +17,7 @@ use farm_wire::{Wire, condition};
 
 use crate::failover::prober::ProbeResults;
 use crate::membership::keys::SavedRoster;
+use crate::operations::console::Console;
 use crate::operations::notify::Notified;
 use crate::tiebreak::TieBreaker;
 
@@ -44,6 +45,8 @@ pub struct SelfReport {
     pub credentials: Credentials,
     /// The roster on its disk.
     pub roster: SavedRoster,
+    /// Where its console listens.
+    pub console: Arc<Console>,
 }
 
 impl SelfReport {
@@ -77,6 +80,7 @@ impl SelfReport {
             key_proof: key_proof.map(|proof| proof.as_bytes().to_vec()).unwrap_or_default().into(),
             roster_saved: self.roster.index(),
             console,
+            certificate: self.console.certificate_warning(),
         }
     }
 }

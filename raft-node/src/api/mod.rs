@@ -21,6 +21,7 @@ mod keys;
 mod levels;
 mod login;
 pub mod look;
+mod mirrors;
 mod modules;
 mod passwords;
 pub mod peer;
@@ -123,6 +124,7 @@ calls! {
         Ok(api.describe(&call.caller));
     Public first_user(request: FirstUserRequest) -> LoginResponse =
         login::first_user(api, call, request).await;
+    Public password_choose(request: PasswordChooseRequest) -> LoginResponse = login::choose_password(api, call, request).await;
     Public authority(_: AuthorityRequest) -> AuthorityResponse =
         users::authority(&*api.handles()?).await;
 
@@ -166,8 +168,13 @@ calls! {
         firewall::check(&*api.handles()?, request).await;
     Control module_weight(request: ModuleWeightRequest) -> Done =
         changes::module_weight(&*api.handles()?, request).await;
+    Control module_weights(request: ModuleWeightsRequest) -> Done = changes::module_weights(&*api.handles()?, request).await;
     Control module_control(request: ModuleControlRequest) -> ModuleControlResponse =
         modules::control(&*api.handles()?, request).await;
+    Control module_swap(request: ModuleSwapRequest) -> PrimaryChange = mirrors::swap(&*api.handles()?, request).await;
+    Control module_prim(request: ModulePrimRequest) -> PrimaryChange = mirrors::prim(&*api.handles()?, request).await;
+    Control module_verify(request: ModuleVerifyRequest) -> ModuleVerifyResponse =
+        mirrors::verify(&*api.handles()?, request).await;
     Control node_restart(request: NodeRestartRequest) -> Done =
         changes::node_restart(&*api.handles()?, request).await;
     Control maintenance_on(request: MaintenanceOnRequest) -> Done =
@@ -211,12 +218,14 @@ calls! {
         modules::apply(&*api.handles()?, request).await;
     Admin module_probe(request: ModuleProbeRequest) -> ModuleProbeResponse =
         Ok(drafts::probe(&*api.handles()?, request).await);
+    Admin unit_disable(request: UnitDisableRequest) -> ModuleProbeResponse = drafts::disable_unit(&*api.handles()?, request).await;
     Admin module_import(request: ModuleImportRequest) -> ModuleImportResponse =
         spawn_blocking(move || drafts::import(&request)).await.map_err(|e| Status::internal(e.to_string()))?;
     Admin module_rollback(request: ModuleRollbackRequest) -> ModuleApplyResponse =
         modules::rollback(&*api.handles()?, request).await;
     Admin module_export(request: ModuleExportRequest) -> ModuleFiles =
         modules::export(&*api.handles()?, &request);
+    Admin module_force(request: ModuleForceRequest) -> PrimaryChange = mirrors::force(&*api.handles()?, request).await;
     Admin module_remove(request: ModuleRemoveRequest) -> Done =
         modules::remove(&*api.handles()?, request).await;
     Admin profile_set(request: ProfileSetRequest) -> Done =
@@ -231,12 +240,16 @@ calls! {
         users::set(&*api.handles()?, &api.passwords, request).await;
     Admin user_remove(request: UserRemoveRequest) -> Done =
         users::remove(&*api.handles()?, request).await;
+    Admin password_link(request: PasswordLinkRequest) -> PasswordLinkResponse = users::password_link(api, request).await;
     Admin token_list(_: TokenListRequest) -> TokenListResponse =
         Ok(users::list_tokens(&*api.handles()?));
     Admin token_create(request: TokenCreateRequest) -> TokenCreateResponse =
         users::create_token(&*api.handles()?, request).await;
     Admin token_revoke(request: TokenRevokeRequest) -> Done =
         users::revoke_token(&*api.handles()?, request).await;
+    Admin console_show(_: ConsoleShowRequest) -> ConsoleSettings = Ok(api.daemon.console().show());
+    Admin console_set(request: ConsoleSetRequest) -> ConsoleSettings = api.daemon.console().set(request).await.map_err(|p| refused(&p));
+    Admin console_confirm(_: ConsoleConfirmRequest) -> ConsoleSettings = api.daemon.console().confirm().await.map_err(|p| refused(&p));
     Admin access_set(request: AccessSetRequest) -> Done =
         users::set_open(&*api.handles()?, request).await;
 
@@ -247,5 +260,5 @@ calls! {
     Local script(request: ScriptRequest) -> ScriptResponse =
         modules::script(&*api.handles()?, &request).await;
     Local setup_code(_: SetupCodeRequest) -> SetupCodeResponse =
-        login::show_setup_code(&*api.handles()?, api.daemon.config());
+        login::show_setup_code(api);
 }

@@ -5,21 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use farm_core::apply::LEVEL;
 use farm_core::command::{Body, Command};
 use farm_core::id::NodeId;
+use farm_core::mirror::Pair;
 use farm_core::model::{Module, ModuleName, Outline, Readiness, Revision, Role, VirtualIp};
 use farm_core::state::ClusterState;
 use farm_core::{Problem, fact};
 use farm_host::syntax::{is_python, mistake};
-use farm_module::{Definition, Effect, FILES, Files, Finding, TEMPLATES, diff};
+use farm_module::{Definition, Effect, FILES, Files, Finding, MIRROR_TEMPLATES, TEMPLATES, diff};
 use farm_proto::v1;
 use farm_supervisor::Verb;
 use farm_telemetry::journal::KEPT;
 use farm_wire::coded;
 use futures::future::join_all;
+use futures::{StreamExt, stream};
 use tonic::{Code, Status};
 
 use super::changes::{check_vip_available, done, named_or_all, propose_current, submit};
-use super::files;
 use super::refuse::{self, invalid, status};
+use super::{files, mirrors};
 use crate::handles::Handles;
 use crate::health::events::merge_journals;
 
@@ -92,7 +94,11 @@ async fn apply_files(
         Ok(definition) => definition,
         Err(found) => return Ok(findings(found)),
     };
-    let outline = match outline(&definition, &snapshot.state) {
+    let refused = |p| status(Code::FailedPrecondition, &p);
+    let pair = definition.replicate.as_ref().map(|settings| {
+        snapshot.state.pair(&name, settings.nodes.as_slice().as_flattened(), settings.prefer.as_deref())
+    });
+    let outline = match outline(&definition, &snapshot.state, pair.transpose().map_err(refused)?) {
         Ok(outline) => outline,
         Err(found) => return Ok(findings(found)),
     };
@@ -104,9 +110,10 @@ async fn apply_files(
         let content = handles.cluster.vault().seal_files(&packed).unwrap_or(packed).into();
         Command::any(Body::ModuleApply { module: name.clone(), outline: outline.clone(), content })
     };
-    let refused = |p| status(Code::FailedPrecondition, &p);
     definition.ensure_supported(snapshot.state.level).map_err(refused)?;
     snapshot.state.dry_run(&command()).map_err(refused)?;
+    before.iter().try_for_each(|before| definition.ensure_can_replace(before)).map_err(refused)?;
+    mirrors::preflight::check(handles, &snapshot.state, &definition, &command()).await.map_err(refused)?;
     let known: BTreeSet<VirtualIp> =
         snapshot.state.modules.get(&name).map(|m| m.vips.keys().copied().collect()).unwrap_or_default();
     let vips: BTreeSet<VirtualIp> = definition.services.iter().map(|(service, _)| service.vip).collect();
@@ -155,7 +162,11 @@ fn check_revision(state: &ClusterState, name: &ModuleName, expected: Option<u64>
 }
 
 /// Extracts what the core needs from a definition, and resolves node names to ids.
-fn outline(definition: &Definition, state: &ClusterState) -> Result<Outline, Vec<Finding>> {
+fn outline(
+    definition: &Definition,
+    state: &ClusterState,
+    pair: Option<Pair>,
+) -> Result<Outline, Vec<Finding>> {
     let id = |name: &String| state.node_named(name);
     let unknown = definition.weights.keys().filter(|name| id(name).is_none()).map(|name| Finding {
         file: "module.toml".into(),
@@ -174,6 +185,7 @@ fn outline(definition: &Definition, state: &ClusterState) -> Result<Outline, Vec
         weights: weights.collect(),
         drain: definition.drain,
         application: definition.has_application(),
+        pair,
     })
 }
 
@@ -298,7 +310,9 @@ pub(super) async fn history(
 }
 
 pub(super) fn templates() -> v1::ModuleTemplatesResponse {
-    v1::ModuleTemplatesResponse { templates: TEMPLATES.iter().map(ToString::to_string).collect() }
+    v1::ModuleTemplatesResponse {
+        templates: TEMPLATES.iter().chain(MIRROR_TEMPLATES.iter()).map(ToString::to_string).collect(),
+    }
 }
 
 pub(super) fn template(
@@ -311,7 +325,7 @@ pub(super) fn template(
             "unknown_template",
             "there is no template {name}; there are {known}",
             name = format!("{:?}", request.template),
-            known = TEMPLATES.join(", ")
+            known = templates().templates.join(", ")
         );
         invalid("unknown_template", fact, "farmctl module new NAME --template nginx")
     })?;
@@ -323,6 +337,9 @@ pub(super) fn template(
 pub(super) async fn remove(handles: &Handles, request: v1::ModuleRemoveRequest) -> Result<v1::Done, Status> {
     let name = ModuleName(request.module);
     let snapshot = handles.cluster.snapshot();
+    if snapshot.state.mirror(&name).is_ok() {
+        mirrors::ensure_stopped(handles, &name).await?;
+    }
     let on = module(&snapshot.state, &name)?.definition.as_ref().and_then(|d| d.application.clone());
     let left: BTreeMap<NodeId, Readiness> = on.unwrap_or_default();
     for (node, _) in left.into_iter().filter(|(_, readiness)| *readiness != Readiness::Closed) {
@@ -335,7 +352,7 @@ pub(super) async fn remove(handles: &Handles, request: v1::ModuleRemoveRequest) 
 }
 
 /// An elector knows this from lease renewals; any other node has to call `node`.
-async fn is_absent(handles: &Handles, state: &ClusterState, node: NodeId) -> bool {
+pub(super) async fn is_absent(handles: &Handles, state: &ClusterState, node: NodeId) -> bool {
     if state.electors.all().contains(&handles.cluster.me()) {
         handles.cluster.absence_in(state, node).is_some()
     } else {
@@ -354,7 +371,7 @@ pub(super) async fn control(
         return Err(invalid("bad_request", fact, format!("farmctl drill app {name}")));
     }
     let snapshot = handles.cluster.snapshot();
-    let nodes = controlled_nodes(handles, &name, &request.node)?;
+    let nodes = controlled_nodes(handles, &name, &request.node, request.action())?;
     let control = v1::ControlRequest {
         module: request.module,
         action: request.action,
@@ -366,7 +383,10 @@ pub(super) async fn control(
         let control = control.clone();
         async move { (node, handles.peers.control(node, control).await) }
     });
-    let answers = join_all(asked).await.into_iter().map(|(node, done)| v1::ModuleControlled {
+    // The order matters for a mirror, so its servers are asked one after the other.
+    let at_once = if snapshot.state.mirror(&name).is_ok() { 1 } else { snapshot.state.nodes.len() };
+    let answers: Vec<_> = stream::iter(asked).buffered(at_once).collect().await;
+    let answers = answers.into_iter().map(|(node, done)| v1::ModuleControlled {
         node: node.0,
         name: snapshot.state.nodes.get(&node).map(|n| n.name.clone()).unwrap_or_default(),
         coded_failed: done.as_ref().err().and_then(|p| coded(&p.observed())),
@@ -380,6 +400,7 @@ pub(super) fn controlled_nodes(
     handles: &Handles,
     name: &ModuleName,
     node: &str,
+    action: v1::ModuleAction,
 ) -> Result<Vec<NodeId>, Status> {
     let snapshot = handles.cluster.snapshot();
     let application = module(&snapshot.state, name)?.definition.as_ref().and_then(|d| d.application.as_ref());
@@ -388,7 +409,12 @@ pub(super) fn controlled_nodes(
         return Err(invalid("no_application", fact, format!("farmctl module show {name}")));
     }
     let mut nodes = named_or_all(handles, node)?;
-    if node.is_empty() {
+    if let Ok(mirror) = snapshot.state.mirror(name) {
+        if node.is_empty() {
+            return Ok(mirrors::recipients(&snapshot.state, mirror, action));
+        }
+        mirror.pair.require(name, node).map_err(|p| refuse::refused(&p))?;
+    } else if node.is_empty() {
         // A witness runs no application.
         nodes.retain(|id| snapshot.state.nodes.get(id).is_some_and(|node| node.role == Role::Server));
     }

@@ -20,6 +20,7 @@ use tonic::{Code, Status};
 
 use super::login::page_address;
 use super::look::SelfReport;
+use super::mirrors::preflight;
 use super::refuse::status;
 use crate::failover::effects::Feedback;
 use crate::membership::admission::Admission;
@@ -138,13 +139,18 @@ impl PeerHandler for PeerApi {
         _: Caller,
         request: v1::ProbeDraftRequest,
     ) -> Result<v1::ProbedServer, Status> {
-        let draft = Files::unpack(&request.files)
-            .ok()
-            .and_then(|files| Definition::parse(&request.module, files).ok());
-        let draft = draft.ok_or_else(|| {
-            Status::invalid_argument(fact!("draft_unreadable", "this version cannot read the draft"))
-        })?;
-        Ok(self.report.modules.probe(&draft, self.snapshot().state.modules.get(&draft.name)).await)
+        let draft = parse_draft(&request.module, &request.files)?;
+        let snapshot = self.snapshot();
+        let applied = snapshot.state.modules.get(&draft.name);
+        Ok(self.report.modules.probe(&draft, applied, &request.disable_unit).await)
+    }
+
+    async fn preflight(
+        &self,
+        _: Caller,
+        request: v1::PreflightRequest,
+    ) -> Result<v1::PreflightResponse, Status> {
+        preflight::answer(&self.report.modules, &parse_draft(&request.module, &request.files)?, request).await
     }
 
     async fn firewall(
@@ -153,7 +159,8 @@ impl PeerHandler for PeerApi {
         request: v1::PeerFirewallRequest,
     ) -> Result<v1::PeerFirewallResponse, Status> {
         let (snapshot, Collector { config, doctor, .. }) = (self.snapshot(), &self.collector);
-        let firewall = Firewall::find(config, &snapshot.state, self.report.me, &request.module);
+        let vault = self.report.credentials.vault();
+        let firewall = Firewall::find(config, &snapshot.state, &vault, self.report.me, &request.module);
         let (done, blocked) = if request.open {
             (async { firewall.await?.open().await }.await, Vec::new())
         } else {
@@ -216,7 +223,7 @@ impl PeerApi {
     /// The URL at which users on other machines can log in.
     fn console(&self) -> Option<String> {
         let config = &self.collector.config;
-        let at = page_address(&self.snapshot().state, self.report.me, config)?;
+        let at = page_address(&self.snapshot().state, self.report.me, &self.report.console)?;
         (config.role == Role::Server && !at.ip().is_loopback()).then(|| format!("https://{at}/"))
     }
 
@@ -235,6 +242,13 @@ impl PeerApi {
             }
         }
     }
+}
+
+fn parse_draft(module: &str, packed: &[u8]) -> Result<Definition, Status> {
+    let draft = Files::unpack(packed).ok().and_then(|files| Definition::parse(module, files).ok());
+    draft.ok_or_else(|| {
+        Status::invalid_argument(fact!("draft_unreadable", "this version cannot read the draft"))
+    })
 }
 
 fn invalid_argument(error: WireError) -> Status {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use farm_core::fact;
 use farm_core::id::NodeId;
+use farm_core::mirror::Mirror;
 use farm_core::model::{ModuleName, Role};
 use farm_core::preview::{Consequences, PlannedAction, Shares};
 use farm_core::state::ClusterState;
@@ -11,7 +12,7 @@ use farm_proto::v1::{self, PreviewAction};
 use futures::future::join_all;
 use tonic::Status;
 
-use super::changes::{named, named_or_own, parsed_weight};
+use super::changes::{named_or_own, parsed_weights};
 use super::refuse::{invalid, refused};
 use super::{keys, modules};
 use crate::handles::Handles;
@@ -38,18 +39,25 @@ fn parse(
 ) -> Result<PlannedAction, Status> {
     let (module, drain) = (ModuleName(request.module.clone()), !request.no_drain);
     Ok(match request.action() {
-        PreviewAction::Stop | PreviewAction::Restart => PlannedAction::Stop {
-            nodes: modules::controlled_nodes(handles, &module, &request.node)?,
-            module,
-            drain,
-        },
+        PreviewAction::Stop | PreviewAction::Restart => {
+            // The secondary does not take over while the primary restarts, so clients notice the same as if both stopped.
+            let primary = state.mirror(&module).ok().and_then(Mirror::primary);
+            let restarts_primary = request.action() == PreviewAction::Restart
+                && primary.is_some_and(|primary| primary.eq_ignore_ascii_case(&request.node));
+            let node = if restarts_primary { "" } else { &request.node };
+            PlannedAction::Stop {
+                nodes: modules::controlled_nodes(handles, &module, node, v1::ModuleAction::Stop)?,
+                module,
+                drain,
+            }
+        }
         PreviewAction::Weights => {
             modules::module(state, &module)?;
-            let weight =
-                |given: &v1::ServerWeight| Ok((named(handles, &given.node)?, parsed_weight(given.weight)?));
-            PlannedAction::Weights(module, request.weights.iter().map(weight).collect::<Result<_, Status>>()?)
+            PlannedAction::Weights(module, parsed_weights(handles, &request.weights)?)
         }
-        PreviewAction::Maintenance => PlannedAction::Maintenance(named_or_own(handles, &request.node)?),
+        PreviewAction::Maintenance => {
+            PlannedAction::Maintenance { node: named_or_own(handles, &request.node)?, drain }
+        }
         PreviewAction::Leave => {
             let node = named_or_own(handles, &request.node)?;
             if !drain {

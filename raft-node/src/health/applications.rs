@@ -8,6 +8,7 @@ use farm_core::model::{Module, ModuleName, Readiness};
 use farm_core::state::ClusterState;
 use farm_core::{Fact, fact};
 use farm_proto::v1::{self, LifeStatus, Place, ResourceState};
+use farm_view::mirror::{in_transition, runs_application};
 use farm_wire::{coded, fact_from_wire};
 
 use super::status::{NodeReports, condition};
@@ -145,7 +146,7 @@ fn on_node(life: &v1::ModuleLife, node: &str) -> Vec<v1::Condition> {
         let next = format!("farmctl module show {module}");
         return vec![condition("application_waits", module, *since_ms, fact, next)];
     }
-    let transition = (life.status() == LifeStatus::Transient).then(|| {
+    let transition = (life.status() == LifeStatus::Transient && in_transition(life)).then(|| {
         let progress = progress(life);
         if life.wanted {
             let fact = fact!(
@@ -236,8 +237,10 @@ fn fails_everywhere(name: &ModuleName, lives: &[Instance<'_>]) -> Option<v1::Con
     let fails = |life: &v1::ModuleLife, check: &str| {
         life.resources.iter().any(|r| r.name == check && !r.off && r.state() == ResourceState::Down)
     };
-    let up: Vec<&Instance<'_>> =
-        lives.iter().filter(|(_, life)| life.status() == LifeStatus::Ready).collect();
+    let up: Vec<&Instance<'_>> = lives
+        .iter()
+        .filter(|(_, life)| life.status() == LifeStatus::Ready && runs_application(life))
+        .collect();
     let (node, life) = up.first()?;
     let check = life
         .resources
@@ -340,6 +343,8 @@ mod tests {
         let stopping = v1::ModuleLife { wanted: false, ..starting() };
         let cases = [
             (up(), None),
+            (life(Place::Second, LifeStatus::Ready), None),
+            (life(Place::Second, LifeStatus::Transient), None),
             (stopped(), None),
             (never, None),
             (failed("start_both exited with 3"), Some(("application_stopped", "exited with 3", false))),

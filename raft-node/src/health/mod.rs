@@ -5,6 +5,9 @@ mod conditions;
 pub mod events;
 mod foresight;
 mod log_events;
+pub mod mirrors;
+#[cfg(test)]
+mod mirrors_test;
 mod outage;
 pub mod reach;
 mod recommendations;

@@ -1,8 +1,6 @@
 //! The steps that make an upgraded farm as safe as a new one. They are not conditions, because the farm works as before.
 
-use farm_core::access::AccessChange;
-use farm_core::command::{Body, Command};
-use farm_core::id::NodeId;
+use farm_core::id::{FeatureLevel, NodeId};
 use farm_core::keyring::SecretUse;
 use farm_core::state::ClusterState;
 use farm_core::{Fact, fact};
@@ -14,7 +12,7 @@ pub(super) fn of(state: &ClusterState, me: NodeId, configured_open: Option<bool>
     let Some(access) = state.access_on(me) else { return Vec::new() };
     let mut all = Vec::new();
     if state.keyring.secret.authenticates() {
-        let is_final = state.level >= Command::any(Body::Access(AccessChange::SetClosed(true))).level;
+        let is_final = state.level >= FeatureLevel::KEYS;
         let risk =
             fact!("secret_in_use", "the nodes accept a shared secret that crosses the network unencrypted");
         let first = (!is_final)

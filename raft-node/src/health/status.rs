@@ -18,7 +18,7 @@ use farm_wire::{Wire, maintenance_to_wire};
 use futures::future::join_all;
 
 use super::reach::{self, Reached};
-use super::{Health, applications};
+use super::{Health, applications, mirrors};
 
 /// Each node's response to the peer call `Look`.
 pub(crate) type NodeReports = BTreeMap<NodeId, v1::LookResponse>;
@@ -146,8 +146,8 @@ fn module(
         weight: module.weights.get(&id).copied().unwrap_or(Weight::DEFAULT).0.into(),
     };
     let mut shown = farm_wire::module_to_wire(name, module);
-    // The bucket assignment is internal to the cluster; clients do not need it.
-    shown.assignment = None;
+    // The bucket assignment and the ledger are internal to the cluster; clients do not need them.
+    (shown.assignment, shown.mirror) = (None, None);
     for revision in shown.definition.iter_mut().flat_map(|d| &mut d.revisions) {
         revision.content.clear();
     }
@@ -158,6 +158,7 @@ fn module(
         open_changes: count(open),
         sockets_draining: sockets_draining(name, module, reports),
         lives: lives.cloned().collect(),
+        mirror: module.mirror.as_ref().map(mirrors::agreed),
     }
 }
 
@@ -177,10 +178,18 @@ pub(crate) fn reported(state: &ClusterState, reports: &NodeReports, reach: &Reac
         let name = state.name_of(*id);
         let routers = look.silent_routers.iter().map(|router| silent(router, &name));
         let filter = look.no_filter.iter().map(|refused| unfiltered(refused, &name));
-        filter.chain(routers).chain(disk(look.disk(), &name)).collect::<Vec<_>>()
+        filter
+            .chain(routers)
+            .chain(disk(look.disk(), &name))
+            .chain(look.certificate.clone())
+            .collect::<Vec<_>>()
     };
     let hosts = reports.iter().flat_map(of).chain(reach::conditions(state, reports, reach));
-    applications::conditions(state, reports).into_iter().chain(hosts).collect()
+    applications::conditions(state, reports)
+        .into_iter()
+        .chain(mirrors::reported(state, reports))
+        .chain(hosts)
+        .collect()
 }
 
 /// A router of the tie-break that does not answer `node`.

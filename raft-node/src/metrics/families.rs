@@ -13,8 +13,14 @@ use super::sample::{Lease, MemberSample, ModuleSample, Raft, Sample};
 use super::table::{Family, Page};
 
 /// States of an application.
-const PLACES: [(v1::Place, &str); 3] =
-    [(v1::Place::Stop, "stop"), (v1::Place::Wait, "wait"), (v1::Place::Up, "up")];
+const PLACES: [(v1::Place, &str); 6] = [
+    (v1::Place::Stop, "stop"),
+    (v1::Place::Wait, "wait"),
+    (v1::Place::Up, "up"),
+    (v1::Place::Prim, "prim"),
+    (v1::Place::Alone, "alone"),
+    (v1::Place::Second, "second"),
+];
 /// Statuses of an application in its state.
 const STATUSES: [(v1::LifeStatus, &str); 3] = [
     (v1::LifeStatus::NotReady, "not-ready"),
@@ -50,6 +56,7 @@ impl MemberSample {
         self.epochs(page)?;
         modules(&self.modules, page)?;
         self.applications(page)?;
+        self.mirrors(page)?;
         let help = "Time until an appended entry of the log is on the disk.";
         page.histogram(&Family("store_append", Some(Unit::Seconds), help), &self.flushes)?;
         self.raft.write(page)?;
@@ -79,6 +86,34 @@ impl MemberSample {
         page.gauge(&Family("epoch", None, "Epoch of the state that this node knows."), number(known))?;
         let help = "Epoch of this node's filter.";
         page.gauge(&Family("epoch_applied", None, help), number(applied))
+    }
+
+    fn mirrors(&self, page: &mut Page) -> Result<(), Error> {
+        let help =
+            "Servers that have every acknowledged write of a mirror: 2, or 1 if no failover is possible.";
+        let copies =
+            |sample: &ModuleSample| Some(([("module", sample.module.clone())], count(sample.copies?)));
+        page.gauges(&Family("mirror_copies", None, help), self.modules.iter().filter_map(copies))?;
+        let mut write = |name, unit, help, value: fn(&v1::Replica) -> Option<u64>| {
+            let row = |life: &v1::ModuleLife| {
+                Some(([("module", life.module.clone())], number(value(life.replica.as_ref()?)?)))
+            };
+            page.gauges(&Family(name, unit, help), self.lives.iter().filter_map(row))
+        };
+        write("mirror_connected", None, "1 if the replication is connected.", |r| Some(r.connected.into()))?;
+        write("mirror_frozen", None, "1 while writes wait for a quorum.", |r| Some(r.frozen.into()))?;
+        write("mirror_size", Some(Unit::Bytes), "Size of the volume.", |r| Some(r.size_bytes))?;
+        write("mirror_free", Some(Unit::Bytes), "Free space in the mounted volume.", |r| r.free_bytes)?;
+        let help = "Size of the blocks that are known to differ from the peer's.";
+        write("mirror_out_of_sync", Some(Unit::Bytes), help, |r| Some(r.out_of_sync_bytes))?;
+        let help = "Estimated time until the resynchronization ends.";
+        write("mirror_resync_remaining", Some(Unit::Seconds), help, |r| {
+            Some(r.resync?.remaining_ms? / 1000)
+        })?;
+        let help = "Unix time of the last verification by this server.";
+        write("mirror_verify_timestamp", Some(Unit::Seconds), help, |r| Some(r.verified?.at_ms / 1000))?;
+        let help = "Size of the blocks that differed at that verification.";
+        write("mirror_verify_different", Some(Unit::Bytes), help, |r| Some(r.verified?.different_bytes))
     }
 
     fn applications(&self, page: &mut Page) -> Result<(), Error> {

@@ -31,6 +31,12 @@ fn full() -> Sample {
         place: v1::Place::Up.into(),
         status: v1::LifeStatus::Ready.into(),
         loops: 2,
+        replica: Some(v1::Replica {
+            frozen: true,
+            out_of_sync_bytes: 4096,
+            resync: Some(v1::ReplicaProgress { remaining_ms: Some(90_000), ..Default::default() }),
+            ..Default::default()
+        }),
         resources: vec![resource],
         ..v1::ModuleLife::default()
     };
@@ -43,6 +49,7 @@ fn full() -> Sample {
         draining: 9,
         spread: Some(Spread { connections: 70, fullest: 4 }),
         ready: true,
+        copies: Some(1),
     };
     let member = MemberSample {
         packets: vec![counter],
@@ -100,6 +107,11 @@ fn every_metric_has_its_sampled_value() {
         ("farm_script_run_seconds_count{module=\"shop\",script=\"start_both\",result=\"failed\"}", 1.0),
         ("farm_store_append_seconds_bucket{le=\"0.5\"}", 0.0),
         ("farm_store_append_seconds_count", 1.0),
+        ("farm_mirror_copies{module=\"shop\"}", 1.0),
+        ("farm_mirror_connected{module=\"shop\"}", 0.0),
+        ("farm_mirror_frozen{module=\"shop\"}", 1.0),
+        ("farm_mirror_out_of_sync_bytes{module=\"shop\"}", 4096.0),
+        ("farm_mirror_resync_remaining_seconds{module=\"shop\"}", 90.0),
         ("farm_raft_term", 6.0),
         ("farm_raft_applied_index", 40.0),
         ("farm_raft_leader_id", 2.0),

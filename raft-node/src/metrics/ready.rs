@@ -69,7 +69,8 @@ fn judge(module: Option<&Module>, me: NodeId, host: Host) -> Result<(), NotReady
         return Err(NotReady::NotOpen);
     }
     if unfiltered {
-        let eligible = host.takes_part && module.weight(me).0 > 0;
+        // A primary in maintenance serves until its secondary takes over.
+        let eligible = module.mirror.is_some() || (host.takes_part && module.weight(me).0 > 0);
         return if eligible { Ok(()) } else { Err(NotReady::Excluded) };
     }
     if host.refused {

@@ -13,7 +13,7 @@ use farm_traffic::Spread;
 
 use super::ready;
 use crate::handles::Handles;
-use crate::health::{reach, status};
+use crate::health::{mirrors, reach, status};
 
 /// This node at one moment.
 #[derive(Debug, Default)]
@@ -87,6 +87,8 @@ pub(super) struct ModuleSample {
     pub spread: Option<Spread>,
     /// Whether it accepts clients.
     pub ready: bool,
+    /// For a mirror, the servers that have every acknowledged write.
+    pub copies: Option<usize>,
 }
 
 /// Raft as this node knows it.
@@ -180,6 +182,7 @@ impl ModuleSample {
             draining: draining.map_or(0, |sockets| sockets.sockets),
             spread: handles.host.spreads.of(name),
             ready: ready::serves(handles, name).is_ok(),
+            copies: module.mirror.as_ref().map(|mirror| mirrors::up_to_date(mirror).len()),
         }
     }
 }

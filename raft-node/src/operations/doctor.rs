@@ -25,6 +25,7 @@ use farm_traffic::HostView;
 use futures::future::join_all;
 use tokio::sync::watch;
 
+use super::mirrors::engine_findings;
 use crate::config::{self, Config, XdpMode};
 
 /// The verdicts that count flooded frames: those for a virtual IP that every node receives.
@@ -72,6 +73,7 @@ impl Doctor {
         facts.clients = self.clients(self.accepted().saturating_sub(accepted), timing.silence());
         let mut findings = farm_doctor::judge(&facts);
         findings.extend(self.module_files(&state));
+        findings.extend(engine_findings(&self.credentials.vault(), &state, &state.name_of(self.me)).await);
         let after = self.flooded(&state);
         let known = |(network, mtu): (String, Result<u16, String>)| Some((network, mtu.ok()?.into()));
         v1::ExamineResponse {

@@ -93,6 +93,8 @@ fn in_sources() -> Result<BTreeMap<String, String>> {
         "raft-node/consensus/src",
         "raft-node/core/src",
         "raft-node/lease/src",
+        "raft-node/mirror/src",
+        "raft-node/module/src",
         "raft-node/supervisor/src",
         "raft-node/traffic/src",
         "raft-node/store/src",

@@ -126,6 +126,23 @@ pub(super) async fn probe(
 }
 
 object! {
+    UnitOfDraft: Deserialize {
+        module: String = Shape::Text,
+        unit: String = Shape::Text,
+        files: Vec<File> = FILES,
+    }
+}
+
+pub(super) async fn disable_unit(
+    call: Call,
+    UnitOfDraft { module, unit, files }: UnitOfDraft,
+) -> Result<Json<v1::ModuleProbeResponse>> {
+    let request = v1::UnitDisableRequest { module, files: decode_all(files)?, unit };
+    let response = rpc!(call.client, unit_disable, request)?;
+    ensure_valid(&response.findings).map(|()| Json::new(response))
+}
+
+object! {
     SafeKitUpload: Deserialize {
         /// The name of the new module.
         module: String = Shape::Text,

@@ -9,7 +9,7 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use farm_proto::v1;
 use farm_view::Archive;
-use futures::{TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 
 use super::output::{Format, Output};
 use super::route::Call;
@@ -26,7 +26,7 @@ pub(super) async fn backup(call: Call, request: v1::BackupRequest) -> Result<Dow
 }
 
 pub(super) async fn support(call: Call, request: v1::CollectRequest) -> Result<Download> {
-    let parts = rpc!(call.client, collect, request)?;
+    let parts = rpc!(call.client, collect, request)?.inspect_ok(call.client.site.support.begin()).boxed();
     let (cluster, made) = (call.client.status().await?.name, now());
     let name = format!("farm-snapshot-{cluster}-{made}.tar.gz");
     let packing = Some((parts, Archive::new(Vec::new(), cluster, made)));

@@ -6,6 +6,7 @@ use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use axum::http::request::Parts;
+use farm_core::fact;
 use farm_proto::schema::{Field, Shape};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde_json::{Map, Value};
@@ -95,15 +96,19 @@ pub(crate) async fn read_body(body: Body, limit: usize) -> Result<Bytes> {
     let too_large = || {
         Problem::new(
             "too_large",
-            format!("the request body is larger than {} KiB", limit >> 10),
-            "send less data",
+            fact!("body_too_large", "the request body is larger than {kib} KiB", kib = limit >> 10),
+            fact!("send_less", "send less data"),
         )
         .with_status(StatusCode::PAYLOAD_TOO_LARGE)
     };
     match Limited::new(body, limit).collect().await {
         Ok(body) => Ok(body.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => Err(too_large()),
-        Err(error) => Err(Problem::bad_request(format!("the request body is incomplete: {error}"))),
+        Err(error) => Err(Problem::bad_request(fact!(
+            "body_incomplete",
+            "the request body is incomplete: {error}",
+            error
+        ))),
     }
 }
 

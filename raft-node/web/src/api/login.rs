@@ -23,6 +23,13 @@ pub(super) async fn change_password(
     rpc!(call.client, password_change, request).map(logged_in)
 }
 
+pub(super) async fn choose_password(
+    call: Call,
+    request: v1::PasswordChooseRequest,
+) -> Result<Json<v1::Identity>> {
+    rpc!(call.client, password_choose, request).map(logged_in)
+}
+
 pub(super) async fn first_user(call: Call, request: v1::FirstUserRequest) -> Result<Json<v1::Identity>> {
     rpc!(call.client, first_user, request).map(logged_in)
 }

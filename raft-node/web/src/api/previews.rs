@@ -54,8 +54,16 @@ pub(super) async fn weight(call: Call, request: v1::ModuleWeightRequest) -> Resu
     changed(&call.client, done, planned).await
 }
 
+pub(super) async fn weights(call: Call, request: v1::ModuleWeightsRequest) -> Result<Json<Changed>> {
+    let v1::ModuleWeightsRequest { module, weights } = request.clone();
+    let done = rpc!(call.client, module_weights, request)?;
+    changed(&call.client, done, v1::PreviewRequest { module, weights, ..on("", PreviewAction::Weights) })
+        .await
+}
+
 pub(super) async fn maintenance(call: Call, request: v1::MaintenanceOnRequest) -> Result<Json<Changed>> {
-    let planned = on(&request.node, PreviewAction::Maintenance);
+    let planned =
+        v1::PreviewRequest { no_drain: request.no_drain, ..on(&request.node, PreviewAction::Maintenance) };
     let done = rpc!(call.client, maintenance_on, request)?;
     changed(&call.client, done, planned).await
 }

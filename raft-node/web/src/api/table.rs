@@ -48,6 +48,8 @@ routes! {
     POST "/login/renewal" renew_login: login_renew => login::renew;
     /// Changes the password of the user who is logged in.
     PUT "/login/password" change_password: password_change => login::change_password, require(&["current", "password"]);
+    /// Sets a password with the code of a password link, and logs in.
+    POST "/login/password" choose_password: password_choose => login::choose_password, require(&["code", "password"]);
     /// Creates the first administrator with the set-up code, and logs in.
     POST "/setup" create_first_user: first_user => login::first_user, require(&["code", "name", "password"]);
 
@@ -112,6 +114,13 @@ routes! {
     /// Returns the packet counters. Send the request to that node.
     GET "/servers/{node}/counters" show_counters: counters => farm::counters;
 
+    /// Shows the addresses, names and certificate of the answering node's console.
+    GET "/console" show_console: console_show;
+    /// Changes them. The node reverts the change after 60 seconds, unless it is confirmed.
+    PATCH "/console" set_console: console_set;
+    /// Keeps that change, and writes it to farmd.toml.
+    POST "/console/confirmation" confirm_console: console_confirm;
+
     /// Lists the templates for modules.
     GET "/templates" list_templates: module_templates;
     /// Returns the files of a template.
@@ -126,6 +135,9 @@ routes! {
         require(&["files"]), dry_run(), conditional(), body_limit(definitions::BODY_BYTES);
     /// Runs the health checks of a draft once on every server, and looks whether its ports are free.
     POST "/modules/{module}/probe" probe_module: module_probe => definitions::probe,
+        require(&["files"]), body_limit(definitions::BODY_BYTES);
+    /// Disables a systemd unit on the servers where the probe reports it, and probes again.
+    POST "/modules/{module}/units/{unit}/disable" disable_unit: unit_disable => definitions::disable_unit,
         require(&["files"]), body_limit(definitions::BODY_BYTES);
     /// Converts a SafeKit module into the files of a module. Nothing is applied.
     POST "/imports/safekit" import_module: module_import => definitions::import,
@@ -154,11 +166,22 @@ routes! {
     /// Stops the module completely, and starts it again.
     POST "/modules/{module}/stopstart" stop_and_start_module: module_control + preview => previews::stop,
         fix("action", ModuleAction::Stopstart), without(CHECK_FIELDS), dry_run(), accepted();
+    /// Moves the application of a mirror to its secondary.
+    POST "/modules/{module}/swap" swap_mirror: module_swap, dry_run(), accepted();
+    /// Makes a server the primary of a mirror, if that loses no acknowledged write.
+    POST "/modules/{module}/prim" set_primary: module_prim, require(&["node"]), dry_run(), accepted();
+    /// Makes a server the primary of a mirror, even if its data is outdated. A dry run must come first.
+    POST "/modules/{module}/force" force_primary: module_force, require(&["node"]), dry_run(), accepted();
+    /// Starts to compare both copies of a mirror. The status of the module has the progress and the result.
+    POST "/modules/{module}/verify" verify_mirror: module_verify, dry_run(), accepted();
     /// Disables or enables a health check.
     PATCH "/modules/{module}/checks/{check}" set_check: module_control => modules::set_check, require(&["off"]);
     /// Sets the weight of one server.
     PUT "/modules/{module}/weights" set_weight: module_weight + preview => previews::weight,
         require(&["node", "weight"]), dry_run();
+    /// Sets the weights of several servers: all of them, or none.
+    PATCH "/modules/{module}/weights" set_weights: module_weights + preview => previews::weights,
+        require(&["weights"]), dry_run();
     /// Adds a service to a module without files, and creates the module if necessary.
     POST "/modules/{module}/services" add_service: service_add => modules::add_service,
         require(&["vip", "port"]), dry_run();
@@ -193,6 +216,8 @@ routes! {
     POST "/users" add_user: user_add, require(&["name", "role", "password"]);
     /// Changes the role or the password of a user.
     PATCH "/users/{name}" set_user: user_set;
+    /// Creates a link with which the user chooses a password. With a role, it adds the user.
+    POST "/users/{name}/password-link" create_password_link: password_link;
     /// Removes a user.
     DELETE "/users/{name}" remove_user: user_remove;
     /// Lists the API tokens, without their values.

@@ -1,0 +1,214 @@
+//! Calls that choose the primary of a mirror or verify it. `farm_core::mirror` decides what is allowed.
+
+pub(super) mod preflight;
+
+use std::time::Duration;
+
+use farm_core::command::Command;
+use farm_core::id::NodeId;
+use farm_core::mirror::{Mirror, MirrorGeneration, Side};
+use farm_core::model::ModuleName;
+use farm_core::state::ClusterState;
+use farm_core::{Fact, Problem, fact};
+use farm_proto::v1::{self, ModuleAction};
+use farm_view::mirror::MirrorView;
+use farm_wire::coded;
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::changes::{done, named, submit};
+use super::refuse::refused;
+use super::{dry_run, modules};
+use crate::handles::Handles;
+
+/// How long the first primary may take to create its volume. It is shorter than the timeouts of the clients.
+const VOLUME_TIMEOUT: Duration = Duration::from_secs(45);
+
+pub(super) async fn swap(
+    handles: &Handles,
+    request: v1::ModuleSwapRequest,
+) -> Result<v1::PrimaryChange, Status> {
+    let (snapshot, module) = (handles.cluster.snapshot(), ModuleName(request.module));
+    let mirror = find(&snapshot.state, &module)?;
+    let command = snapshot.state.swap(&module).map_err(|p| refused(&p))?;
+    let change = describe(mirror, mirror.successor().unwrap_or_default(), Fact::default());
+    ensure_responds(handles, &change.to).await?;
+    carry_out(handles, Some(command), request.dry_run).await.map(|()| change)
+}
+
+pub(super) async fn prim(
+    handles: &Handles,
+    request: v1::ModulePrimRequest,
+) -> Result<v1::PrimaryChange, Status> {
+    let (change, command) =
+        plan(handles, &ModuleName(request.module), &request.node, false, request.dry_run).await?;
+    carry_out(handles, command, request.dry_run).await.map(|()| change)
+}
+
+pub(super) async fn force(
+    handles: &Handles,
+    request: v1::ModuleForceRequest,
+) -> Result<v1::PrimaryChange, Status> {
+    let module = ModuleName(request.module);
+    let (change, command) = plan(handles, &module, &request.node, true, request.dry_run).await?;
+    if !request.dry_run && !change.loss.is_empty() && request.generation != change.generation {
+        let fact = if request.generation.is_empty() {
+            fact!(
+                "mirror_no_generation",
+                "the request needs the generation from a dry run, which shows what would be lost"
+            )
+        } else {
+            fact!(
+                "mirror_moved_on",
+                "the state of {module} has changed since the loss was shown, so nothing was forced",
+                module
+            )
+        };
+        let cure = format!("farmctl module prim {module} {} --force", change.to);
+        return Err(refused(&Problem::new("not_confirmed", fact, cure)));
+    }
+    carry_out(handles, command, request.dry_run).await.map(|()| change)
+}
+
+/// The description and the command come from one state, and the command is void in any later generation.
+async fn plan(
+    handles: &Handles,
+    module: &ModuleName,
+    node: &str,
+    force: bool,
+    is_dry_run: bool,
+) -> Result<(v1::PrimaryChange, Option<Command>), Status> {
+    let snapshot = handles.cluster.snapshot();
+    let mirror = find(&snapshot.state, module)?;
+    let side = mirror.pair.require(module, node).map_err(|p| refused(&p))?;
+    let (node, peer) = (&mirror.pair.servers[side], &mirror.pair.servers[side.peer()]);
+    let (reached, peer_responds) = tokio::join!(ensure_responds(handles, node), responds(handles, peer));
+    reached?;
+    if mirror.ledger.record.is_none() && !is_willing(mirror, side) {
+        if is_dry_run {
+            return Ok((describe(mirror, node, Fact::default()), None));
+        }
+        start_first(handles, module, node, side).await?;
+    }
+    let snapshot = handles.cluster.snapshot();
+    let mirror = find(&snapshot.state, module)?;
+    let command = snapshot.state.make_primary(module, node, force, peer_responds).map_err(|p| refused(&p))?;
+    Ok((describe(mirror, node, mirror.loss(module, side).unwrap_or_default()), command))
+}
+
+/// Starts a new mirror on `node`, and waits for its report, because the command names its volume.
+async fn start_first(handles: &Handles, module: &ModuleName, node: &str, side: Side) -> Result<(), Status> {
+    control(handles, module, node, ModuleAction::Start).await?;
+    let mut states = handles.cluster.states();
+    let reported = states
+        .wait_for(|snapshot| snapshot.state.mirror(module).is_ok_and(|mirror| is_willing(mirror, side)));
+    timeout(VOLUME_TIMEOUT, reported).await.map(drop).map_err(|_| {
+        let fact = fact!(
+            "mirror_first_late",
+            "{module} was started on {node}, but is not ready to become the primary",
+            module,
+            node
+        );
+        refused(&Problem::new("mirror_not_ready", fact, format!("farmctl module show {module}")))
+    })
+}
+
+fn is_willing(mirror: &Mirror, side: Side) -> bool {
+    mirror.ledger.reports[side].is_some_and(|report| report.willing)
+}
+
+async fn control(
+    handles: &Handles,
+    module: &ModuleName,
+    node: &str,
+    action: ModuleAction,
+) -> Result<(), Status> {
+    let request =
+        v1::ControlRequest { module: module.0.clone(), action: action.into(), ..Default::default() };
+    handles.peers.control(named(handles, node)?, request).await.map_err(|p| refused(&p))
+}
+
+fn describe(mirror: &Mirror, to: &str, loss: Fact) -> v1::PrimaryChange {
+    let MirrorGeneration { cluster, index } = mirror.ledger.generation;
+    v1::PrimaryChange {
+        from: mirror.primary().unwrap_or_default().into(),
+        to: to.into(),
+        coded_loss: coded(&loss),
+        loss: loss.text,
+        generation: format!("{:x}-{index}", cluster.nonce),
+    }
+}
+
+async fn carry_out(handles: &Handles, command: Option<Command>, is_dry_run: bool) -> Result<(), Status> {
+    let Some(command) = command else { return Ok(()) };
+    done(dry_run::scope(is_dry_run, submit(handles, command)).await?).map(drop)
+}
+
+async fn responds(handles: &Handles, node: &str) -> bool {
+    let snapshot = handles.cluster.snapshot();
+    let Some(id) = snapshot.state.node_named(node) else { return false };
+    !modules::is_absent(handles, &snapshot.state, id).await || handles.peers.look(id).await.is_some()
+}
+
+async fn ensure_responds(handles: &Handles, name: &str) -> Result<(), Status> {
+    let silent = || {
+        Problem::new(
+            "node_silent",
+            fact!("node_silent", "{name} does not respond", name),
+            "farmctl node list",
+        )
+    };
+    responds(handles, name).await.then_some(()).ok_or_else(|| refused(&silent()))
+}
+
+fn find<'a>(state: &'a ClusterState, module: &ModuleName) -> Result<&'a Mirror, Status> {
+    modules::module(state, module)?;
+    state.mirror(module).map_err(|p| refused(&p))
+}
+
+pub(super) async fn verify(
+    handles: &Handles,
+    request: v1::ModuleVerifyRequest,
+) -> Result<v1::ModuleVerifyResponse, Status> {
+    let module = ModuleName(request.module);
+    find(&handles.cluster.snapshot().state, &module)?;
+    let status = handles.health.status().await;
+    let primary =
+        MirrorView::named(&status, &module.0).and_then(|mirror| mirror.standby().and(mirror.active()));
+    let primary = primary.ok_or_else(|| {
+        let fact = fact!(
+            "verify_needs_secondary",
+            "{module} can only be verified while it runs and its secondary is up to date",
+            module
+        );
+        refused(&Problem::new("mirror_not_verifiable", fact, format!("farmctl module show {module}")))
+    })?;
+    if !request.dry_run {
+        control(handles, &module, primary.name, ModuleAction::Verify).await?;
+    }
+    Ok(v1::ModuleVerifyResponse {
+        node: primary.name.into(),
+        previous: primary.replica().and_then(|replica| replica.verified),
+    })
+}
+
+/// The servers that get `action` if the request names none. In this order, it causes no failover.
+pub(super) fn recipients(state: &ClusterState, mirror: &Mirror, action: ModuleAction) -> Vec<NodeId> {
+    let servers = mirror.pair.servers.iter().filter_map(|server| state.node_named(server));
+    let primary = mirror.primary().and_then(|primary| state.node_named(primary));
+    let (primaries, others): (Vec<_>, Vec<_>) = servers.partition(|id| Some(*id) == primary);
+    match action {
+        ModuleAction::Stop | ModuleAction::Shutdown => [others, primaries].concat(),
+        ModuleAction::Restart | ModuleAction::Stopstart if primary.is_some() => primaries,
+        _ => [primaries, others].concat(),
+    }
+}
+
+/// The cluster only knows whether the primary accepts clients, but a started secondary could take over at any moment.
+pub(super) async fn ensure_stopped(handles: &Handles, name: &ModuleName) -> Result<(), Status> {
+    let status = handles.health.status().await;
+    let mut servers = MirrorView::named(&status, &name.0).into_iter().flat_map(|mirror| mirror.servers);
+    let Some(started) = servers.find(|server| server.is_started()) else { return Ok(()) };
+    let fact = fact!("module_runs", "{name} runs on {node}: stop it first", name, node = started.name);
+    Err(refused(&Problem::new("module_runs", fact, format!("farmctl module stop {name} --wait"))))
+}

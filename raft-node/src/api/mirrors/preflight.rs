@@ -1,0 +1,140 @@
+//! Checks the network and the servers of a mirror before its definition is applied.
+
+use farm_core::command::Command;
+use farm_core::mirror::{Mirror, Side};
+use farm_core::model::ModuleName;
+use farm_core::state::ClusterState;
+use farm_core::{Fact, Problem, fact};
+use farm_mirror::{Owner, check_owners};
+use farm_module::Definition;
+use farm_proto::v1;
+use farm_supervisor::{MirrorRoute, Modules, first_port};
+use farm_wire::{problem_from_wire, problem_to_wire};
+use tonic::Status;
+
+use crate::handles::Handles;
+use crate::operations::mirrors::replicate;
+
+/// The problems that one refusal lists. More would hide the first one, to which its cure belongs.
+const LISTED_MAX: usize = 3;
+
+/// `apply` is the command for `definition`. Servers are asked only if one is new to the mirror, so that a script can be
+/// corrected while a server is down.
+pub(in crate::api) async fn check(
+    handles: &Handles,
+    state: &ClusterState,
+    definition: &Definition,
+    apply: &Command,
+) -> Result<(), Problem> {
+    let Some(settings) = &definition.replicate else { return Ok(()) };
+    let mut later = state.clone();
+    later.suppose(apply)?;
+    let mirror = later.mirror(&definition.name)?;
+    if state.mirror(&definition.name).is_ok_and(|before| before.pair.servers == mirror.pair.servers) {
+        return Ok(());
+    }
+    let port = MirrorRoute::of(&later, mirror, later.modules[&definition.name].slot, settings)?.port;
+    let shares_server =
+        |other: &Mirror| other.pair.servers.iter().any(|server| mirror.pair.servers.contains(server));
+    for (name, _) in state.mirrors().filter(|(name, other)| **name != definition.name && shares_server(other))
+    {
+        let Some(theirs) = replicate(&handles.cluster.vault(), state, name) else { continue };
+        if first_port(state.modules[name].slot, &theirs).abs_diff(port) < 2 {
+            let fact = fact!(
+                "mirror_port_taken",
+                "{name} uses TCP port {port} or the next one: set another port in [replicate]",
+                name,
+                port
+            );
+            return Err(conflict(name, fact));
+        }
+        let mut directories = theirs.directories.iter();
+        if let Some(path) = directories.find(|path| {
+            settings.directories.iter().any(|own| own.starts_with(path) || path.starts_with(own))
+        }) {
+            return Err(conflict(
+                name,
+                fact!(
+                    "mirror_directory_taken",
+                    "{name} already replicates {path}",
+                    name,
+                    path = path.display()
+                ),
+            ));
+        }
+    }
+    check_servers(handles, definition, &mirror.pair.servers).await
+}
+
+fn conflict(other: &ModuleName, fact: Fact) -> Problem {
+    Problem::new("mirror_conflict", fact, format!("farmctl module show {other}"))
+}
+
+async fn check_servers(
+    handles: &Handles,
+    definition: &Definition,
+    servers: &[String; 2],
+) -> Result<(), Problem> {
+    let request = v1::PreflightRequest {
+        module: definition.name.0.clone(),
+        files: definition.files.pack().into(),
+        ..Default::default()
+    };
+    let (first, second) =
+        tokio::join!(ask(handles, &servers[0], request.clone()), ask(handles, &servers[1], request.clone()));
+    // Each server looks the owners up itself, because a directory service may not list its users.
+    for (side, owners) in Side::BOTH.into_iter().zip([first?, second?]) {
+        let compare = v1::PreflightRequest { peer: servers[side].clone(), owners, ..request.clone() };
+        ask(handles, &servers[side.peer()], compare).await?;
+    }
+    Ok(())
+}
+
+/// Returns the owners of the files on `node`.
+async fn ask(
+    handles: &Handles,
+    node: &str,
+    request: v1::PreflightRequest,
+) -> Result<Vec<v1::FileOwner>, Problem> {
+    let unknown = || {
+        Problem::new(
+            "unknown_node",
+            fact!("unknown_node", "there is no node {name}", name = node),
+            "farmctl node list",
+        )
+    };
+    let id = handles.cluster.snapshot().state.node_named(node).ok_or_else(unknown)?;
+    let (problems, owners) = match handles.peers.preflight(id, request).await {
+        Ok(answer) => (answer.refusals.into_iter().map(problem_from_wire).collect(), answer.owners),
+        Err(problem) => (vec![problem], Vec::new()),
+    };
+    let Some(Problem { code, cure, .. }) = problems.first().cloned() else { return Ok(owners) };
+    let why = Fact::sequence(problems.iter().take(LISTED_MAX).map(Problem::observed));
+    Err(Problem::new(code, fact!("mirror_refused_on", "on {node}, {why}", node, why), cure))
+}
+
+/// This server's part of the checks.
+pub(in crate::api) async fn answer(
+    modules: &Modules,
+    draft: &Definition,
+    request: v1::PreflightRequest,
+) -> Result<v1::PreflightResponse, Status> {
+    let (problems, owners) = if request.peer.is_empty() {
+        let survey = modules.preflight(draft).await;
+        let owners = survey.owners.into_iter().map(|Owner { is_group, name, id }| v1::FileOwner {
+            name,
+            is_group,
+            id,
+        });
+        (survey.problems, owners.collect())
+    } else {
+        let owners = request.owners.into_iter().map(|v1::FileOwner { name, is_group, id }| Owner {
+            is_group,
+            name,
+            id,
+        });
+        let compared = tokio::task::spawn_blocking(move || check_owners(&request.peer, &owners.collect()));
+        (compared.await.map_err(|error| Status::internal(error.to_string()))?, Vec::new())
+    };
+    Ok(v1::PreflightResponse { refusals: problems.into_iter().map(problem_to_wire).collect(), owners })
+}

@@ -1,0 +1,185 @@
+//! Conditions of mirrors. A mirror is green while its secondary could take over.
+
+use farm_core::mirror::Mirror;
+use farm_core::state::ClusterState;
+use farm_core::time::Span;
+use farm_core::{Fact, fact};
+use farm_proto::v1;
+use farm_telemetry::journal::now_ms;
+use farm_view::mirror::{DataState, MirrorServer, MirrorView, percent_done};
+use farm_wire::condition;
+
+use super::status::NodeReports;
+
+/// Two servers that are started connect within a few seconds.
+const CONNECT_TIMEOUT: Span = Span::seconds(30);
+/// A volume is nearly full with less than this percentage free.
+const FREE_PERCENT_MIN: u64 = 10;
+
+/// The servers that have every acknowledged write.
+pub(crate) fn up_to_date(mirror: &Mirror) -> Vec<String> {
+    mirror.pair.servers.iter().filter(|server| mirror.is_fresh(server)).cloned().collect()
+}
+
+pub(super) fn agreed(mirror: &Mirror) -> v1::MirrorStatus {
+    let record = mirror.ledger.record;
+    v1::MirrorStatus {
+        servers: mirror.pair.servers.to_vec(),
+        primary: mirror.primary().unwrap_or_default().into(),
+        up_to_date: up_to_date(mirror),
+        in_doubt: record.is_some_and(|record| record.doubt),
+        handover: record.is_some_and(|record| record.handover.is_some()),
+    }
+}
+
+/// The conditions of all mirrors.
+pub(super) fn reported(state: &ClusterState, reports: &NodeReports) -> Vec<v1::Condition> {
+    let found = state.mirrors().filter_map(|(module, mirror)| {
+        let agreed = agreed(mirror);
+        let view = MirrorView::new(&module.0, &agreed, |name| {
+            let id = state.node_named(name);
+            let life = id.and_then(|id| reports.get(&id)?.lives.iter().find(|life| life.module == module.0));
+            MirrorServer {
+                name,
+                life,
+                in_maintenance: id.is_some_and(|id| state.maintenance.contains_key(&id)),
+            }
+        })?;
+        Some(conditions(&view, now_ms()))
+    });
+    found.flatten().collect()
+}
+
+/// `now_ms` is Unix time.
+pub(super) fn conditions(mirror: &MirrorView<'_>, now_ms: u64) -> Vec<v1::Condition> {
+    let faults = mirror.servers.into_iter().filter_map(|server| fault(mirror.name, server));
+    faults.chain(redundancy(mirror, now_ms)).chain(difference(mirror)).chain(space(mirror)).collect()
+}
+
+fn show(module: &str) -> String {
+    format!("farmctl module show {module}")
+}
+
+fn fault(module: &str, server: MirrorServer<'_>) -> Option<v1::Condition> {
+    let (node, replica) = (server.name, server.replica()?);
+    if replica.disk_failed {
+        let cause =
+            fact!("mirror_disk_failed", "the volume of {module} on {node} has I/O errors", module, node);
+        return Some(condition(
+            "mirror_disk_failed",
+            module,
+            cause,
+            &format!("farmctl doctor --node {node}"),
+        ));
+    }
+    replica.frozen.then(|| {
+        let cause = fact!(
+            "mirror_writes_wait",
+            "writes of {module} wait on {node}: it has lost its peer, and needs a quorum to continue alone",
+            module,
+            node
+        );
+        condition("mirror_frozen", module, cause, "farmctl node list")
+    })
+}
+
+fn redundancy(mirror: &MirrorView<'_>, now_ms: u64) -> Option<v1::Condition> {
+    let module = mirror.name;
+    if mirror.agreed.in_doubt {
+        let cause = fact!(
+            "mirror_not_compared",
+            "after the recovery it is not known which server has the latest data of {module}: start it on both, or choose one",
+            module
+        );
+        return Some(condition("mirror_in_doubt", module, cause, "farmctl help mirror_in_doubt"));
+    }
+    let primary = mirror.active()?;
+    let peer = mirror.peer_of(primary);
+    let (node, age) = (peer.name, |server: MirrorServer<'_>| {
+        server.life.map_or(0, |life| now_ms.saturating_sub(life.since_ms))
+    });
+    let is_cut_off = peer.is_started() && peer.replica().is_some_and(|replica| !replica.connected);
+    let found = match mirror.data(peer) {
+        DataState::UpToDate | DataState::DiskFailed => return None,
+        DataState::Resynchronizing(done) => {
+            condition("mirror_resynchronizing", module, resync(module, node, done), &show(module))
+        }
+        _ if is_cut_off && age(primary).min(age(peer)) > CONNECT_TIMEOUT.as_millis() => {
+            let port = peer.replica()?.port;
+            let cause = fact!(
+                "mirror_no_connection",
+                "{module} is not replicated: {primary} and {node} have no connection on TCP ports {port} and {next}",
+                module,
+                primary = primary.name,
+                node,
+                port,
+                next = port + 1
+            );
+            condition(
+                "mirror_disconnected",
+                module,
+                cause,
+                &format!("farmctl firewall check --module {module}"),
+            )
+        }
+        _ => {
+            let cause = fact!(
+                "mirror_degraded",
+                "only {primary} has the latest data of {module}: if it fails, {node} cannot take over",
+                primary = primary.name,
+                module,
+                node
+            );
+            let is_stopped = peer.life.is_some() && !peer.is_started();
+            let next = if is_stopped {
+                format!("farmctl module start {module} --node {node}")
+            } else {
+                show(module)
+            };
+            condition("mirror_degraded", module, cause, &next)
+        }
+    };
+    Some(v1::Condition { since_ms: age(primary), ..found })
+}
+
+/// The time is in whole minutes, because `watch --plain` prints a line for every change.
+fn resync(module: &str, node: &str, done: v1::ReplicaProgress) -> Fact {
+    let progress = fact!(
+        "mirror_resync",
+        "{module} is being resynchronized on {node}: {percent}% done",
+        module,
+        node,
+        percent = percent_done(done)
+    );
+    let Some(ms) = done.remaining_ms else { return progress };
+    fact!(
+        "mirror_time_left",
+        "{progress}, about {minutes} min left",
+        progress,
+        minutes = ms.div_ceil(60_000).max(1)
+    )
+}
+
+fn difference(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
+    let (module, result) = (mirror.name, mirror.verified().filter(|result| result.different_bytes > 0)?);
+    let cause = fact!(
+        "mirror_copies_differed",
+        "at the last verification, the copies of {module} differed in {kib} KiB: check the disks and the memory of both servers",
+        module,
+        kib = result.different_bytes.div_ceil(1024)
+    );
+    Some(condition("mirror_differs", module, cause, &format!("farmctl module verify {module} --wait")))
+}
+
+fn space(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
+    let (module, (free, total)) = (mirror.name, mirror.space()?);
+    (free < total / 100 * FREE_PERCENT_MIN).then(|| {
+        let cause = fact!(
+            "mirror_space_low",
+            "less than {percent}% of the volume of {module} is free",
+            percent = FREE_PERCENT_MIN,
+            module
+        );
+        condition("mirror_space_low", module, cause, &show(module))
+    })
+}
