@@ -22,7 +22,7 @@ pub enum Exit {
     /// `explain`: the loaded filter decides differently from farmd.
     Disagree,
     /// `doctor`: a fault. `cluster check`: the service would not survive a failure. `notify test`: a notification was not
-    /// sent. `drill`: clients could not connect, or the farm did not recover in time.
+    /// sent. `drill`: clients could not connect, or the farm did not recover in time. `module verify`: the copies differ.
     Failed,
 }
 
@@ -39,7 +39,7 @@ Exit codes:
   7  explain: the loaded filter decides differently from farmd
   8  doctor: a fault; cluster check: the service would not survive a failure;
      notify test: a notification was not sent; drill: clients could not connect, or the
-     farm did not recover in time
+     farm did not recover in time; module verify: the copies differ
 `lab` and `demo` use the exit codes of farm-lab.";
 
 impl Exit {

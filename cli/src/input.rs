@@ -51,6 +51,17 @@ pub fn join_token(argument: &str) -> Result<String, Problem> {
     }
 }
 
+/// Asks for confirmation on the terminal. Without a terminal, the answer is no.
+#[must_use]
+pub fn confirm() -> bool {
+    let mut line = String::new();
+    io::stdin().is_terminal()
+        && write!(io::stderr(), "Type yes to continue: ")
+            .and_then(|()| io::stdin().read_line(&mut line))
+            .is_ok()
+        && line.trim().eq_ignore_ascii_case("yes")
+}
+
 /// ASCII text that an editor may have saved with a byte-order mark, or in UTF-16.
 #[must_use]
 pub fn ascii(bytes: &[u8]) -> String {

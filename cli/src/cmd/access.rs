@@ -3,6 +3,7 @@
 use clap::Subcommand;
 use farm_proto::v1;
 
+use super::console;
 use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
@@ -11,7 +12,7 @@ use crate::output::Output;
 use crate::render;
 
 /// Who may read the farm, and how people get in.
-#[derive(Clone, Copy, Debug, Subcommand)]
+#[derive(Debug, Subcommand)]
 pub enum Access {
     /// Show whether the farm can be read without a login
     Show,
@@ -23,6 +24,9 @@ pub enum Access {
     Certificate,
     /// Print the link that creates the first administrator. It works until the farm has one
     SetupLink,
+    /// Show or change the addresses, names and certificate of this node's console
+    #[command(subcommand)]
+    Console(console::Console),
 }
 
 pub(super) async fn run(command: Access, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
@@ -39,6 +43,7 @@ pub(super) async fn run(command: Access, global: &Global, out: &mut Output<'_>) 
                 daemon.call(ORDINARY, async |mut c| c.authority(v1::AuthorityRequest {}).await).await?;
             out.show(&answer, || format!("{}\n", answer.certificate.trim_end()))?;
         }
+        Access::Console(command) => console::run(command, &daemon, global, out).await?,
         Access::SetupLink => {
             let answer = setup_code(&daemon).await?;
             out.show(&answer, || render::setup_link(&answer))?;

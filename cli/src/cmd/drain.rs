@@ -11,6 +11,7 @@ use crate::client::{Daemon, ORDINARY, follow};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::output::Output;
+use crate::view::mirror::{DataState, MirrorView};
 
 pub(super) async fn run(
     name: Option<String>,
@@ -63,15 +64,39 @@ async fn empty(
         if entry.maintenance.is_none() {
             return Err(maintenance_ended(name).into());
         }
-        if entry.buckets == 0 && entry.buckets_draining == 0 {
-            return Ok(name.to_owned());
-        }
-        let remaining = remaining(entry, name);
+        let remaining = match mirror_to_move(&status, name)? {
+            Some(mirror) => format!("{name}: {mirror} has not moved to its secondary yet"),
+            None if entry.buckets == 0 && entry.buckets_draining == 0 => return Ok(name.to_owned()),
+            None => remaining(entry, name),
+        };
         if remaining != told && !out.json {
             out.line(&remaining)?;
             told = remaining;
         }
     }
+}
+
+/// A mirror whose application still runs on `node`. It is an error if no server is going to take over.
+fn mirror_to_move<'a>(status: &'a v1::StatusResponse, node: &str) -> Result<Option<&'a str>, Problem> {
+    let runs_here =
+        |mirror: MirrorView<'a>| Some((mirror, mirror.active().filter(|server| server.name == node)?));
+    let Some((mirror, primary)) = MirrorView::all(status).find_map(runs_here) else { return Ok(None) };
+    let (module, peer) = (mirror.name, mirror.peer_of(primary));
+    let is_coming = match mirror.data(peer) {
+        DataState::UpToDate | DataState::Resynchronizing(_) => true,
+        DataState::Outdated | DataState::Incomplete => {
+            peer.replica().is_some_and(|replica| replica.connected)
+        }
+        DataState::DiskFailed | DataState::New | DataState::InDoubt => false,
+    };
+    if is_coming && !peer.in_maintenance {
+        return Ok(Some(module));
+    }
+    let fact = format!(
+        "{node} is in maintenance, but {module} keeps running there until {} can take over",
+        peer.name
+    );
+    Err(Problem::new(Exit::Unknown, "still_draining", fact, format!("farmctl module show {module}")))
 }
 
 fn find(status: &v1::StatusResponse, id: u64) -> Option<(&v1::NodeStatus, &str)> {

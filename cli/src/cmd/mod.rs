@@ -5,6 +5,7 @@ pub mod backup;
 pub mod checker;
 pub mod cluster;
 pub mod completions;
+mod console;
 pub mod doctor;
 mod drain;
 pub mod drill;

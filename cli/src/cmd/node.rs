@@ -98,6 +98,9 @@ pub struct Terms {
     /// Reason, shown in the status
     #[arg(long, default_value = "", value_name = "TEXT")]
     pub reason: String,
+    /// Do not wait for open connections: they are cut
+    #[arg(long)]
+    pub no_drain: bool,
 }
 
 /// Start or end the maintenance of a node.
@@ -154,19 +157,20 @@ async fn maintenance_on(
 ) -> Result<Exit, Error> {
     let said = name.clone().unwrap_or_else(|| "this node".into());
     let daemon = Daemon::connect(global).await?;
+    let fate = if terms.no_drain { "are cut" } else { "stay until they end" };
     let answer = begin_maintenance(&daemon, name, terms).await?;
-    done(out, &answer, &format!("{said} is in maintenance; open connections stay until they end"))
+    done(out, &answer, &format!("{said} is in maintenance; open connections {fate}"))
 }
 
 /// Starts a maintenance, for `node drain` and `node maintenance on`.
 pub(super) async fn begin_maintenance(
     daemon: &Daemon,
     name: Option<String>,
-    Terms { until, reason }: Terms,
+    Terms { until, reason, no_drain }: Terms,
 ) -> Result<v1::Done, Error> {
     // An empty name means the node that answers.
     let node = name.unwrap_or_default();
-    let request = v1::MaintenanceOnRequest { node, until_ms: until.map(Until::unix_ms), reason };
+    let request = v1::MaintenanceOnRequest { node, until_ms: until.map(Until::unix_ms), reason, no_drain };
     daemon.call(ORDINARY, async |mut c| c.maintenance_on(request).await).await
 }
 

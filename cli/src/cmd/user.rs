@@ -31,6 +31,14 @@ pub enum User {
         /// The user
         name: String,
     },
+    /// Print a link with which a user chooses a password. It works once, for 24 hours
+    Link {
+        /// The user
+        name: String,
+        /// Add the user with this role
+        #[arg(long, ignore_case = true)]
+        role: Option<UserRole>,
+    },
     /// Set the role of a user
     Role {
         /// The user
@@ -54,6 +62,7 @@ pub(super) async fn run(command: User, global: &Global, out: &mut Output<'_>) ->
             out.show(&users, || render::users(&users)).map(|()| Exit::Done)
         }
         User::Password { name } => set_password(&name, global, out).await,
+        User::Link { name, role } => link(name, role.map(Into::into).unwrap_or_default(), global, out).await,
         User::Role { name, role } => set_role(&name, role.into(), global, out).await,
         User::Remove { name } => remove(&name, global, out).await,
     }
@@ -81,6 +90,18 @@ async fn set_password(name: &str, global: &Global, out: &mut Output<'_>) -> Resu
     let request = v1::UserSetRequest { name: name.into(), password: Some(password), ..Default::default() };
     let answer = daemon.call(ORDINARY, async |mut c| c.user_set(request).await).await?;
     done(out, &answer, &format!("{name} has a new password, and must log in again"))
+}
+
+async fn link(
+    name: String,
+    role: v1::UserRole,
+    global: &Global,
+    out: &mut Output<'_>,
+) -> Result<Exit, Error> {
+    let daemon = Daemon::connect(global).await?;
+    let request = v1::PasswordLinkRequest { name, role: role.into() };
+    let answer = daemon.call(ORDINARY, async |mut c| c.password_link(request).await).await?;
+    out.show(&answer, || render::password_link(&answer)).map(|()| Exit::Done)
 }
 
 async fn set_role(

@@ -73,6 +73,34 @@ pub fn setup_link(answer: &v1::SetupCodeResponse) -> String {
     format!("{}\n", answer.link)
 }
 
+/// The link, or its form if the answering server has no console.
+#[must_use]
+pub fn password_link(answer: &v1::PasswordLinkResponse) -> String {
+    if answer.link.is_empty() {
+        return format!("https://SERVER:9010/password#{}\n", answer.code);
+    }
+    format!("{}\n", answer.link)
+}
+
+/// The settings of a console, and how to keep them if they are not confirmed.
+#[must_use]
+pub fn console(settings: &v1::ConsoleSettings) -> String {
+    let list = |items: &[String]| if items.is_empty() { "none".into() } else { items.join(", ") };
+    let certificate = match (settings.certificate.as_str(), settings.certificate_expires_ms) {
+        ("", _) => "issued by the farm".into(),
+        (path, Some(expires)) => format!("{path}, valid until {}", date(expires)),
+        (path, None) => format!("{path}, unusable"),
+    };
+    let next = settings.reverts_in_ms.map_or_else(String::new, |ms| {
+        let (seconds, urls) = (ms.div_ceil(1000), list(&settings.urls));
+        format!(
+            "These settings revert in {seconds} s. Try them: {urls}\n  next: farmctl access console confirm\n"
+        )
+    });
+    let (listen, names) = (list(&settings.listen), list(&settings.names));
+    format!("listen       {listen}\nnames        {names}\ncertificate  {certificate}\n{next}")
+}
+
 fn date(unix_ms: u64) -> String {
     /// The last second of the year 9999: RFC 3339 has no later one.
     const LAST: Duration = Duration::from_secs(253_402_300_799);

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use farm_proto::v1;
 
-use super::{Names, status::shares};
+use super::{Names, module::place, status::shares};
 use crate::view::State;
+use crate::view::mirror::MirrorView;
 
 /// The differences between `last` and `next`, one line each; without `last`, everything.
 #[must_use]
@@ -35,6 +36,11 @@ fn facts(status: &v1::StatusResponse) -> BTreeMap<String, String> {
     }
     for (entry, module) in status.modules.iter().filter_map(|m| Some((m, m.module.as_ref()?))) {
         facts.insert(format!("module {}", module.name), shares(entry, &names));
+    }
+    for mirror in MirrorView::all(status) {
+        let states =
+            mirror.servers.map(|server| format!("{} {}", server.name, server.life.map_or("?", place)));
+        facts.insert(format!("mirror {}", mirror.name), states.join(", "));
     }
     for c in &status.conditions {
         facts

@@ -26,6 +26,10 @@ pub fn probed(answer: &v1::ModuleProbeResponse) -> String {
             let service = format!("{} {}/{}", port.vip, port.port, view::protocol(port.protocol));
             row(&service, &word::<v1::PortUse>(port.state), &port.holder);
         }
+        for unit in &server.units {
+            let result = if unit.must_stop { "must stop" } else { "starts at boot" };
+            row(&unit.name, result, &format!("to disable it, add --disable-unit {}", unit.name));
+        }
         for check in &server.checks {
             row(&check.name, &word::<v1::ProbeResult>(check.result), &check.detail);
         }

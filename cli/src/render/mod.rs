@@ -10,6 +10,7 @@ mod firewall;
 pub mod live;
 mod losses;
 mod membership;
+pub mod mirror;
 mod module;
 mod preview;
 mod reach;
@@ -24,7 +25,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use farm_proto::v1;
 
-pub use access::{access, setup_link, token_created, tokens, user_role, users};
+pub use access::{access, console, password_link, setup_link, token_created, tokens, user_role, users};
 pub use changes::changes;
 pub use counters::counters;
 pub use draft::{history, imported, probed};

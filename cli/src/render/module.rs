@@ -4,7 +4,8 @@ use farm_proto::v1::{
     self, ChangeEffect, LifeStatus, ModuleAction, ModuleApplyResponse, Place, ResourceState,
 };
 
-use super::{Names, service, time};
+use super::{Names, mirror, service, time};
+use crate::view::mirror::MirrorView;
 
 /// The result of applying a definition.
 #[must_use]
@@ -48,6 +49,7 @@ pub fn controlled(module: &str, action: ModuleAction, answer: &v1::ModuleControl
         ModuleAction::CheckOff => ("disabled check", "disable check"),
         ModuleAction::CheckOn => ("enabled check", "enable check"),
         ModuleAction::Kill => ("killed", "kill"),
+        ModuleAction::Verify => ("requested verification of", "verify"),
         ModuleAction::Unspecified => ("did not change", "change"),
     };
     let line = |node: &v1::ModuleControlled| match node.failed.as_str() {
@@ -57,22 +59,28 @@ pub fn controlled(module: &str, action: ModuleAction, answer: &v1::ModuleControl
     answer.nodes.iter().map(line).collect()
 }
 
-/// `UP (ready)`.
-#[must_use]
-pub fn life(life: &v1::ModuleLife) -> String {
-    let place = match life.place() {
+pub(super) fn place(life: &v1::ModuleLife) -> &'static str {
+    match life.place() {
         Place::Stop => "STOP",
         Place::Wait => "WAIT",
         Place::Up => "UP",
+        Place::Prim => "PRIM",
+        Place::Alone => "ALONE",
+        Place::Second => "SECOND",
         Place::Unspecified => "?",
-    };
+    }
+}
+
+/// `UP (ready)`.
+#[must_use]
+pub fn life(life: &v1::ModuleLife) -> String {
     let status = match life.status() {
         LifeStatus::NotReady => "not ready",
         LifeStatus::Transient => "on its way",
         LifeStatus::Ready => "ready",
         LifeStatus::Unspecified => "unknown",
     };
-    format!("{place} ({status})")
+    format!("{} ({status})", place(life))
 }
 
 /// All modules: a line for each, and below it one for each node.
@@ -106,6 +114,7 @@ fn lines(status: &v1::ModuleStatus, names: &Names) -> String {
 pub fn module(status: &v1::ModuleStatus, of: &v1::StatusResponse) -> String {
     let names = Names::of(of);
     let mut text = lines(status, &names);
+    text.extend(MirrorView::of(of, status).as_ref().map(mirror::details));
     for life in &status.lives {
         let node = names.name(life.node);
         if life.loops > 0 {

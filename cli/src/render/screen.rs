@@ -2,9 +2,11 @@
 
 use farm_proto::v1::{self, LifeStatus, Place};
 
+use super::module::place;
 use super::status::{raft, title};
 use super::table::{Paint, Table, Text};
-use super::{BUCKETS, Names, percent, service, state};
+use super::{BUCKETS, Names, mirror, percent, service, state};
+use crate::view::mirror::{MirrorView, in_transition};
 use crate::view::{Level, Open, State};
 
 /// Lines of the smallest common terminal (DEC VT100). The output never has more.
@@ -84,7 +86,7 @@ pub(super) fn node_row(status: &v1::StatusResponse, entry: &v1::NodeStatus) -> O
     let (mut level, mut words) = (state.level(), Vec::new());
     let mut up = 0;
     for life in lives {
-        if life.status() == LifeStatus::Ready {
+        if (life.place(), life.status()) == (Place::Up, LifeStatus::Ready) {
             up += 1;
         } else {
             level = level.max(life_level(life));
@@ -150,6 +152,10 @@ pub(super) fn module_state(
             (Level::Yellow, "stopped".into())
         }
         (_, false) => (Level::Red, "not served".into()),
+        (true, true) if status.mirror.is_some() => {
+            let summary = MirrorView::of(cluster, status).as_ref().and_then(mirror::summary);
+            summary.unwrap_or_else(|| (worst.max(Level::Yellow), "not up".into()))
+        }
         (true, true) if up < status.lives.len() => (worst, format!("up on {up} of {nodes}")),
         (true, true) => (worst, "up".into()),
         (false, true) if status.open_changes > 0 => (Level::Yellow, "served, moving".into()),
@@ -169,6 +175,7 @@ fn life_level(life: &v1::ModuleLife) -> Level {
 fn life_word(life: &v1::ModuleLife) -> &'static str {
     match (life.status(), life.place()) {
         _ if life.failed => "failed",
+        (_, Place::Prim | Place::Alone | Place::Second) if !in_transition(life) => place(life),
         (LifeStatus::Ready, _) => "up",
         (LifeStatus::NotReady, Place::Wait) => "waiting",
         (LifeStatus::NotReady, _) => "stopped",

@@ -1,5 +1,7 @@
 //! Calls against a daemon that answers what the test tells it to.
 
+mod mirror;
+
 use crate::common;
 
 use std::ffi::OsString;
@@ -39,6 +41,8 @@ enum Answers {
     Refusal(Status),
     /// As a healthy member; streams never end.
     Steady,
+    /// As a healthy member whose status goes through these states.
+    Changing(Vec<v1::StatusResponse>),
     /// Never.
     Never,
     /// As a daemon that belongs to no cluster.
@@ -62,7 +66,7 @@ impl Fake {
     ) -> Result<Response<T>, Status> {
         self.asked.lock().unwrap().push(format!("{:?}", request.into_inner()));
         match &self.answers {
-            Answers::Good | Answers::Steady => Ok(Response::new(good)),
+            Answers::Good | Answers::Steady | Answers::Changing(_) => Ok(Response::new(good)),
             Answers::Refusal(status) => Err(status.clone()),
             Answers::Never => std::future::pending().await,
             Answers::Outside => {
@@ -146,10 +150,18 @@ impl Farm for Fake {
         module_probe(ModuleProbeRequest) -> ModuleProbeResponse;
         module_history(ModuleHistoryRequest) -> ModuleHistoryResponse;
         module_import(ModuleImportRequest) -> ModuleImportResponse;
+        module_prim(ModulePrimRequest) -> PrimaryChange;
         preview(PreviewRequest) -> Consequences;
         tie_break_suggest(TieBreakSuggestRequest) -> TieBreakSuggestion;
         firewall_check(FirewallCheckRequest) -> FirewallCheckResponse;
         firewall_open(FirewallOpenRequest) -> NodeFirewall;
+        module_weights(ModuleWeightsRequest) -> Done;
+        unit_disable(UnitDisableRequest) -> ModuleProbeResponse;
+        password_link(PasswordLinkRequest) -> PasswordLinkResponse;
+        password_choose(PasswordChooseRequest) -> LoginResponse;
+        console_show(ConsoleShowRequest) -> ConsoleSettings;
+        console_set(ConsoleSetRequest) -> ConsoleSettings;
+        console_confirm(ConsoleConfirmRequest) -> ConsoleSettings;
         login(LoginRequest) -> LoginResponse;
         login_renew(LoginRenewRequest) -> LoginResponse;
         logout(LogoutRequest) -> Done;
@@ -186,7 +198,7 @@ impl Farm for Fake {
     async fn status(&self, r: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
         match self.answers {
             Answers::Outside => Ok(Response::new(v1::StatusResponse::default())),
-            Answers::Good | Answers::Steady | Answers::Never | Answers::Refusal(_) => {
+            Answers::Good | Answers::Steady | Answers::Changing(_) | Answers::Never | Answers::Refusal(_) => {
                 self.answer(r, green()).await
             }
         }
@@ -275,6 +287,24 @@ impl Farm for Fake {
         let nodes = vec![node(1, "node1", ""), node(2, "node2", "it does not answer")];
         self.answer(r, v1::ModuleControlResponse { nodes }).await
     }
+    async fn module_swap(
+        &self,
+        r: Request<v1::ModuleSwapRequest>,
+    ) -> Result<Response<v1::PrimaryChange>, Status> {
+        self.answer(r, mirror::change("")).await
+    }
+    async fn module_force(
+        &self,
+        r: Request<v1::ModuleForceRequest>,
+    ) -> Result<Response<v1::PrimaryChange>, Status> {
+        self.answer(r, mirror::change("node2 is outdated")).await
+    }
+    async fn module_verify(
+        &self,
+        r: Request<v1::ModuleVerifyRequest>,
+    ) -> Result<Response<v1::ModuleVerifyResponse>, Status> {
+        self.answer(r, v1::ModuleVerifyResponse { node: "node1".into(), previous: None }).await
+    }
     async fn module_applog(
         &self,
         r: Request<v1::ModuleApplogRequest>,
@@ -337,6 +367,7 @@ impl Farm for Fake {
             path: path.into(),
             content: vec![7; 3].into(),
             missing: missing.into(),
+            ..Default::default()
         };
         let parts: Streamed<v1::CollectedPart> =
             Box::pin(iter([Ok(part("events.jsonl", "")), Ok(part("machine/dmesg.txt", "not permitted"))]));
@@ -404,6 +435,7 @@ impl Farm for Fake {
             resource: "/var/lib/farm".into(),
             fact: "it is there".into(),
             remedy: remedy.into(),
+            ..v1::DoctorFinding::default()
         };
         // Of node2 alone something is wrong.
         let (fault, ok) = (v1::DoctorLevel::Fault, v1::DoctorLevel::Ok);
@@ -417,6 +449,9 @@ impl Farm for Fake {
         self.answer(r, self.streamed(two)).await
     }
     async fn watch(&self, r: Request<v1::StatusRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        if let Answers::Changing(states) = self.answers.clone() {
+            return self.answer(r, self.streamed(iter(states).map(Ok))).await;
+        }
         let later = v1::StatusResponse { epoch: 43, leader: 1, ..green() };
         let two = iter([Ok(green()), Ok(later)]);
         self.answer(r, self.streamed(two)).await

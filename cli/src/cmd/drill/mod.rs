@@ -21,6 +21,7 @@ use crate::output::Output;
 use crate::probe::{self, Probe};
 use crate::values::{limit, module_name, name};
 use crate::view::Open;
+use crate::view::mirror::MirrorView;
 use report::{Clients, Report};
 
 /// Time to measure after the failure and after the recovery, so that connections in progress can finish.
@@ -94,6 +95,8 @@ pub async fn run(drill: Drill, global: &Global, out: &mut Output<'_>) -> Result<
     // The file is created before the failure, because an error must not appear only afterwards.
     let path = how.report.unwrap_or_else(|| format!("farm-drill-{}.txt", stamp()).into());
     let mut file = create_report(&path).map_err(|error| Problem::unwritable(&path, &error))?;
+    let mirrors = MirrorView::all(&before).filter(|mirror| mirror.agreed.primary == plan.name);
+    let restarted = mirrors.flat_map(|mirror| services(&before, mirror.name)).collect();
     let services = services(&before, &request.module);
     let (here, away): (Vec<SocketAddr>, Vec<SocketAddr>) =
         services.into_iter().partition(|at| probe::is_here(*at));
@@ -122,6 +125,7 @@ pub async fn run(drill: Drill, global: &Global, out: &mut Output<'_>) -> Result<
         back,
         clients,
         here,
+        restarted,
         why: incident(about, global).await,
     };
     let text = report.text();
@@ -185,7 +189,8 @@ async fn await_recovery(
     while out_at.elapsed() < limit {
         // The daemon that answers may be the one that was frozen.
         if let Ok(now) = ask_status(global).await {
-            let again = |life: &v1::ModuleLife| life.since_ms > since && life.place() == v1::Place::Up;
+            let again =
+                |life: &v1::ModuleLife| life.since_ms > since && life.status() == v1::LifeStatus::Ready;
             let is_back = module.is_empty() || life(&now, module, ordered.node).is_some_and(again);
             let open = Open::all(&now)
                 .into_iter()
@@ -206,10 +211,11 @@ async fn await_recovery(
     Err(left)
 }
 
-/// Buckets that a node owns, of all modules.
+/// Buckets that a node owns. Mirrors do not count, because they stay on the server that took over.
 fn buckets(status: &v1::StatusResponse, id: u64) -> u32 {
-    let of = status.nodes.iter().find(|entry| entry.node.as_ref().is_some_and(|node| node.id == id));
-    of.map_or(0, |entry| entry.buckets)
+    let shares =
+        status.modules.iter().filter(|module| module.mirror.is_none()).flat_map(|module| &module.shares);
+    shares.filter(|share| share.node == id).map(|share| share.buckets).sum()
 }
 
 /// The incident, as `farmctl why` describes it; empty if it cannot be read.

@@ -10,6 +10,8 @@ use crate::probe::Felt;
 
 /// A connection that takes longer was delayed by the failure: a lost SYN is sent again after a second (RFC 6298 §2).
 const LATE: Duration = Duration::from_millis(100);
+/// The results that show whether a service is back. Timeouts of earlier connections arrive among them.
+const LAST: usize = 10;
 
 /// What clients noticed at one service.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -28,6 +30,8 @@ pub(super) struct Clients {
     pub kept: usize,
     /// Those of them that ended.
     pub ended: usize,
+    /// New connections succeeded at the end.
+    pub recovered: bool,
 }
 
 impl Clients {
@@ -41,11 +45,12 @@ impl Clients {
             slowest_ms: took.iter().max().map_or(0, Duration::as_millis),
             kept: felt.kept,
             ended: felt.ended,
+            recovered: felt.attempts.iter().rev().take(LAST).any(|attempt| attempt.took.is_some()),
         }
     }
 
     fn line(&self) -> String {
-        let Self { service, connections, late, failed, slowest_ms, kept, ended } = self;
+        let Self { service, connections, late, failed, slowest_ms, kept, ended, .. } = self;
         format!(
             "  {service}: {connections} new connections, {failed} failed, {late} took longer than {} ms (slowest: \
              {slowest_ms} ms); {ended} of {kept} open connections were cut\n",
@@ -67,13 +72,22 @@ pub(super) struct Report {
     pub clients: Vec<Clients>,
     /// Services whose address is this machine's own.
     pub here: Vec<SocketAddr>,
+    /// Services of mirrors whose primary fails. They are unavailable until the application has started again.
+    pub restarted: Vec<SocketAddr>,
     pub why: Vec<String>,
 }
 
 impl Report {
     /// The farm has recovered, and no more than the allowed new connections have failed.
     pub(super) fn passed(&self) -> bool {
-        self.back.is_ok() && self.clients.iter().all(|clients| clients.failed <= self.spared)
+        let is_acceptable = |clients: &Clients| {
+            if self.restarted.contains(&clients.service) {
+                clients.recovered
+            } else {
+                clients.failed <= self.spared
+            }
+        };
+        self.back.is_ok() && self.clients.iter().all(is_acceptable)
     }
 
     pub(super) fn text(&self) -> String {
@@ -198,6 +212,7 @@ mod tests {
             back: Ok(Duration::from_millis(1500)),
             clients: vec![Clients::of(at, &felt(took_ms))],
             here: Vec::new(),
+            restarted: Vec::new(),
             why: vec!["Cause: a drill".into()],
         }
     }
@@ -212,6 +227,15 @@ mod tests {
              192.0.2.100:80: 3 new connections, 0 failed, 1 took longer than 100 ms (slowest: 1040 ms); 5 of 16 open \
              connections were cut\n\nIncident:\n  Cause: a drill\n"
         );
+    }
+
+    #[test]
+    fn a_mirror_may_be_unavailable_during_its_failover_but_not_afterwards() {
+        let passed = |took_ms: &[_]| {
+            Report { restarted: vec![([192, 0, 2, 100], 80).into()], ..report(took_ms) }.passed()
+        };
+        assert!(passed(&[[Some(1); LAST], [None; LAST], [Some(1); LAST]].concat()));
+        assert!(!passed(&[[Some(1); LAST], [None; LAST]].concat()));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use farm_proto::v1;
 
 use super::directory;
 use crate::args::Global;
-use crate::client::{Daemon, ORDINARY};
+use crate::client::{Daemon, LONG, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::output::Output;
@@ -23,7 +23,7 @@ pub(super) async fn apply(
     let (module, directory::Content { files, ignored, .. }) = read_named(at, name)?;
     let daemon = Daemon::connect(global).await?;
     let request = v1::ModuleApplyRequest { module: module.clone(), files, dry_run, expected_revision: None };
-    let answer = daemon.call(ORDINARY, async |mut c| c.module_apply(request).await).await?;
+    let answer = daemon.call(LONG, async |mut c| c.module_apply(request).await).await?;
     let note = match &ignored[..] {
         [] => String::new(),
         ignored => format!("ignored: {}\n", ignored.join(", ")),

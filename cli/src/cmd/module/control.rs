@@ -3,20 +3,21 @@
 use std::time::Duration;
 
 use clap::Args;
-use farm_proto::v1::{self, LifeStatus, ModuleAction, Place};
-use tokio::time::{Instant, timeout_at};
-use tonic::Streaming;
+use farm_proto::v1::{self, ModuleAction, Place};
+use tokio::time::timeout;
 
 use crate::args::Global;
 use crate::client::{Daemon, ORDINARY, follow};
+use crate::cmd::status;
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::render;
 use crate::values::{module_name, name};
+use crate::view::mirror::{MirrorView, in_transition, runs_application};
 
 /// Timeout of `--wait`: twice that of a script.
-const WAIT: Duration = Duration::from_secs(10 * 60);
+pub(super) const WAIT: Duration = Duration::from_secs(10 * 60);
 
 /// The module, and where.
 #[derive(Debug, Args)]
@@ -67,35 +68,56 @@ pub(super) async fn run(
     let failed = answer.nodes.iter().any(|node| !node.failed.is_empty());
     if wait {
         let nodes: Vec<u64> = answer.nodes.iter().filter(|n| n.failed.is_empty()).map(|n| n.node).collect();
-        let mut stream = daemon.call(ORDINARY, async |mut c| c.watch(v1::StatusRequest {}).await).await?;
-        let limit = global.timeout.unwrap_or(WAIT);
-        let waited = timeout_at(Instant::now() + limit, arrive(&mut stream, &module, &nodes, action)).await;
-        waited.map_err(|_| Problem::timeout(limit))??;
+        let arrived = |status: &_| Ok(has_arrived(status, &module, &nodes, action)?.then_some(()));
+        wait_for(&daemon, global.timeout.or(Some(WAIT)), arrived).await?;
     }
     out.show(&answer, || render::controlled(&module, action, &answer))?;
     Ok(if failed { Exit::Refused } else { Exit::Done })
 }
 
-/// Waits until the module has started or stopped on `nodes`. It is an error if it ends in another state.
-async fn arrive(
-    stream: &mut Streaming<v1::StatusResponse>,
+/// Follows the status until `outcome` returns a value or an error.
+pub(super) async fn wait_for<T>(
+    daemon: &Daemon,
+    limit: Option<Duration>,
+    mut outcome: impl FnMut(&v1::StatusResponse) -> Result<Option<T>, Error>,
+) -> Result<T, Error> {
+    // On TCP, a stream may begin with a status from before the request. This call replaces that one.
+    status(daemon).await?;
+    let mut stream = daemon.call(ORDINARY, async |mut c| c.watch(v1::StatusRequest {}).await).await?;
+    let waiting = async {
+        loop {
+            if let Some(value) = outcome(&follow(&mut stream).await?)? {
+                return Ok(value);
+            }
+        }
+    };
+    match limit {
+        Some(limit) => timeout(limit, waiting).await.map_err(|_| Problem::timeout(limit))?,
+        None => waiting.await,
+    }
+}
+
+/// Whether the module has started or stopped on `nodes`. It is an error if it ends in another state.
+fn has_arrived(
+    status: &v1::StatusResponse,
     module: &str,
     nodes: &[u64],
     action: ModuleAction,
-) -> Result<(), Error> {
-    let goal = if action == ModuleAction::Stop { Place::Stop } else { Place::Up };
-    loop {
-        let status = follow(stream).await?;
-        let lives = lives(&status, module, nodes);
-        let rests = |life: &&v1::ModuleLife| !life.busy && life.status() != LifeStatus::Transient;
-        if lives.len() < nodes.len() || !lives.iter().all(rests) {
-            continue;
-        }
-        return match lives.iter().find(|life| life.place() != goal) {
-            None => Ok(()),
-            Some(life) => Err(elsewhere(module, life, &status).into()),
-        };
+) -> Result<bool, Problem> {
+    let lives = lives(status, module, nodes);
+    if lives.len() < nodes.len() || lives.iter().any(|life| in_transition(life)) {
+        return Ok(false);
     }
+    let is_there = |life: &v1::ModuleLife| match action {
+        ModuleAction::Stop => life.place() == Place::Stop,
+        _ => runs_application(life) || life.place() == Place::Second,
+    };
+    // A secondary waits because its primary has failed, so the failure is the better explanation.
+    if let Some(life) = lives.iter().filter(|life| !is_there(life)).min_by_key(|life| !life.failed) {
+        return Err(elsewhere(module, life, status));
+    }
+    let has_primary = |mirror: MirrorView<'_>| mirror.active().is_some();
+    Ok(action == ModuleAction::Stop || MirrorView::named(status, module).is_none_or(has_primary))
 }
 
 fn lives<'a>(status: &'a v1::StatusResponse, module: &str, nodes: &[u64]) -> Vec<&'a v1::ModuleLife> {
@@ -103,7 +125,7 @@ fn lives<'a>(status: &'a v1::StatusResponse, module: &str, nodes: &[u64]) -> Vec
     lives.filter(|life| life.module == module && nodes.contains(&life.node)).collect()
 }
 
-fn elsewhere(module: &str, life: &v1::ModuleLife, status: &v1::StatusResponse) -> Problem {
+pub(super) fn elsewhere(module: &str, life: &v1::ModuleLife, status: &v1::StatusResponse) -> Problem {
     let node = render::Names::of(status).name(life.node);
     let fact = format!("{module} on {node} is {}: {}", render::life(life), life.cause);
     Problem::new(

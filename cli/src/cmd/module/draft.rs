@@ -9,7 +9,7 @@ use farm_proto::v1;
 use super::apply::read_named;
 use super::directory;
 use crate::args::Global;
-use crate::client::{Daemon, ORDINARY};
+use crate::client::{Daemon, LONG, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::output::Output;
@@ -22,13 +22,19 @@ const ARCHIVE_BYTES_MAX: u64 = 3 << 20;
 pub(super) async fn probe(
     at: &Path,
     name: Option<String>,
+    disable_unit: Option<String>,
     global: &Global,
     out: &mut Output<'_>,
 ) -> Result<Exit, Error> {
     let (module, content) = read_named(at, name)?;
-    let (daemon, request) =
-        (Daemon::connect(global).await?, v1::ModuleProbeRequest { module, files: content.files });
-    let answer = daemon.call(ORDINARY, async |mut c| c.module_probe(request).await).await?;
+    let (daemon, files) = (Daemon::connect(global).await?, content.files);
+    let answer = if let Some(unit) = disable_unit {
+        let request = v1::UnitDisableRequest { module, files, unit };
+        daemon.call(LONG, async |mut c| c.unit_disable(request).await).await?
+    } else {
+        let request = v1::ModuleProbeRequest { module, files };
+        daemon.call(ORDINARY, async |mut c| c.module_probe(request).await).await?
+    };
     out.show(&answer, || render::probed(&answer))?;
     if !answer.findings.is_empty() {
         return Ok(Exit::Refused);

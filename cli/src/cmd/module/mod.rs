@@ -5,6 +5,7 @@ mod control;
 mod directory;
 mod draft;
 mod log;
+mod mirror;
 mod show;
 
 use std::path::PathBuf;
@@ -46,6 +47,9 @@ pub enum Module {
         /// Name of the module [default: name of the directory]
         #[arg(long, value_parser = module_name)]
         name: Option<String>,
+        /// Disable this systemd unit where the probe reports it, and stop it where it must stop
+        #[arg(long, value_name = "UNIT")]
+        disable_unit: Option<String>,
     },
     /// Create the directory of a new module from a SafeKit module, and report what was taken, adapted and left out
     Import {
@@ -74,7 +78,7 @@ pub enum Module {
         dry_run: bool,
     },
     /// Create the directory of a new module from a template: nginx, apache, tomcat, haproxy,
-    /// service, container
+    /// service, container; for a mirror: postgresql, mariadb, samba, kvm, mirror
     New {
         /// Name of the module, and of the directory
         #[arg(value_parser = module_name)]
@@ -117,6 +121,17 @@ pub enum Module {
     Restart(control::Stopped),
     /// Stop the whole module and start it again
     Stopstart(control::Stopped),
+    /// Move the application of a mirror to its secondary. Open connections are cut
+    Swap(mirror::MirrorArgs),
+    /// Make a server the primary of a mirror
+    ///
+    /// A new mirror starts there, with the files of that server. Later, the module must be started there.
+    /// Without --force, no acknowledged write is lost.
+    Prim(mirror::Prim),
+    /// Compare both copies of a mirror, block by block, while the application runs
+    ///
+    /// With --wait, the exit code is 8 if they differ.
+    Verify(mirror::MirrorArgs),
     /// Show the events of a module: states, checks, shares, messages of its scripts
     ///
     /// The oldest event comes first. With --json, each line is one object.
@@ -133,6 +148,15 @@ pub enum Module {
         node: String,
         /// 0 to 65535
         weight: u16,
+    },
+    /// Set the weights of several nodes in one change
+    Weights {
+        /// The module
+        #[arg(value_parser = module_name)]
+        module: String,
+        /// For example node1=100 node2=50
+        #[arg(required = true, value_parser = server_weight, value_name = "NODE=WEIGHT")]
+        weights: Vec<v1::ServerWeight>,
     },
     /// Set options of a module
     Set {
@@ -158,7 +182,9 @@ pub(super) async fn run(command: Module, global: &Global, out: &mut Output<'_>) 
         Module::Export { module, directory, revision } => {
             apply::export(module, &directory, revision, global, out).await
         }
-        Module::Probe { directory, name } => draft::probe(&directory, name, global, out).await,
+        Module::Probe { directory, name, disable_unit } => {
+            draft::probe(&directory, name, disable_unit, global, out).await
+        }
         Module::Import { file, name } => draft::import(&file, name, global, out).await,
         Module::History { module } => apply::history(module, global, out).await,
         Module::List => show::list(global, out).await,
@@ -168,8 +194,12 @@ pub(super) async fn run(command: Module, global: &Global, out: &mut Output<'_>) 
         Module::Stop(which) => control::run(which, ModuleAction::Stop, global, out).await,
         Module::Restart(which) => control::run(which, ModuleAction::Restart, global, out).await,
         Module::Stopstart(which) => control::run(which, ModuleAction::Stopstart, global, out).await,
+        Module::Swap(args) => mirror::swap(args, global, out).await,
+        Module::Prim(args) => mirror::prim(args, global, out).await,
+        Module::Verify(args) => mirror::verify(args, global, out).await,
         Module::Log(which) => log::happened(which, global, out).await,
         Module::Applog(which) => log::written(which, global, out).await,
+        Module::Weights { module, weights } => set_weights(module, weights, global, out).await,
         Module::Set { module, drain } => set_drain(module, drain, global, out).await,
         Module::Weight { module, node, weight } => set_weight(module, node, weight, global, out).await,
     }
@@ -194,6 +224,24 @@ async fn set_weight(
     let daemon = Daemon::connect(global).await?;
     let request = v1::ModuleWeightRequest { module, node, weight: weight.into() };
     let answer = daemon.call(ORDINARY, async |mut c| c.module_weight(request).await).await?;
+    done(out, &answer, &said)
+}
+
+fn server_weight(text: &str) -> Result<v1::ServerWeight, String> {
+    let (node, weight) = text.split_once('=').ok_or("write it as NODE=WEIGHT, without spaces")?;
+    let weight: u16 = weight.parse().map_err(|_| "a weight is a whole number from 0 to 65535")?;
+    Ok(v1::ServerWeight { node: name(node)?, weight: weight.into() })
+}
+
+async fn set_weights(
+    module: String,
+    weights: Vec<v1::ServerWeight>,
+    global: &Global,
+    out: &mut Output<'_>,
+) -> Result<Exit, Error> {
+    let said = format!("the weights of {module} are set");
+    let (daemon, request) = (Daemon::connect(global).await?, v1::ModuleWeightsRequest { module, weights });
+    let answer = daemon.call(ORDINARY, async |mut c| c.module_weights(request).await).await?;
     done(out, &answer, &said)
 }
 
