@@ -25,13 +25,19 @@
 //! ([`Life::is_asked`]), and a request without drain ends a drain ([`Life::is_hurried`]). If a process cannot be
 //! killed, nothing is started and the module ends in STOP. After the restart limit, Farm keeps retrying while no other
 //! node serves ([`Life::retries_after`]).
+//!
+//! A mirror also waits in WAIT until its replica assigns a [`Duty`], which selects the scripts and the name of UP. It
+//! returns to WAIT when the duty ends. PRIM ↔ ALONE runs only `transition`.
 
+mod duty;
 mod loops;
 mod steps;
 
 use std::collections::VecDeque;
 
+use crate::model::ModuleKind;
 use crate::time::{Span, UnixTime};
+pub use duty::Duty;
 pub use loops::{Limit, Loops};
 pub use steps::{Action, Place, Run, Script, Step};
 
@@ -112,6 +118,8 @@ pub enum Input {
     Done(Ended),
     /// Whether resources let the module be started.
     Gate(Gate),
+    /// What the replica of a mirror allows this node to do.
+    Assign(Option<Duty>),
     /// No other node serves what was given up here, and [`Life::retries_after`] is over.
     Alone,
 }
@@ -141,6 +149,8 @@ pub enum Cause {
     Failed(Script),
     /// Something of it cannot be ended.
     Left,
+    /// This server of a mirror has another duty now.
+    Reassigned,
 }
 
 /// The pure state machine. Its driver executes [`Life::step`] and reports the result.
@@ -155,6 +165,11 @@ pub struct Life {
     pending: Option<Pending>,
     open: bool,
     gate: Gate,
+    /// The duty of the current run, or of the last one.
+    duty: Duty,
+    /// Processes of that run may exist.
+    on_duty: bool,
+    assigned: Option<Duty>,
     /// A start waits a moment first: it would be the next of many.
     pauses: bool,
     loops: Loops,
@@ -199,7 +214,7 @@ impl Pending {
 }
 
 impl Life {
-    /// A stopped module.
+    /// A stopped farm module or light module.
     #[must_use]
     pub fn new(limit: Limit, loops: Loops) -> Self {
         Self {
@@ -210,6 +225,9 @@ impl Life {
             pending: None,
             open: false,
             gate: Gate::Open,
+            duty: Duty::Both,
+            on_duty: false,
+            assigned: Some(Duty::Both),
             pauses: false,
             loops,
             limit,
@@ -217,12 +235,23 @@ impl Life {
         }
     }
 
+    /// A stopped module of any kind. A mirror has no duty until one is assigned.
+    #[must_use]
+    pub fn of(kind: ModuleKind, limit: Limit, loops: Loops) -> Self {
+        match kind {
+            ModuleKind::Farm | ModuleKind::Light => Self::new(limit, loops),
+            ModuleKind::Mirror => Self { duty: Duty::Second, assigned: None, ..Self::new(limit, loops) },
+        }
+    }
+
     /// One whose application was found running by a daemon that has just started: it is not started twice. `open`: its
     /// clients were let in, and stay unless the checks say otherwise.
     #[must_use]
-    pub fn found_running(limit: Limit, loops: Loops, open: bool) -> Self {
-        let mut life = Self { state: State::STARTING, heading: Heading::Up, open, ..Self::new(limit, loops) };
-        life.way = VecDeque::from([Step::Check, Step::Open, Step::Enter(State::UP)]);
+    pub fn found_running(limit: Limit, loops: Loops, duty: Duty, open: bool) -> Self {
+        let stopped = Self::new(limit, loops);
+        let mut life =
+            Self { state: State::STARTING, open, duty, on_duty: true, assigned: Some(duty), ..stopped };
+        life.go(Heading::Up, VecDeque::from([Step::Check, Step::Open, Step::Enter(State::UP)]));
         life.settle();
         life
     }
@@ -231,6 +260,24 @@ impl Life {
     #[must_use]
     pub fn state(&self) -> State {
         self.state
+    }
+
+    /// Where it is, with UP named after the duty.
+    #[must_use]
+    pub fn place(&self) -> Place {
+        self.duty.rename(self.state.place)
+    }
+
+    /// The duty, from its first script until its last process was killed.
+    #[must_use]
+    pub fn duty(&self) -> Option<Duty> {
+        self.on_duty.then_some(self.duty)
+    }
+
+    /// Whether it is being stopped altogether, even if a start follows.
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
+        matches!(self.heading, Heading::Stop | Heading::Back)
     }
 
     /// Whether clients may come to this node.
@@ -248,7 +295,7 @@ impl Life {
     /// Whether a request arrived during the current step, so that a pause or a wait for checks should end.
     #[must_use]
     pub fn is_asked(&self) -> bool {
-        self.pending.is_some()
+        self.pending.is_some() || self.is_reassigned()
     }
 
     /// Whether a request skips the drain.
@@ -286,9 +333,15 @@ impl Life {
     #[must_use]
     pub fn retries_after(&self) -> Option<Span> {
         let rests = self.state == State::STOP && self.step.is_none();
+        self.loops.pause(self.limit).filter(|_| rests && self.has_given_up())
+    }
+
+    /// Whether it is stopping, or has stopped, because of the restart limit.
+    #[must_use]
+    pub fn has_given_up(&self) -> bool {
+        let cause = self.pending.map(|pending| pending.cause).or(self.cause);
         // Without a cause a restart of the daemon has found it so.
-        let given_up = rests && matches!(self.cause, None | Some(Cause::TooOften));
-        self.loops.pause(self.limit).filter(|_| given_up)
+        matches!(cause, None | Some(Cause::TooOften)) && self.loops.pause(self.limit).is_some()
     }
 
     /// A script counts an action of its own; too many of them stop nothing by themselves.
@@ -312,6 +365,7 @@ impl Life {
             Input::Ask(request, by) => self.ask(request, by, Cause::Asked(request, by), now),
             Input::Done(ended) => self.done(ended, now),
             Input::Gate(gate) => self.gate = gate,
+            Input::Assign(duty) => self.assigned = duty,
             Input::Alone if self.retries_after().is_some() => {
                 self.cause = Some(Cause::Alone);
                 self.go(Heading::Up, steps::start(Action::Start, false));
@@ -331,7 +385,7 @@ impl Life {
             By::Automatism => {}
         }
         // What stops has nothing to wait for.
-        if request == Request::Wait && matches!(self.heading, Heading::Stop | Heading::Back) {
+        if request == Request::Wait && self.is_stopping() {
             return;
         }
         // Only one automatic action is taken, even if more are requested meanwhile.
@@ -347,12 +401,21 @@ impl Life {
         }
     }
 
+    /// Whether it is up, and would stay up, with scripts that are no longer assigned.
+    fn is_reassigned(&self) -> bool {
+        let stays = !self.is_stopping() && !self.way.contains(&Step::Gate);
+        self.on_duty && stays && self.assigned.map(Duty::scripts) != Some(self.duty.scripts())
+    }
+
     fn is_going_down(&self) -> bool {
         self.step.iter().chain(&self.way).any(Step::stops)
     }
 
     fn done(&mut self, ended: Ended, now: UnixTime) {
         let Some(step) = self.step.take() else { return };
+        if step == Step::Kill && self.state.place != Place::Up {
+            self.on_duty = false;
+        }
         match step {
             Step::Open => self.open = true,
             Step::Run(Run { script, .. }) if ended == Ended::Badly => self.failed(script, now),
@@ -374,10 +437,14 @@ impl Life {
     /// killed anyway.
     fn failed(&mut self, script: Script, now: UnixTime) {
         match script {
-            Script::Prestart | Script::StartBoth => {
+            Script::Prestart | Script::StartBoth | Script::StartPrim | Script::StartSecond => {
                 self.ask(Request::StopStart, By::Automatism, Cause::Failed(script), now);
             }
-            Script::Transition | Script::StopBoth | Script::Poststop => {}
+            Script::Transition
+            | Script::StopBoth
+            | Script::StopPrim
+            | Script::StopSecond
+            | Script::Poststop => {}
         }
     }
 
@@ -387,26 +454,36 @@ impl Life {
             if let Some(pending) = self.pending.take() {
                 self.turn(pending);
             }
+            if self.is_reassigned() {
+                self.cause = Some(Cause::Reassigned);
+                self.go(Heading::Up, steps::wait());
+            }
             match self.way.pop_front() {
                 Some(Step::Enter(state)) => self.state = state,
-                Some(Step::Gate) => match self.gate {
-                    Gate::Open => {}
-                    shut @ (Gate::Undecided | Gate::Shut) => {
+                Some(Step::Gate) => match (self.gate, self.assigned) {
+                    (Gate::Open, Some(duty)) => (self.duty, self.on_duty) = (duty, true),
+                    (shut @ (Gate::Undecided | Gate::Shut), _) | (shut @ Gate::Open, None) => {
                         self.way.push_front(Step::Gate);
                         self.state = if shut == Gate::Shut { State::BLOCKED } else { State::WAIT };
                         return;
                     }
                 },
                 // Stop accepting new clients now, however long the drain takes.
-                Some(step @ Step::Close { .. }) => self.step = std::mem::take(&mut self.open).then_some(step),
+                Some(step @ Step::Close { .. }) => {
+                    self.step = self.duty.adapt(step).filter(|_| std::mem::take(&mut self.open));
+                }
                 Some(step @ (Step::Run(_) | Step::Open | Step::Kill | Step::Check | Step::Pause)) => {
-                    self.step = Some(step);
+                    self.step = self.duty.adapt(step);
                 }
                 None if self.heading == Heading::Back => {
                     self.go(Heading::Up, steps::start(Action::StopStart, self.pauses));
                 }
                 None => {
                     self.heading = Heading::Rest;
+                    if let Some(duty) = self.assigned.filter(|duty| self.on_duty && *duty != self.duty) {
+                        self.step = Some(steps::transition(self.duty.place(), duty.place()));
+                        self.duty = duty;
+                    }
                     return;
                 }
             }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::State;
+use crate::model::ModuleKind;
 
 /// Where a module is on a node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -13,6 +14,12 @@ pub enum Place {
     Wait,
     /// Its application runs, starts or stops.
     Up,
+    /// UP on the primary of a mirror, with an up-to-date secondary.
+    Prim,
+    /// UP on the primary of a mirror, without one.
+    Alone,
+    /// UP on the secondary of a mirror.
+    Second,
 }
 
 impl Place {
@@ -23,6 +30,9 @@ impl Place {
             Self::Stop => "STOP",
             Self::Wait => "WAIT",
             Self::Up => "UP",
+            Self::Prim => "PRIM",
+            Self::Alone => "ALONE",
+            Self::Second => "SECOND",
         }
     }
 }
@@ -40,12 +50,47 @@ pub enum Script {
     StopBoth,
     /// At the end of a stop.
     Poststop,
+    /// Starts the application on the primary of a mirror.
+    StartPrim,
+    /// Stops it.
+    StopPrim,
+    /// Runs when a server becomes the secondary of a mirror.
+    StartSecond,
+    /// Runs when it stops being the secondary.
+    StopSecond,
 }
 
 impl Script {
-    /// All of them.
-    pub const ALL: [Self; 5] =
-        [Self::Transition, Self::Prestart, Self::StartBoth, Self::StopBoth, Self::Poststop];
+    /// The scripts that Farm calls for a kind of module.
+    #[must_use]
+    pub const fn of(kind: ModuleKind) -> &'static [Self] {
+        match kind {
+            ModuleKind::Farm | ModuleKind::Light => {
+                &[Self::Transition, Self::Prestart, Self::StartBoth, Self::StopBoth, Self::Poststop]
+            }
+            ModuleKind::Mirror => &[
+                Self::Transition,
+                Self::Prestart,
+                Self::StartPrim,
+                Self::StopPrim,
+                Self::StartSecond,
+                Self::StopSecond,
+                Self::Poststop,
+            ],
+        }
+    }
+
+    /// Whether it starts the application that serves clients.
+    #[must_use]
+    pub const fn starts_application(self) -> bool {
+        matches!(self, Self::StartBoth | Self::StartPrim)
+    }
+
+    /// Whether it is a stop script, which runs a second time with `force`.
+    #[must_use]
+    pub const fn is_stop(self) -> bool {
+        matches!(self, Self::StopBoth | Self::StopPrim | Self::StopSecond)
+    }
 
     /// Its file in `bin/`.
     #[must_use]
@@ -56,6 +101,10 @@ impl Script {
             Self::StartBoth => "start_both",
             Self::StopBoth => "stop_both",
             Self::Poststop => "poststop",
+            Self::StartPrim => "start_prim",
+            Self::StopPrim => "stop_prim",
+            Self::StartSecond => "start_second",
+            Self::StopSecond => "stop_second",
         }
     }
 }
@@ -140,7 +189,7 @@ impl Step {
     /// Whether it takes the application down.
     pub(super) const fn stops(&self) -> bool {
         match self {
-            Self::Run(run) => matches!(run.script, Script::StopBoth | Script::Poststop),
+            Self::Run(run) => run.script.is_stop() || matches!(run.script, Script::Poststop),
             Self::Close { .. } | Self::Kill => true,
             Self::Check | Self::Open | Self::Pause | Self::Gate | Self::Enter(_) => false,
         }
@@ -184,6 +233,11 @@ fn go_up(action: Action) -> impl Iterator<Item = Step> {
     .into_iter()
 }
 
+/// PRIM ↔ ALONE.
+pub(super) const fn transition(from: Place, to: Place) -> Step {
+    run(Script::Transition, from, to, Action::Start)
+}
+
 /// UP → UP.
 pub(super) fn restart(drain: bool, pause: bool) -> VecDeque<Step> {
     let (up, action) = (Place::Up, Action::Restart);
@@ -224,7 +278,7 @@ pub(super) fn stop(from: Place, action: Action, drain: bool) -> VecDeque<Step> {
         Step::Enter(State::STOP),
     ];
     let first: Vec<Step> = match from {
-        Place::Up => leave_up(action, drain).collect(),
+        Place::Up | Place::Prim | Place::Alone | Place::Second => leave_up(action, drain).collect(),
         Place::Wait => {
             vec![Step::Enter(State::WAIT), force(Place::Wait, Place::Stop, action), Step::Kill]
         }

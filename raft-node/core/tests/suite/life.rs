@@ -3,8 +3,9 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use farm_core::life::{
-    Action, By, Cause, Ended, Gate, Input, Life, Limit, Loops, Place, Request, Run, Script, State, Step,
+    Action, By, Cause, Duty, Ended, Gate, Input, Life, Limit, Loops, Place, Request, Run, Script, State, Step,
 };
+use farm_core::model::ModuleKind;
 use farm_core::time::{Span, UnixTime};
 
 const NOW: UnixTime = UnixTime(0);
@@ -286,7 +287,7 @@ fn what_dies_while_it_is_taken_down_counts_for_nothing() {
 
 #[test]
 fn an_application_that_was_found_is_not_started_twice() {
-    let mut life = Life::found_running(Limit::default(), Loops::default(), true);
+    let mut life = Life::found_running(Limit::default(), Loops::default(), Duty::Both, true);
     let mut died = life.clone();
     died.handle(Input::Ask(Request::StopStart, By::Automatism), NOW);
     died.handle(Input::Done(Ended::Well), NOW);
@@ -366,4 +367,62 @@ fn a_script_that_asks_and_fails_counts_once_and_may_say_that_nothing_comes_back(
     }
     life.handle(Input::Ask(Request::Stop, By::Automatism), NOW);
     assert_eq!(finish(life, Ended::Well).state(), State::STOP);
+}
+
+#[test]
+fn a_mirror_runs_the_scripts_of_its_duty() {
+    let mut life = Life::of(ModuleKind::Mirror, Limit::default(), Loops::default());
+    ran(&mut life, Input::Ask(Request::Start, By::Hand));
+    assert_eq!((life.state(), life.duty()), (State::WAIT, None));
+    for (duty, expected) in [
+        (Some(Duty::Alone), "transition WAIT ALONE start; start_prim WAIT ALONE start; check; open"),
+        (Some(Duty::Prim), "transition ALONE PRIM start"),
+        (
+            None,
+            "close; stop_prim PRIM WAIT stopwait; transition PRIM WAIT stopwait; stop_prim force PRIM WAIT stopwait; kill",
+        ),
+        (Some(Duty::Second), "transition WAIT SECOND start; start_second WAIT SECOND start"),
+    ] {
+        assert_eq!(ran(&mut life, Input::Assign(duty)).join("; "), expected);
+        assert_eq!(life.duty(), duty);
+    }
+    assert_eq!(life.loops().noted().1, 0, "a change of duty is not a failure");
+}
+
+/// The replica unmounts the volume as soon as the duty of a primary has ended.
+#[test]
+fn the_application_of_a_mirror_runs_only_during_the_duty_of_a_primary() {
+    let first =
+        (Life::of(ModuleKind::Mirror, Limit { max: 1, ..Limit::DEFAULT }, Loops::default()), None, false);
+    let (mut seen, mut queue) = (BTreeSet::from([first.clone()]), vec![first]);
+    let asks = [(Request::Restart, By::Hand), (Request::Stop, By::Hand), (Request::Wait, By::Automatism)];
+    let duties = [None, Some(Duty::Prim), Some(Duty::Alone), Some(Duty::Second)].map(Input::Assign);
+    let inputs =
+        [&asks.map(|(request, by)| Input::Ask(request, by))[..], &duties, &[Input::Done(Ended::Well)]]
+            .concat();
+    while let Some(before) = queue.pop() {
+        for &input in &inputs {
+            let (mut life, mut assigned, mut runs) = before.clone();
+            match input {
+                Input::Assign(duty) => assigned = duty,
+                Input::Done(_) => runs &= life.step() != Some(Step::Kill),
+                _ => {}
+            }
+            life.handle(input, NOW);
+            if script(&life) == Some(Script::StartPrim) && life.step() != before.0.step() {
+                assert!(!runs && assigned.is_some_and(Duty::is_primary), "{before:?} {input:?}");
+                runs = true;
+            }
+            assert!(!runs || life.duty().is_some_and(Duty::is_primary), "{life:?}");
+            assert!(runs || !life.is_open(), "{life:?}");
+            assert!(
+                life.step().is_some() || life.duty() == assigned.filter(|_| life.is_wanted()),
+                "{life:?}"
+            );
+            if seen.insert((life.clone(), assigned, runs)) {
+                queue.push((life, assigned, runs));
+            }
+        }
+    }
+    assert!(seen.iter().any(|(life, ..)| life.is_open()));
 }
