@@ -1,7 +1,7 @@
 //! A module as its files define it.
 
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use farm_core::id::FeatureLevel;
 use farm_core::model::{Mode, ModuleKind, ModuleName, Service, Weight, is_name};
@@ -14,14 +14,12 @@ use crate::action::Action;
 use crate::check::Check;
 use crate::files::{FILE_BYTES, File, Files};
 use crate::finding::{Finding, Findings, SETTINGS, WHOLE};
-use crate::process::Process;
+use crate::process::{Process, What};
+use crate::replicate::Replicate;
 use crate::rule::Rule;
 use crate::settings;
 use crate::text::unreadable_line;
 use crate::tree::{self, BIN};
-
-/// The scripts in `bin/` that Farm calls; all others are helpers of these.
-pub const CALLED: [&str; 5] = ["prestart", "start_both", "stop_both", "poststop", "transition"];
 
 /// By default, restarts are counted over a day.
 const LOOP_INTERVAL: Span = Span::seconds(24 * 3600);
@@ -118,6 +116,8 @@ pub struct Definition {
     pub checks: Vec<Check>,
     /// Rules over processes and checks, in addition to their own actions.
     pub rules: Vec<Rule>,
+    /// What a mirror replicates; `None` for the other kinds.
+    pub replicate: Option<Replicate>,
     /// The files, `module.toml` among them.
     pub files: Files,
 }
@@ -134,7 +134,7 @@ impl Definition {
         let mut definition = Self::empty(name, ModuleKind::Farm);
         let watches = text(&files, &mut found)
             .and_then(|text| settings::read(&text, &files, &mut definition, &mut found));
-        tree::check_scripts(&files, watches, &mut found);
+        tree::check_scripts(&files, definition.kind, watches, &mut found);
         definition.files = files;
         found.or(Some(definition))
     }
@@ -156,6 +156,7 @@ impl Definition {
             processes: Vec::new(),
             checks: Vec::new(),
             rules: Vec::new(),
+            replicate: None,
             files: Files::default(),
         }
     }
@@ -165,6 +166,15 @@ impl Definition {
     /// # Errors
     /// `level_not_final`.
     pub fn ensure_supported(&self, level: FeatureLevel) -> Result<(), Problem> {
+        if self.kind == ModuleKind::Mirror && level < FeatureLevel::MIRRORS {
+            let fact = fact!(
+                "mirror_needs_level",
+                "a mirror needs feature level {needed}, but the cluster uses {level}: finish the upgrade",
+                needed = FeatureLevel::MIRRORS,
+                level
+            );
+            return Err(Problem::new("level_not_final", fact, "farmctl cluster finalize"));
+        }
         let needed = Visibility::LEVEL;
         if self.visibility.is_none() || level >= needed {
             return Ok(());
@@ -177,6 +187,32 @@ impl Definition {
             level
         );
         Err(Problem::new("level_not_final", fact, "farmctl cluster finalize"))
+    }
+
+    /// Checks that this definition fits the volumes that were created for `old`.
+    ///
+    /// # Errors
+    /// `mirror_fixed`.
+    pub fn ensure_can_replace(&self, old: &Self) -> Result<(), Problem> {
+        let [old, new] = [old, self].map(|definition| definition.replicate.iter().flat_map(Replicate::fixed));
+        let Some(((key, _), _)) = old.zip(new).find(|(old, new)| old != new) else { return Ok(()) };
+        let fact = fact!(
+            "mirror_fixed",
+            "[replicate] {key} of {module} cannot change; stop and remove the module, which moves its data back into the directories, then apply it again",
+            key,
+            module = self.name
+        );
+        Err(Problem::new("mirror_fixed", fact, format!("farmctl module stop {}", self.name)))
+    }
+
+    /// The systemd units that it watches, each once.
+    #[must_use]
+    pub fn units(&self) -> Vec<String> {
+        let units = self.processes.iter().filter_map(|process| match &process.what {
+            What::Unit(unit) => Some(unit.clone()),
+            What::Command(..) | What::Regex(..) => None,
+        });
+        units.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Whether it starts and stops something; otherwise it is traffic only.

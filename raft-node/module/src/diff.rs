@@ -12,6 +12,7 @@ use crate::definition::{Boot, Definition, Scripts};
 use crate::files::File;
 use crate::finding::SETTINGS;
 use crate::process::{Process, Scope, What};
+use crate::replicate::Replicate;
 use crate::rule::Rule;
 use crate::units::size_text;
 
@@ -55,6 +56,7 @@ pub fn diff(old: Option<&Definition>, new: &Definition) -> Vec<Change> {
     }
     changes.scripts_go(before, new);
     changes.plain(before, new);
+    changes.replicate(before.replicate.as_ref(), new.replicate.as_ref());
     changes.traffic(before, new);
     let processes = |d: &Definition| d.processes.iter().map(|p| (p.name.clone(), process_text(p))).collect();
     changes.watched(
@@ -131,6 +133,17 @@ impl Changes {
             if *span == Span::ZERO { fact!("diff_no_limit", "no limit") } else { verbatim(span) }
         });
         self.value(now, "drain", (&old.drain, &new.drain), |drain| or_nothing(drain.as_ref()));
+    }
+
+    fn replicate(&mut self, old: Option<&Replicate>, new: Option<&Replicate>) {
+        let shown = |replicate: &Replicate| replicate.fixed().into_iter().chain(replicate.changeable());
+        let mut old = old.into_iter().flat_map(shown);
+        for (key, after) in new.into_iter().flat_map(shown) {
+            let before = old.next().and_then(|(_, before)| before);
+            self.value(Effect::AtOnce, format!("[replicate] {key}"), (&before, &after), |value| {
+                or_nothing(value.as_ref())
+            });
+        }
     }
 
     fn traffic(&mut self, old: &Definition, new: &Definition) {
@@ -310,6 +323,7 @@ const fn kind_name(kind: ModuleKind) -> &'static str {
     match kind {
         ModuleKind::Farm => "farm",
         ModuleKind::Light => "light",
+        ModuleKind::Mirror => "mirror",
     }
 }
 

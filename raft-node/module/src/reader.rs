@@ -168,6 +168,54 @@ impl<'t> Reader<'t> {
         Some(At { value: self.expanded(&mut value)?, line: value.line })
     }
 
+    /// A list of texts, each with its own line. A single text counts as a list of one.
+    pub(crate) fn list(
+        &mut self,
+        table: &mut Table<'t>,
+        key: &'static str,
+        count: RangeInclusive<usize>,
+        example: &str,
+    ) -> Vec<At<String>> {
+        let Some(value) = self.take(table, key) else { return Vec::new() };
+        let items = match &value.value {
+            DeValue::Array(list) if count.contains(&list.len()) => list
+                .iter()
+                .map(|item| self.value(value.key.clone(), item.span(), item.get_ref().clone()))
+                .collect(),
+            DeValue::String(_) if count.contains(&1) => vec![value],
+            _ => {
+                let why = match count.into_inner() {
+                    (least, most) if least == most => {
+                        fact!("value_not_list_of", "is not a list of {most} entries", most)
+                    }
+                    (least, most) => {
+                        fact!("value_not_list", "is not a list of {least} to {most} entries", least, most)
+                    }
+                };
+                let remedy =
+                    fact!("write_as", "write it as {example}", example = format!("{key} = {example}"));
+                self.wrong(&value, why, remedy).unwrap_or_default()
+            }
+        };
+        let text = |mut item: Value<'t>| Some(At { value: self.expanded(&mut item)?, line: item.line });
+        items.into_iter().filter_map(text).collect()
+    }
+
+    /// `true` or `false`, also as a text, which is how a macro can stand for it.
+    pub(crate) fn flag(&mut self, table: &mut Table<'t>, key: &'static str) -> Option<At<bool>> {
+        let mut value = self.take(table, key)?;
+        let flag = match value.value {
+            DeValue::Boolean(flag) => Some(flag),
+            DeValue::String(_) => self.expanded(&mut value)?.parse().ok(),
+            _ => None,
+        };
+        flag.map(|flag| At { value: flag, line: value.line }).or_else(|| {
+            let words = Fact::one_of(["true", "false"]);
+            let remedy = fact!("write_one_of", "write one of {words}", words);
+            self.wrong(&value, fact!("value_not_among", "is not {words}", words), remedy)
+        })
+    }
+
     /// One of a few words.
     pub(crate) fn choice<T: Copy>(
         &mut self,

@@ -14,13 +14,14 @@ use crate::finding::Findings;
 use crate::macros;
 use crate::process::{self, Process};
 use crate::reader::{Reader, Table};
+use crate::replicate;
 use crate::rule;
 use crate::traffic;
 
 /// Macros, and variables, of a module: few enough for a person to review. More belong in a file.
 const NAMES: usize = 64;
 /// The longest duration: a year. A longer one is a mistake.
-const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+pub(crate) const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Time limits of scripts: at least a second, and at most a day.
 const SCRIPT: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
 /// A log holds some lines, and fits the disk.
@@ -41,7 +42,7 @@ pub(crate) fn read(
     let (mut reader, root) = Reader::open(text, found);
     let mut root = root?;
     read_macros(&mut reader, &mut root);
-    let kinds = [("farm", ModuleKind::Farm), ("light", ModuleKind::Light)];
+    let kinds = [("farm", ModuleKind::Farm), ("light", ModuleKind::Light), ("mirror", ModuleKind::Mirror)];
     reader.need(&root, "kind", "\"farm\"");
     let kind = reader.choice(&mut root, "kind", &kinds);
     definition.kind = kind.unwrap_or(ModuleKind::Farm);
@@ -53,6 +54,7 @@ pub(crate) fn read(
     let watches = ["process", "check"].into_iter().find(|key| root.contains(key));
     definition.processes = process::read(&mut reader, &mut root);
     read_checks(&mut reader, &mut root, definition, files);
+    definition.replicate = replicate::read(&mut reader, &mut root, kind);
     reader.finish(root);
     watches
 }
@@ -159,6 +161,13 @@ fn read_scripts<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, scripts: &mut
 
 fn read_weights<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition: &mut Definition) {
     let Some(table) = reader.table(root, "weights") else { return };
+    if definition.kind == ModuleKind::Mirror {
+        let fact =
+            fact!("weights_in_mirror", "a mirror has no weights, because its primary serves all clients");
+        let remedy =
+            fact!("use_prefer", "remove [weights]; to choose the primary, set prefer under [replicate]");
+        return reader.found.line(table.line, fact, remedy);
+    }
     for (node, weight) in reader.numbers(table, limits::NODES, &(0..=u32::from(u16::MAX))) {
         if !is_name(&node) {
             let fact = fact!(

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::definition::CALLED;
+use farm_core::life::{Duty, Script};
+use farm_core::model::ModuleKind;
+
 use crate::files::{FILE_BYTES, FILES, File, Files, PATH_BYTES, TOTAL_BYTES};
 use crate::finding::{Findings, WHOLE};
 use farm_core::{Fact, fact};
@@ -100,12 +102,17 @@ fn kib(bytes: usize) -> usize {
 
 /// The scripts in `bin/`. A module without them and without anything watched, by what
 /// is named, is traffic only.
-pub(crate) fn check_scripts(files: &Files, watches: Option<&str>, found: &mut Findings) {
+pub(crate) fn check_scripts(files: &Files, kind: ModuleKind, watches: Option<&str>, found: &mut Findings) {
     let scripts: BTreeMap<&str, &File> =
         files.0.iter().filter_map(|(path, file)| Some((path.strip_prefix(BIN)?, file))).collect();
-    for name in ["start_both", "stop_both"] {
-        if (watches.is_some() || !scripts.is_empty()) && !scripts.contains_key(name) {
+    let is_mirror = kind == ModuleKind::Mirror;
+    let duty = if is_mirror { Duty::Prim } else { Duty::Both };
+    for name in duty.scripts().map(Script::name) {
+        if (is_mirror || watches.is_some() || !scripts.is_empty()) && !scripts.contains_key(name) {
             let fact = match watches {
+                _ if is_mirror => {
+                    fact!("script_missing_mirror", "the script is missing, and a mirror needs it")
+                }
                 Some(key) if scripts.is_empty() => fact!(
                     "script_missing_watched",
                     "the script is missing, but [[{key}]] watches an application",
@@ -127,14 +134,23 @@ pub(crate) fn check_scripts(files: &Files, watches: Option<&str>, found: &mut Fi
         }
     }
     for (name, file) in scripts {
-        check_script(name, file, found);
+        check_script(name, file, is_called(kind, name), found);
+        if is_called(ModuleKind::Farm, name) && !is_called(kind, name) {
+            let fact = fact!("script_not_of_mirror", "a mirror does not call this script");
+            let remedy = fact!("use_prim_scripts", "move its commands to bin/start_prim or bin/stop_prim");
+            found.file(&format!("{BIN}{name}"), fact, remedy);
+        }
     }
 }
 
+/// Whether Farm calls this script of `bin/`. All others are helpers.
+pub(crate) fn is_called(kind: ModuleKind, name: &str) -> bool {
+    Script::of(kind).iter().any(|script| script.name() == name)
+}
+
 /// A called script must be one that the kernel can run. A helper may also be read by another script.
-fn check_script(name: &str, file: &File, found: &mut Findings) {
+fn check_script(name: &str, file: &File, called: bool, found: &mut Findings) {
     let path = format!("{BIN}{name}");
-    let called = CALLED.contains(&name);
     if called && !file.executable {
         found.file(
             &path,

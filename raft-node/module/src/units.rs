@@ -24,7 +24,8 @@ pub(crate) fn duration(text: &str) -> Result<Duration, NoAmount> {
 }
 
 /// Units of sizes.
-const UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
+const UNITS: [(&str, u64); 5] =
+    [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
 /// `2MiB`, `64 KiB`.
 pub(crate) fn size(text: &str) -> Result<u64, NoAmount> {

@@ -91,6 +91,14 @@ impl SettingsText {
         value.as_str().or_else(|| self.as_str().get(value.span()?))
     }
 
+    /// The texts of a list. A single text counts as a list of one.
+    #[must_use]
+    pub fn texts(&self, key: &Key) -> Vec<String> {
+        let value = self.value(key);
+        let items = value.and_then(Value::as_array).into_iter().flatten().chain(value);
+        items.filter_map(Value::as_str).map(Into::into).collect()
+    }
+
     /// The line of a value, from 1.
     #[must_use]
     pub fn line(&self, key: &Key) -> Option<u32> {
@@ -131,14 +139,14 @@ impl SettingsText {
         let followers = self.followers(key);
         self.edit(|document| {
             for key in followers.iter().chain([key]) {
-                let Some(table) = table_mut(document, key.table) else { continue };
-                let (item, mut new) = (table.entry(&key.name).or_insert(Item::None), value(key, text));
-                if let Some(old) = item.as_value() {
-                    *new.decor_mut() = old.decor().clone();
-                }
-                *item = new.into();
+                replace(document, key, value(key, text));
             }
         });
+    }
+
+    /// Sets a list of texts.
+    pub fn set_texts(&mut self, key: &Key, texts: &[String]) {
+        self.edit(|document| replace(document, key, texts.iter().collect()));
     }
 
     /// Appends a table to a list.
@@ -200,6 +208,15 @@ impl SettingsText {
     }
 }
 
+fn replace(document: &mut DocumentMut, key: &Key, mut new: Value) {
+    let Some(table) = table_mut(document, key.table) else { return };
+    let item = table.entry(&key.name).or_insert(Item::None);
+    if let Some(old) = item.as_value() {
+        *new.decor_mut() = old.decor().clone();
+    }
+    *item = new.into();
+}
+
 fn table_mut(document: &mut DocumentMut, path: TablePath) -> Option<&mut dyn TableLike> {
     match path {
         TablePath::Root => Some(document.as_table_mut()),
@@ -209,7 +226,11 @@ fn table_mut(document: &mut DocumentMut, path: TablePath) -> Option<&mut dyn Tab
 }
 
 fn value(key: &Key, text: &str) -> Value {
+    if let ("private_network", Ok(flag)) = (key.name.as_str(), text.parse::<bool>()) {
+        return flag.into();
+    }
     let is_number = match key.table {
+        TablePath::Named("replicate") => key.name == "port",
         TablePath::Named(table) => table == "weights",
         TablePath::Root | TablePath::Listed(..) => NUMBERS.contains(&key.name.as_str()),
     };

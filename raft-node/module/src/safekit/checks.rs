@@ -11,7 +11,7 @@ impl Converter {
     pub(super) fn process(&mut self, element: &mut Element) -> Converted {
         let program = element.take("name").unwrap_or_default();
         // Farm watches a process whenever the application runs. Other classes would fail at the wrong time.
-        if let Some(class) = element.take("class").filter(|class| class != "both") {
+        if let Some(class) = element.take("class").filter(|class| class != "both" && class != "prim") {
             return unsupported(&format!("<proc name={program:?} class={class:?}>"));
         }
         if let Some(regex) = element.take("nameregex") {
@@ -90,7 +90,7 @@ impl Converter {
             }
             name => return unsupported(&format!("<{name} addr={address:?}>")),
         };
-        let is_early = element.take_if("when", &["pre", "both"]).is_some_and(|when| when == "pre");
+        let is_early = element.take_if("when", &["pre", "both", "prim"]).is_some_and(|when| when == "pre");
         let action = element
             .take_if("action", &Action::ALL.map(|(name, _)| name))
             .unwrap_or_else(|| if is_early { "wait" } else { action }.into());

@@ -72,14 +72,20 @@ impl Converter {
                     .is_some_and(|kind| kind == "vmac_invisible");
                 taken(element, &format!("mode = {:?}", self.mode()))
             }
-            ("virtual_interface", "virtual_addr") => self.address(element),
+            ("virtual_interface" | "real_interface", "virtual_addr") => self.address(element),
+            ("service", "rfs") => self.replication(element),
+            ("rfs", "replicated") => self.directory(element),
             ("group", "rule") => self.rule(element),
             ("cluster", "host") => self.weight(element),
             ("service", "user") => self.user(element),
             ("user", "var") => self.variable(element),
             ("errd", "proc") => self.process(element),
             ("check", _) => self.check(element),
-            ("service", "farm") | ("farm", "lan") | ("lan", "node") | (_, "interface") => built_in(element),
+            ("service", "farm" | "heart")
+            | ("heart", "heartbeat")
+            | ("farm", "lan")
+            | ("lan", "node")
+            | (_, "interface") => built_in(element),
             (_, "failover") => (
                 Outcome::LeftOut,
                 fact!("import_failover", "the rules of <failover> are not converted; write them as [[rule]]"),
@@ -88,7 +94,11 @@ impl Converter {
                 element.take("name");
                 return None;
             }
-            (_, "safe" | "vip" | "interface_list" | "loadbalancing_list" | "cluster" | "errd" | "check") => {
+            (
+                _,
+                "safe" | "vip" | "interface_list" | "real_interface" | "loadbalancing_list" | "cluster"
+                | "errd" | "check",
+            ) => {
                 return None;
             }
             (_, name) => unsupported(&format!("<{name}>")),
@@ -145,6 +155,9 @@ impl Converter {
     }
 
     fn service(&mut self, element: &mut Element) -> Converted {
+        if element.attributes.get("mode").is_some_and(|mode| mode == "mirror") {
+            self.preferred_primary(element);
+        }
         let values = [
             ("kind", element.take("mode")),
             ("boot", element.take_if("boot", &["on", "off", "auto"])),
@@ -183,9 +196,13 @@ impl Converter {
 
     fn address(&mut self, element: &mut Element) -> Converted {
         element.take_if("where", &["alias"]);
+        let follows_primary = element.take_if("where", &["one_side_alias"]).is_some();
         element.take_if("check", &["on"]);
         let address = element.take("addr").unwrap_or_default();
         self.settings.push("vip", &[("address", without_brackets(&address)), ("mode", self.mode())]);
+        if follows_primary {
+            return self.primary_address(without_brackets(&address));
+        }
         taken(element, &format!("[[vip]] {address}"))
     }
 

@@ -4,11 +4,14 @@
 
 mod checks;
 mod config;
+mod mirror;
 mod scripts;
 mod xml;
 
+use farm_core::model::ModuleKind;
 use farm_core::{Fact, fact};
 
+use crate::draft::TablePath;
 use crate::files::{FILE_BYTES, File, Files};
 use crate::finding::{Finding, Findings, SETTINGS};
 use crate::{text, tree};
@@ -51,13 +54,15 @@ pub enum Outcome {
 /// Converts the files of a `.safe` archive into those of module `name`.
 ///
 /// # Errors
-/// The configuration is unreadable or belongs to a mirror module, or the files exceed the limits of a module.
+/// The configuration is unreadable, or the files exceed the limits of a module.
 pub fn convert(name: &str, source: &Files) -> Result<Imported, Vec<Finding>> {
     let elements = read(source).map_err(|finding| vec![*finding])?;
     let runs_scripts = elements.iter().any(|element| element.name == "user");
     let (settings, notes) = config::convert(elements);
     let mut imported = Imported { files: Files::default(), notes };
-    scripts::convert(source, runs_scripts, &mut imported);
+    let is_mirror = settings.get(&TablePath::Root.key("kind")) == Some("mirror");
+    let kind = if is_mirror { ModuleKind::Mirror } else { ModuleKind::Farm };
+    scripts::convert(source, kind, runs_scripts, &mut imported);
     let text = format!("# {}, imported from SafeKit.\n{}", name.escape_debug(), settings.as_str());
     imported.files.0.insert(SETTINGS.into(), File { bytes: text.into(), executable: false });
     let mut found = Findings::default();
@@ -74,15 +79,6 @@ fn read(source: &Files) -> Result<Vec<xml::Element>, Box<Finding>> {
     let file = source.0.get(USERCONFIG).filter(|file| file.bytes.len() <= FILE_BYTES).ok_or_else(foreign)?;
     let elements =
         xml::parse(&text(&file.bytes)).map_err(|(line, fact)| refuse(Some(line), fact, export()))?;
-    let service =
-        elements.iter().find(|element| element.place() == ("safe", "service")).ok_or_else(foreign)?;
-    if service.attributes.get("mode").is_some_and(|mode| mode == "mirror") {
-        let fact = fact!("import_mirror", "this is a mirror module, and Farm does not replicate files");
-        return Err(refuse(
-            Some(service.line),
-            fact,
-            fact!("import_other_mode", "import a farm module or a light module"),
-        ));
-    }
+    elements.iter().find(|element| element.place() == ("safe", "service")).ok_or_else(foreign)?;
     Ok(elements)
 }

@@ -1,12 +1,12 @@
 //! Copies the scripts and other files. Scripts keep their text, and get the variables and the command that they expect.
 
 use farm_core::fact;
+use farm_core::model::ModuleKind;
 
 use super::config::{Converted, unsupported};
 use super::{Imported, Note, Outcome, USERCONFIG};
-use crate::definition::CALLED;
 use crate::files::{FILE_BYTES, File, Files};
-use crate::tree::{BIN, odd};
+use crate::tree::{BIN, is_called, odd};
 
 /// The replacement for the `safekit` command, and the verbs that it knows.
 const COMMAND: (&str, &str) = ("bin/safekit", include_str!("safekit.sh"));
@@ -17,8 +17,8 @@ const VARIABLES: &str = r#"# The variables of SafeKit.
 export SAFE="$FARM_BIN" SAFEUSERBIN="$FARM_BIN" SAFEMODULE="$FARM_MODULE"
 export SAFEUSERCONF="$FARM_ETC/conf" SAFEVAR="$FARM_VAR" SAFEUSERVAR="$FARM_VAR"
 "#;
-/// Scripts that SafeKit calls and Farm does not.
-const HOOKS: [&str; 13] = [
+/// Scripts that SafeKit calls. Farm calls some of them, depending on the kind of module.
+const HOOKS: [&str; 15] = [
     "config",
     "postconfig",
     "deconfig",
@@ -26,6 +26,8 @@ const HOOKS: [&str; 13] = [
     "state",
     "level",
     "update",
+    "start_both",
+    "stop_both",
     "start_prim",
     "stop_prim",
     "start_second",
@@ -37,17 +39,17 @@ const WINDOWS: [&str; 5] = ["ps1", "cmd", "bat", "vbs", "exe"];
 /// Limit on the notes about the lines of one script.
 const LINES: usize = 20;
 
-pub(super) fn convert(source: &Files, runs_scripts: bool, imported: &mut Imported) {
+pub(super) fn convert(source: &Files, kind: ModuleKind, runs_scripts: bool, imported: &mut Imported) {
     let source = source.clone().as_saved_on_unix();
     let (Imported { files, notes }, shell_scripts) = (imported, source.shell_scripts());
     let mut note =
         |path: &str, line, (outcome, text)| notes.push(Note { file: path.into(), line, outcome, text });
     for (path, file) in source.0.iter().filter(|(path, _)| *path != USERCONFIG) {
-        if let Some(reason) = exclusion(&source, path, runs_scripts) {
+        if let Some(reason) = exclusion(&source, kind, path, runs_scripts) {
             note(path, None, (Outcome::LeftOut, reason));
             continue;
         }
-        let (copy, converted) = copy(path, file, shell_scripts.contains_key(path.as_str()));
+        let (copy, converted) = copy(kind, path, file, shell_scripts.contains_key(path.as_str()));
         files.0.insert(path.clone(), copy);
         note(path, None, converted);
         if path.starts_with(BIN) {
@@ -63,7 +65,7 @@ pub(super) fn convert(source: &Files, runs_scripts: bool, imported: &mut Importe
     }
     if files.0.keys().any(|path| path.starts_with(BIN)) {
         files.0.entry(COMMAND.0.into()).or_insert(File { bytes: COMMAND.1.into(), executable: true });
-    } else if runs_scripts {
+    } else if runs_scripts && kind != ModuleKind::Mirror {
         note(
             BIN,
             None,
@@ -79,7 +81,7 @@ pub(super) fn convert(source: &Files, runs_scripts: bool, imported: &mut Importe
 }
 
 /// Why a file is not copied.
-fn exclusion(source: &Files, path: &str, runs_scripts: bool) -> Option<farm_core::Fact> {
+fn exclusion(source: &Files, kind: ModuleKind, path: &str, runs_scripts: bool) -> Option<farm_core::Fact> {
     let extension = path.rsplit_once('.').map(|(_, extension)| extension.to_lowercase()).unwrap_or_default();
     let is_own =
         path.starts_with("conf/") && !path.starts_with(USERCONFIG) && !path.starts_with("conf/modulekey.");
@@ -90,7 +92,7 @@ fn exclusion(source: &Files, path: &str, runs_scripts: bool) -> Option<farm_core
         Some(_) if !runs_scripts => {
             fact!("import_scripts_off", "the configuration has no <user>, so SafeKit did not run this script")
         }
-        Some(name) if HOOKS.contains(&name) => {
+        Some(name) if HOOKS.contains(&name) && !is_called(kind, name) => {
             fact!("import_hook", "Farm does not call this script; do its work by hand if it is needed")
         }
         Some(_) if WINDOWS.contains(&extension.as_str()) => {
@@ -103,10 +105,10 @@ fn exclusion(source: &Files, path: &str, runs_scripts: bool) -> Option<farm_core
     })
 }
 
-fn copy(path: &str, file: &File, is_shell: bool) -> (File, Converted) {
+fn copy(kind: ModuleKind, path: &str, file: &File, is_shell: bool) -> (File, Converted) {
     // An archive from Windows has no modes.
     let mut copy = File { bytes: file.bytes.clone(), executable: file.executable || path.starts_with(BIN) };
-    let is_called = path.strip_prefix(BIN).is_some_and(|name| CALLED.contains(&name));
+    let is_called = path.strip_prefix(BIN).is_some_and(|name| is_called(kind, name));
     let converted = match file.bytes.iter().position(|byte| *byte == b'\n').filter(|_| is_called) {
         Some(end) if is_shell => {
             copy.bytes = [&file.bytes[..=end], VARIABLES.as_bytes(), &file.bytes[end + 1..]].concat();

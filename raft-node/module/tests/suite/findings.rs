@@ -1,6 +1,7 @@
 //! Every mistake is found where it is, with what to do about it.
 
-use farm_module::{CALLED, Definition, File, Files, Finding, TEMPLATES, template};
+use farm_core::life::Script;
+use farm_module::{Definition, File, Files, Finding, TEMPLATES, template};
 
 const SCRIPT: &str = "#!/bin/sh\n";
 
@@ -49,15 +50,26 @@ fn values_of_the_module_itself() {
         ("", &[(1, "kind is missing", "add kind = \"farm\"")]),
         (
             "kind = \"big\"",
-            &[(1, "kind = \"big\" is not \"farm\" or \"light\"", "write one of \"farm\" or \"light\"")],
+            &[(
+                1,
+                "kind = \"big\" is not \"farm\", \"light\" or \"mirror\"",
+                "write one of \"farm\", \"light\" or \"mirror\"",
+            )],
         ),
-        ("kind = 1", &[(1, "kind = 1 is not \"farm\" or \"light\"", "write one of \"farm\" or \"light\"")]),
+        (
+            "kind = 1",
+            &[(
+                1,
+                "kind = 1 is not \"farm\", \"light\" or \"mirror\"",
+                "write one of \"farm\", \"light\" or \"mirror\"",
+            )],
+        ),
         (
             "kind = \"farm\"\nbooth = 1",
             &[(
                 2,
                 "booth is not known",
-                "known are macros, kind, boot, maxloop, loop_interval, drain, files, env, scripts, vip, service, weights, process, check, rule",
+                "known are macros, kind, boot, maxloop, loop_interval, drain, files, env, scripts, vip, service, weights, process, check, rule, replicate",
             )],
         ),
         (
@@ -590,7 +602,8 @@ fn templates_are_good_modules() {
         for (path, file) in files.0.iter().filter(|(path, _)| path.starts_with("bin/")) {
             let text = core::str::from_utf8(&file.bytes).unwrap();
             assert!(is_shell(text), "{name}/{path}");
-            let called = CALLED.iter().any(|script| path == &format!("bin/{script}"));
+            let called =
+                Script::of(definition.kind).iter().any(|script| path == &format!("bin/{}", script.name()));
             assert_eq!(
                 called,
                 text.starts_with("#!/bin/sh\n") && text.contains("\nset -eu\n"),
@@ -601,8 +614,8 @@ fn templates_are_good_modules() {
     assert_eq!(template("odd"), None);
     // Every file that lies there is embedded.
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../conf/modules");
-    for (name, of) in TEMPLATES.map(|name| (name, name)).into_iter().chain([("shared", "nginx")]) {
-        let files = template(of).unwrap().0;
+    for name in TEMPLATES.into_iter().chain(farm_module::MIRROR_TEMPLATES) {
+        let files = template(name).unwrap().0;
         for part in ["", "bin/"] {
             let entries = std::fs::read_dir(format!("{directory}/{name}/{part}")).unwrap();
             for entry in entries.map(Result::unwrap).filter(|entry| entry.path().is_file()) {

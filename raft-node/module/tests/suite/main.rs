@@ -3,5 +3,6 @@
 mod definition;
 mod draft;
 mod findings;
+mod mirror;
 mod safekit;
 mod saved;

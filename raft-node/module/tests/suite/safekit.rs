@@ -83,7 +83,6 @@ fn the_report_names_every_line_and_all_that_is_left_out() {
 #[test]
 fn what_cannot_be_converted_is_refused_with_its_line() {
     for (config, line, code) in [
-        (CONFIG.replace("\"farm\"", "\"mirror\""), Some(5), "import_mirror"),
         (CONFIG.replace("</farm>", "</lan>"), Some(6), "import_malformed"),
         (CONFIG.replace("\"53\"", "53"), Some(13), "import_malformed"),
         (CONFIG.replace("</safe>", ""), Some(2), "import_malformed"),
