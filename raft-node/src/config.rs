@@ -15,8 +15,7 @@ use farm_dataplane::attach;
 use farm_traffic::LinkConfig;
 use serde::Deserialize;
 
-use self::http::HttpSection;
-pub use self::http::Https;
+pub use self::http::{HttpSection, Https};
 use crate::channels::{self, NotifyConfig};
 
 /// Port of the peer API, unless `farmd.toml` or `node join` names another one.
@@ -313,7 +312,8 @@ impl Config {
         check_name(&file.name).map_err(&edit)?;
         let addresses = check_addresses(&file.address).map_err(&edit)?;
         check_ports(file.ports).map_err(&edit)?;
-        let (http, https) = file.http.check(&file.name, &addresses, file.ports.http).map_err(&edit)?;
+        let (http, https) =
+            file.http.check(&file.name, &addresses, file.ports.http).map_err(|fact| edit(fact.text))?;
         let notify = NotifyConfig::check(file.notify).map_err(&edit)?;
         let links = check_links(&file.interfaces.service, file.link).map_err(&edit)?;
         let role = check_role(role.unwrap_or(file.role), &links).map_err(&edit)?;

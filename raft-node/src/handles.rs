@@ -16,6 +16,7 @@ use crate::config::Config;
 use crate::failover::fencing::Flushes;
 use crate::health::Health;
 use crate::membership::admission::Admission;
+use crate::operations::console::Console;
 use crate::operations::notify::Notifier;
 use crate::tiebreak::TieBreaker;
 
@@ -33,6 +34,8 @@ pub trait Lifecycle: Send + Sync {
 
     /// The settings of `farmd.toml`.
     fn config(&self) -> &Config;
+    /// The settings of the console, which can change while the daemon runs.
+    fn console(&self) -> Arc<Console>;
 
     /// The handles, while this node belongs to a cluster.
     fn handles(&self) -> Option<Arc<Handles>>;

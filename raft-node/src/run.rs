@@ -102,14 +102,16 @@ async fn serve(
     let tcp = bind_grpc(&config, grpc_thread)?;
     crate::preflight::check_ports(&config).await?;
     let (replace, mut replaced) = mpsc::channel(1);
-    let daemon = Arc::new(Daemon::new(config.clone(), program.clone(), replace)?);
+    let daemon =
+        Arc::new(Daemon::new(config.clone(), Arc::new(farm_mirror::Disks), program.clone(), replace)?);
     daemon.resume().await?;
     let standard = Standard::new().await;
     let api = Api::new(daemon.clone());
     let [grpc, http] = network_servers(&config, &daemon, &api, &standard)?;
     let mut apis = Servers(vec![serve_socket(api, unix)]);
     apis.0.extend(tcp.into_iter().map(|listener| grpc_thread.spawn(grpc.clone().run(listener))));
-    apis.0.extend(config.http.iter().map(|at| http_thread.spawn(http.clone().listen(*at, daemon.http()))));
+    let console = daemon.console();
+    apis.0.push(http_thread.spawn(http.listen(console.addresses(), console.listening.clone())));
     tracing::info!("ready");
     let signal = loop {
         tokio::select! {
@@ -191,10 +193,9 @@ fn network_servers(
 ) -> Result<[Arc<Server>; 2], Problem> {
     let member = daemon.clone();
     let authority = move || usable_authority(&member.handles()?.cluster);
-    let certificates =
-        Arc::new(Certificates::new(config.https.clone(), &config.data_dir, daemon.journal(), authority));
-    let settings =
-        farm_web::Settings { names: config.https.names.dns.iter().cloned().collect(), levels: LEVELS };
+    let certificates = Arc::new(Certificates::new(daemon.console().watch(), &config.data_dir, authority));
+    let console = daemon.console();
+    let settings = farm_web::Settings { names: Box::new(move || console.dns_names()), levels: LEVELS };
     let web = farm_web::router(
         Arc::new(api.clone()),
         daemon.journal(),

@@ -22,11 +22,11 @@ use farm_core::{Fact, Problem, fact};
 use farm_dataplane::realtime;
 use farm_host::{Netlink, file, links};
 use farm_lease::Order;
+use farm_mirror::Storage;
 use farm_proto::v1;
 use farm_store::{OpenOptions, Store};
 use farm_telemetry::journal::Journal;
 use farm_traffic::LinkConfig;
-use farm_web::Listening;
 use farm_wire::Wire;
 use tokio::sync::{Mutex, mpsc, watch};
 
@@ -38,6 +38,7 @@ use crate::membership::program::Program;
 use crate::membership::rejoin::Rejoin;
 use crate::membership::restart::Replace;
 use crate::membership::{keys, measure};
+use crate::operations::console::Console;
 use crate::store::{set_aside, store_cure};
 
 /// Raft id of the node that founds a cluster.
@@ -51,12 +52,12 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 pub struct Daemon {
     config: Config,
     journal: Journal,
+    storage: Arc<dyn Storage>,
     member: watch::Sender<Option<Arc<Member>>>,
     /// How this process was started, and how to replace it with the program that is installed now.
     program: Program,
     replace: mpsc::Sender<Replace>,
-    /// Where the HTTP server listens.
-    http: Arc<Listening>,
+    console: Arc<Console>,
     /// The condition of a node that is rejoining a cluster that has continued without it.
     rejoining: watch::Sender<Option<v1::Condition>>,
     /// Held while the node founds, joins, resumes or leaves: one at a time.
@@ -68,7 +69,12 @@ impl Daemon {
     ///
     /// # Errors
     /// `data_dir` when its directory cannot be made.
-    pub fn new(config: Config, program: Program, replace: mpsc::Sender<Replace>) -> Result<Self, Problem> {
+    pub fn new(
+        config: Config,
+        storage: Arc<dyn Storage>,
+        program: Program,
+        replace: mpsc::Sender<Replace>,
+    ) -> Result<Self, Problem> {
         file::create_directories(&config.data_dir, file::TRAVERSABLE_DIRECTORY).map_err(|e| {
             let fact = fact!(
                 "data_dir_not_created",
@@ -81,19 +87,14 @@ impl Daemon {
         let journal = Journal::open(&config.data_dir, &config.name);
         let (member, changing) = (watch::channel(None).0, Mutex::new(()));
         let rejoining = watch::Sender::new(None);
-        Ok(Self { config, journal, member, program, replace, http: Arc::default(), rejoining, changing })
+        let console = Arc::new(Console::new(config.clone(), journal.clone()));
+        Ok(Self { config, journal, storage, member, program, replace, console, rejoining, changing })
     }
 
     /// The event journal of this node.
     #[must_use]
     pub fn journal(&self) -> Journal {
         self.journal.clone()
-    }
-
-    /// Where the HTTP server listens. The server writes it, and conditions report it.
-    #[must_use]
-    pub fn http(&self) -> Arc<Listening> {
-        self.http.clone()
     }
 
     fn member(&self) -> Option<Arc<Member>> {
@@ -192,11 +193,12 @@ impl Daemon {
     ) -> Result<Arc<Member>, Problem> {
         let (config, journal) = (self.config.clone(), self.journal.of(member_id.node));
         let (program, replace) = (self.program.clone(), self.replace.clone());
-        let http = self.http.clone();
+        let console = self.console.clone();
         let credentials = keys::load(&config, &store, member_id.cluster, member_id.node)?;
         let setup = Setup {
             config,
             store,
+            storage: self.storage.clone(),
             member_id,
             generation,
             timing,
@@ -204,7 +206,7 @@ impl Daemon {
             journal,
             program,
             replace,
-            http,
+            console,
         };
         let member = Member::start(setup).await?;
         self.member.send_replace(Some(member.clone()));
@@ -249,8 +251,10 @@ impl Daemon {
         }
         // Save this first, so that the rejoin continues if the daemon restarts.
         if let Some(rejoin) = rejoin {
-            self.retry_until_done(|| rejoin.save(&self.config.data_dir).map_err(|problem| problem.fact))
-                .await;
+            self.retry_until_done(|| {
+                rejoin.save(&self.config.data_dir).map_err(|problem| problem.observed())
+            })
+            .await;
         }
         self.set_rejoining(rejoin.map(|rejoin| {
             rejoin.condition(&self.name(), &fact!("membership_ending", "its old membership is being ended"))
@@ -431,6 +435,10 @@ impl Lifecycle for Daemon {
         self.join_as(&self.config.name, parse_peer(&request.peer)?, NodeId(0), cause).await
     }
 
+    fn console(&self) -> Arc<Console> {
+        self.console.clone()
+    }
+
     fn config(&self) -> &Config {
         &self.config
     }
@@ -452,3 +460,6 @@ fn parse_peer(text: &str) -> Result<SocketAddr, Problem> {
         Problem::new("bad_peer", fact, "farmctl node join 192.0.2.11:7601")
     })
 }
+
+#[cfg(test)]
+mod tests;

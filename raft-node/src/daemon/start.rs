@@ -9,12 +9,14 @@ use farm_core::id::{ClusterId, Generation, NodeId};
 use farm_core::model::{Node, Role};
 use farm_core::{Problem, fact};
 use farm_lease::{LastRenewals, Observation, Order};
+use farm_mirror::Storage;
 use farm_store::Store;
+use farm_supervisor::{Modules, mirrors_handed_over};
 use farm_telemetry::journal::Journal;
 use farm_traffic::{DuplicatesWatcher, FilterHost, Follower, HostView, report_drains, watch_sockets};
-use farm_web::Listening;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
+use tokio::time::{Instant, timeout_at};
 
 use super::engines::{ModuleNetwork, bind_peers, new_host, random_incarnation, start_lease, start_raft};
 use super::tasks::{Tasks, abort_on_panic};
@@ -30,6 +32,7 @@ use crate::handles::Handles;
 use crate::health::{ConditionSource, Health, Outages, record_log_events};
 use crate::membership::admission::Admission;
 use crate::membership::keys::{self, SavedRoster};
+use crate::membership::presence::HAND_OVER_MAX;
 use crate::membership::program::Program;
 use crate::membership::restart::{Replace, Restarts};
 use crate::membership::{Generations, Presence};
@@ -37,6 +40,7 @@ use crate::metrics;
 use crate::operations::backup::DailyBackups;
 use crate::operations::certificates::maintain_authority;
 use crate::operations::collect::Collector;
+use crate::operations::console::Console;
 use crate::operations::doctor::Doctor;
 use crate::operations::drill::{self, Drills};
 use crate::operations::notify::{Notified, Notifier};
@@ -60,6 +64,8 @@ pub struct Setup {
     pub config: Config,
     /// The durable log.
     pub store: Store,
+    /// Holds the volumes of mirrors.
+    pub storage: Arc<dyn Storage>,
     /// The identity of this node.
     pub member_id: MemberId,
     /// Generation that the cluster named when this node joined.
@@ -74,8 +80,8 @@ pub struct Setup {
     pub program: Program,
     /// Asks the main task to replace this process with the program.
     pub replace: mpsc::Sender<Replace>,
-    /// Where its HTTP server listens.
-    pub http: Arc<Listening>,
+    /// The settings of the console.
+    pub console: Arc<Console>,
 }
 
 /// Owns everything that runs while this node belongs to a cluster.
@@ -125,6 +131,7 @@ impl Member {
             me: raft.me(),
             credentials: h.credentials.clone(),
             roster: roster.clone(),
+            console: setup.console.clone(),
         };
         let peer_api: Arc<dyn PeerHandler> = Arc::new(PeerApi {
             proposer: h.proposer.clone(),
@@ -148,7 +155,7 @@ impl Member {
         let stop = watch::Sender::new(false);
         let member = Self { handles: h, raft, heard, tasks, stop, announcing_return: OnceLock::new() };
         let (announce, announcements) = mpsc::channel(1);
-        member.start_keys(&setup.config, roster);
+        member.start_keys(&setup, roster);
         member.start_health();
         member.start_traffic(&setup.config, host, announcements);
         member.start_failover(observations, (feedback, inputs), announce);
@@ -162,18 +169,14 @@ impl Member {
         Ok(Arc::new(member))
     }
 
-    fn start_keys(&self, config: &Config, roster: SavedRoster) {
+    fn start_keys(&self, setup: &Setup, roster: SavedRoster) {
         let h = &self.handles;
         self.tasks.spawn_urgent(keys::update_lease_keys(h.credentials.clone(), h.lease.clone()));
-        self.tasks.spawn(roster.run(KeyFiles::new(&config.data_dir), h.journal.clone()));
+        self.tasks.spawn(roster.run(KeyFiles::new(&setup.config.data_dir), h.journal.clone()));
         self.tasks.spawn(self.raft.clone().refresh_roster());
         self.tasks.spawn(keys::rotate_data_key(h.cluster.clone(), h.proposer.clone()));
         self.tasks.spawn(keys::drop_clear_entries(self.raft.clone()));
-        self.tasks.spawn(maintain_authority(
-            config.https.names.clone(),
-            h.cluster.clone(),
-            h.proposer.clone(),
-        ));
+        self.tasks.spawn(maintain_authority(setup.console.watch(), h.cluster.clone(), h.proposer.clone()));
     }
 
     fn start_health(&self) {
@@ -332,7 +335,7 @@ impl Member {
         let proposed = self.handles.proposer.propose_and_learn(command).await.map_err(|e| failed(&e))?;
         match proposed.refused {
             None => Ok(()),
-            Some(refused) => Err(Problem::new("init_failed", refused.fact, refused.cure)),
+            Some(refused) => Err(Problem::new("init_failed", refused.observed(), refused.cure)),
         }
     }
 
@@ -346,7 +349,11 @@ impl Member {
         if let Some(task) = self.announcing_return.get() {
             task.abort();
         }
+        let deadline = Instant::now() + HAND_OVER_MAX;
         self.presence().hand_over().await;
+        if timeout_at(deadline, mirrors_handed_over(&self.handles.cluster)).await.is_err() {
+            tracing::warn!("stopping, although this server is still the primary of a mirror");
+        }
     }
 
     /// Removes the virtual IPs and the filter, then stops the lease, the tasks and Raft.
@@ -414,7 +421,7 @@ fn handles(
         journal,
         lease,
         host,
-        modules: Arc::default(),
+        modules: Arc::new(Modules::new(setup.storage.clone(), &setup.config.data_dir)),
         tie_break,
         health,
         notifier,
@@ -435,8 +442,8 @@ fn admission(setup: &Setup, raft: &Handle, cluster: &Cluster, proposer: &Propose
 }
 
 fn condition_sources(setup: &Setup, told: Arc<Notified>) -> Vec<ConditionSource> {
-    let (name, http) = (setup.config.name.clone(), setup.http.clone());
-    vec![Box::new(move || told.conditions(&name)), Box::new(move || metrics::conditions(&http))]
+    let (name, console) = (setup.config.name.clone(), setup.console.clone());
+    vec![Box::new(move || told.conditions(&name)), Box::new(move || metrics::conditions(&console.listening))]
 }
 
 fn collector(setup: &Setup, h: &Handles, heard: LastRenewals) -> Collector {

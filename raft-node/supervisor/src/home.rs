@@ -3,6 +3,7 @@
 //! ```text
 //! DATA/modules/NAME/memory.json                                   the saved state
 //!                   token                                         authenticates the module's scripts
+//!                   verification.json                             when the volumes of a mirror were compared
 //!                   revision-17/module.toml, bin/start_both, …    the files of revision 17
 //!                   var/                                          for the scripts (FARM_VAR)
 //!                   log/                                          the application log
@@ -34,6 +35,12 @@ impl Home {
     #[must_use]
     pub fn memory(&self) -> PathBuf {
         self.0.join("memory.json")
+    }
+
+    /// The file with the last verification of a mirror.
+    #[must_use]
+    pub fn verification(&self) -> PathBuf {
+        self.0.join("verification.json")
     }
 
     /// The application log.
@@ -141,6 +148,7 @@ impl Home {
     /// Removes everything except the log, after the module was removed.
     pub fn forget(&self) {
         let _ = fs::remove_file(self.memory());
+        let _ = fs::remove_file(self.verification());
         let _ = fs::remove_file(self.0.join("token"));
         self.prune_revisions(&[]);
         let _ = fs::remove_dir_all(self.var());

@@ -10,6 +10,7 @@ mod draft;
 mod home;
 mod keeper;
 mod memory;
+mod mirror;
 mod readiness;
 mod runs;
 mod scripts;
@@ -24,20 +25,24 @@ use std::time::Duration;
 pub use context::{Context, Network, Settings};
 use farm_consensus::Cluster;
 use farm_core::life::{By, Request};
-use farm_core::model::{Membership, Module, ModuleName, Node, Readiness, Role};
+use farm_core::model::{Membership, ModuleKind, ModuleName, Node, Readiness, Role};
+use farm_core::state::ClusterState;
 use farm_core::time::UnixTime;
 use farm_core::{Fact, Problem, fact};
 use farm_host::applog::{self, Cursor};
-use farm_module::Action;
+use farm_mirror::{Storage, Survey};
+use farm_module::{Action, Definition};
 use farm_proto::v1;
 use farm_telemetry::redact::Redact;
 pub use home::Home;
 use keeper::Keeper;
+use mirror::Volumes;
+pub use mirror::{MirrorRoute, first_port, mirrors_handed_over};
 use readiness::Wanted;
 pub use runs::{RunLabels, Runs};
 pub use scripts::{LOG_LIMITS, Verb};
 pub use supervision::verdict;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 
@@ -71,6 +76,8 @@ pub enum Want {
     On(String),
     /// Kills the processes to simulate a crash.
     Kill,
+    /// Compares the volumes of a mirror.
+    Verify,
 }
 
 impl Want {
@@ -91,6 +98,7 @@ impl Want {
             Ok(v1::ModuleAction::CheckOff) => Self::Off(resource(), until),
             Ok(v1::ModuleAction::CheckOn) => Self::On(resource()),
             Ok(v1::ModuleAction::Kill) => Self::Kill,
+            Ok(v1::ModuleAction::Verify) => Self::Verify,
             Ok(v1::ModuleAction::Unspecified) | Err(_) => {
                 let fact = fact!(
                     "unknown_module_action",
@@ -130,7 +138,6 @@ pub async fn log(data_dir: &Path, request: v1::LogRequest) -> Result<v1::ModuleL
 pub type Token = [u8; 16];
 
 /// The handle to all keepers of this node.
-#[derive(Default)]
 pub struct Modules {
     kept: Mutex<BTreeMap<ModuleName, KeeperHandle>>,
     /// Incremented when a keeper starts, ends or publishes a new status.
@@ -139,17 +146,25 @@ pub struct Modules {
     root: OnceLock<String>,
     /// How long scripts took.
     pub runs: Arc<Runs>,
+    volumes: Arc<Volumes>,
+    keeper_ended: Notify,
 }
 
 /// The modules that need a keeper on this node.
 fn managed_modules(cluster: &Cluster) -> Vec<ModuleName> {
-    let snapshot = cluster.snapshot();
+    let state = &cluster.snapshot().state;
+    state.modules.keys().filter(|name| is_managed(cluster, state, name)).cloned().collect()
+}
+
+/// Whether the module has an application that belongs on this node.
+fn is_managed(cluster: &Cluster, state: &ClusterState, name: &ModuleName) -> bool {
     // A node that is leaving stops its applications, and starts none.
     let runs = |node: &Node| node.role == Role::Server && node.membership != Membership::Leaving;
-    let known = snapshot.state.nodes.get(&cluster.me()).is_some_and(runs) && !cluster.is_shut_out();
-    let has = |module: &Module| module.definition.as_ref().is_some_and(|d| d.application.is_some());
-    let modules = snapshot.state.modules.iter().filter(|(_, module)| known && has(module));
-    modules.map(|(name, _)| name.clone()).collect()
+    let belongs = state.modules.get(name).is_some_and(|module| {
+        module.has_application()
+            && (module.mirror.is_none() || mirror::seat(state, cluster.me(), name).is_some())
+    });
+    belongs && state.nodes.get(&cluster.me()).is_some_and(runs) && !cluster.is_shut_out()
 }
 
 /// Whether the application may be running, and has a check that stops it when this node loses its lease.
@@ -162,7 +177,11 @@ fn needs_lease(life: &v1::ModuleLife) -> bool {
     match life.place() {
         // No result yet.
         v1::Place::Unspecified => true,
-        v1::Place::Up => life.resources.iter().any(stops),
+        // A frozen primary cannot stop until it has rejoined and knows the record.
+        _ if life.replica.as_ref().is_some_and(|replica| replica.frozen) => false,
+        v1::Place::Up | v1::Place::Prim | v1::Place::Alone | v1::Place::Second => {
+            life.resources.iter().any(stops)
+        }
         v1::Place::Wait | v1::Place::Stop => life.busy && life.resources.iter().any(stops),
     }
 }
@@ -176,6 +195,24 @@ struct KeeperHandle {
 }
 
 impl Modules {
+    /// No keepers yet. Mirrors keep their volumes in `storage`, below `data_dir`.
+    #[must_use]
+    pub fn new(storage: Arc<dyn Storage>, data_dir: &Path) -> Self {
+        Self {
+            kept: Mutex::default(),
+            changes: watch::Sender::default(),
+            root: OnceLock::new(),
+            runs: Arc::default(),
+            volumes: Arc::new(Volumes::new(storage, data_dir)),
+            keeper_ended: Notify::new(),
+        }
+    }
+
+    /// Checks whether this server can hold the data of a new mirror.
+    pub async fn preflight(&self, definition: &Definition) -> Survey {
+        self.volumes.preflight(definition).await
+    }
+
     /// The status of every application on this node.
     #[must_use]
     pub fn lives(&self) -> Vec<v1::ModuleLife> {
@@ -197,6 +234,9 @@ impl Modules {
             v1::Place::Unspecified | v1::Place::Stop => "STOP",
             v1::Place::Wait => "WAIT",
             v1::Place::Up => "UP",
+            v1::Place::Prim => "PRIM",
+            v1::Place::Alone => "ALONE",
+            v1::Place::Second => "SECOND",
         };
         Some((place, life.status() == v1::LifeStatus::Ready))
     }
@@ -287,10 +327,12 @@ impl Modules {
         let mut states = context.cluster.states();
         let (mut keepers, mut names) = (JoinSet::new(), BTreeMap::new());
         let mut pause = Duration::ZERO;
+        let mut sweeper = JoinSet::new();
+        sweeper.spawn(self.volumes.clone().sweep(context.clone(), self.clone()));
         loop {
             states.mark_unchanged();
             for name in managed_modules(&context.cluster) {
-                if self.lock().contains_key(&name) {
+                if self.has_keeper(&name) {
                     continue;
                 }
                 let keeper = self.keeper(&context, &name);
@@ -313,6 +355,7 @@ impl Modules {
                         }
                         self.lock().remove(&name);
                         self.runs.forget(&name);
+                        self.keeper_ended.notify_one();
                         self.changed();
                     }
                 }
@@ -334,9 +377,15 @@ impl Modules {
             ..v1::ModuleLife::default()
         };
         self.lock().insert(name.clone(), KeeperHandle { calls, token: None, life, wanted: wanted.clone() });
-        self.runs.begin(name);
+        let kind =
+            context.cluster.snapshot().state.modules.get(name).map_or(ModuleKind::Farm, |module| module.kind);
+        self.runs.begin(name, kind);
         self.changed();
         Keeper::new(context.clone(), name.clone(), self.clone()).run(called, wanted)
+    }
+
+    fn has_keeper(&self, name: &ModuleName) -> bool {
+        self.lock().contains_key(name)
     }
 
     fn changed(&self) {

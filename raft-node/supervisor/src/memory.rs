@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use farm_core::Fact;
-use farm_core::life::Loops;
+use farm_core::life::{Duty, Loops};
 use farm_core::time::UnixTime;
 use farm_host::file;
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,9 @@ pub struct Memory {
     pub busy: bool,
     /// The module was in WAIT, with no process running.
     pub waits: bool,
+    /// The place of a mirror whose scripts may have started processes: PRIM, ALONE or SECOND.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub duty: Option<String>,
     /// The revision that the application was started from.
     pub revision: u64,
     /// Index of the log entry that created the module. It distinguishes modules that reuse a name.
@@ -74,6 +77,13 @@ impl Memory {
     /// The cause, if the module was stopped because of a failure.
     pub fn failure(&self) -> Option<Fact> {
         self.failed.as_ref().map(|text| farm_wire::fact_from_wire(text, self.coded_failed.as_ref()))
+    }
+
+    /// The duty of a mirror.
+    pub fn duty(&self) -> Option<Duty> {
+        [Duty::Prim, Duty::Alone, Duty::Second]
+            .into_iter()
+            .find(|duty| self.duty.as_deref() == Some(duty.place().name()))
     }
 
     /// Whether the machine has been rebooted since.

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::Context;
+use crate::mirror::peer_can_serve;
 
 /// How long a step waits for its readiness to take effect. Continuing is safe: without a quorum this node has no lease, and
 /// serves no clients.
@@ -116,6 +117,9 @@ impl Gate {
     pub fn is_alone(&self) -> bool {
         let snapshot = self.context.cluster.snapshot();
         let state = &snapshot.state;
+        if state.mirror(&self.name).is_ok() {
+            return !peer_can_serve(&self.context.cluster, &self.name);
+        }
         let takes_part =
             state.nodes.get(&self.context.cluster.me()).is_some_and(|node| state.takes_part(node));
         takes_part && state.modules.get(&self.name).is_some_and(|module| self.is_last(state, module))

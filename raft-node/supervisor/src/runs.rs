@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use farm_core::life::Script;
-use farm_core::model::ModuleName;
+use farm_core::model::{ModuleKind, ModuleName};
 use farm_telemetry::histogram::Histogram;
 
 /// Bounds in seconds: a script that starts a service takes a fraction of one, a migration takes minutes.
@@ -28,9 +28,9 @@ pub struct Runs(Mutex<BTreeMap<RunLabels, Histogram>>);
 
 impl Runs {
     /// Registers a module. Its counts start at 0, because an alert on their increase would otherwise miss the first failure.
-    pub fn begin(&self, module: &ModuleName) {
+    pub fn begin(&self, module: &ModuleName, kind: ModuleKind) {
         let mut runs = self.lock();
-        for (script, ok) in Script::ALL.into_iter().flat_map(|script| [(script, false), (script, true)]) {
+        for (script, ok) in Script::of(kind).iter().flat_map(|script| [(script, false), (script, true)]) {
             let labels = RunLabels { module: module.0.clone(), script: script.name(), ok };
             runs.entry(labels).or_insert_with(|| Histogram::new(&BOUNDS));
         }
@@ -66,8 +66,8 @@ mod tests {
     fn runs_are_counted_by_script_and_result_until_the_module_goes() {
         let runs = Runs::default();
         let shop = ModuleName("shop".into());
-        runs.begin(&shop);
-        assert_eq!(runs.read().len(), 2 * Script::ALL.len());
+        runs.begin(&shop, ModuleKind::Farm);
+        assert_eq!(runs.read().len(), 2 * Script::of(ModuleKind::Farm).len());
         assert!(runs.read().iter().all(|(_, histogram)| histogram.count() == 0));
         let labels = |module: &str, ok| RunLabels { module: module.into(), script: "start_both", ok };
         runs.add(labels("shop", true), Duration::from_secs(2));
@@ -75,7 +75,7 @@ mod tests {
         runs.add(labels("shop", false), Duration::from_secs(2));
         runs.add(labels("other", true), Duration::ZERO);
         runs.forget(&ModuleName("other".into()));
-        runs.begin(&shop);
+        runs.begin(&shop, ModuleKind::Farm);
         let counts = runs.read().into_iter().map(|(labels, histogram)| (labels, histogram.count()));
         let counts: Vec<_> = counts.filter(|(_, count)| *count > 0).collect();
         assert_eq!(counts, [(labels("shop", false), 1), (labels("shop", true), 2)]);

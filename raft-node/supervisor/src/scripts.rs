@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use farm_core::life::{Request, Run, Script as Which};
+use farm_core::life::{Request, Run};
 use farm_core::model::Protocol;
 use farm_core::{Fact, fact};
 use farm_host::applog;
@@ -97,7 +97,7 @@ impl ScriptRunner {
         if !program.exists() {
             return Ok(());
         }
-        let starts = run.script == Which::StartBoth;
+        let starts = run.script.starts_application();
         let taken = if starts { taken_port(definition, self.cgroup.clone()).await } else { None };
         if let Some(holder) = &taken {
             self.log_line(
@@ -221,12 +221,10 @@ impl ScriptRunner {
 /// The key in `[scripts]` that sets the script's timeout, and its value.
 pub fn limit(run: &Run, definition: &Definition) -> (&'static str, Duration) {
     let scripts = &definition.scripts;
-    match run.script {
-        Which::StopBoth if run.force => ("force_timeout", scripts.force),
-        Which::StopBoth => ("stop_timeout", scripts.stop),
-        Which::Transition | Which::Prestart | Which::StartBoth | Which::Poststop => {
-            ("start_timeout", scripts.start)
-        }
+    match (run.script.is_stop(), run.force) {
+        (true, true) => ("force_timeout", scripts.force),
+        (true, false) => ("stop_timeout", scripts.stop),
+        (false, _) => ("start_timeout", scripts.start),
     }
 }
 

@@ -1,13 +1,12 @@
 //! Integration with systemd, which delegates a cgroup for the applications, and stops a module's units only after its
 //! connections have drained. systemd is not used if `farmd.toml` names a cgroup, as it does in the lab.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use farm_core::model::{ModuleName, Readiness};
 use farm_host::cgroup::Cgroup;
 use farm_host::systemd::{self, Held};
-use farm_module::{Definition, What};
+use farm_module::Definition;
 use tokio::sync::watch;
 
 use crate::{Context, Settings};
@@ -75,12 +74,7 @@ fn units(context: &Context, name: &ModuleName) -> Vec<String> {
     let snapshot = context.cluster.snapshot();
     let files =
         snapshot.state.modules.get(name).and_then(|module| context.cluster.vault().newest_files(module));
-    let processes = files.and_then(|files| Definition::parse(&name.0, files).ok()).map(|d| d.processes);
-    let units = processes.into_iter().flatten().filter_map(|process| match process.what {
-        What::Unit(unit) => Some(unit),
-        What::Command(..) | What::Regex(..) => None,
-    });
-    units.collect::<BTreeSet<_>>().into_iter().collect()
+    files.and_then(|files| Definition::parse(&name.0, files).ok()).map(|d| d.units()).unwrap_or_default()
 }
 
 #[cfg(test)]

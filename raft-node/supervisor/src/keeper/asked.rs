@@ -35,7 +35,7 @@ impl ActiveKeeper {
             }
             Want::ShutDown => {
                 // A repeated request finds the module already stopping, and must not clear the flag.
-                self.shut |= self.life.is_wanted();
+                self.shut |= self.life.is_wanted() || self.should_replicate();
                 self.handle(Input::Ask(Request::Stop, By::Hand));
                 Ok(())
             }
@@ -58,6 +58,7 @@ impl ActiveKeeper {
                 )
             }
             Want::Kill => self.kill_for_drill(),
+            Want::Verify => self.verify(),
         }
     }
 

@@ -25,7 +25,12 @@ impl ActiveKeeper {
 
     /// Describes the current step; empty if there is none.
     pub(super) fn doing(&self) -> Fact {
-        let Some(step) = self.life.step() else { return Fact::default() };
+        let Some(step) = self.life.step() else {
+            return self.view().map(|view| view.doing.clone()).unwrap_or_default();
+        };
+        if self.waits_for_thaw(step) {
+            return fact!("step_frozen", "waiting for its volume, which is frozen");
+        }
         match step {
             Step::Run(run) => {
                 let (key, limit) = limit(&run, &self.running.definition);

@@ -4,6 +4,7 @@
 mod asked;
 mod chatter;
 mod diary;
+mod mirror;
 mod program;
 mod resume;
 mod shown;
@@ -15,14 +16,15 @@ use std::time::Duration;
 
 use chatter::{RateLimiter, event_text};
 use farm_core::life::{By, Cause, Ended, Input, Life, Limit, Place, Request, Run, Script, State, Step};
-use farm_core::model::{Membership, ModuleName, Readiness};
-use farm_core::state::Snapshot;
+use farm_core::model::{ModuleName, Readiness};
+use farm_core::state::{ClusterState, Snapshot};
 use farm_core::time::UnixTime;
 use farm_core::{Fact, Problem, fact};
 use farm_host::applog;
 use farm_host::cgroup::Cgroup;
 use farm_module::Definition;
 use farm_telemetry::journal::now_ms;
+use mirror::Mirroring;
 use program::Program;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
@@ -33,7 +35,7 @@ use super::memory::Memory;
 use super::readiness::{self, Gate, Wanted};
 use super::scripts::{LABEL, LOG_LIMITS, ScriptRunner};
 use super::supervision::{Observation, Supervision, WatchContext};
-use super::{Call, Context, Modules, Token, systemd};
+use super::{Call, Context, Modules, Token, is_managed, systemd};
 
 /// Drain timeout if the definition sets none. It equals the planner's default.
 const DRAIN: Duration = Duration::from_secs(5 * 60);
@@ -108,6 +110,8 @@ struct ActiveKeeper {
     gone: bool,
     /// The module was supposed to run when the machine began to shut down.
     shut: bool,
+    /// `None` unless the module is a mirror.
+    mirror: Option<Mirroring>,
 }
 
 impl Keeper {
@@ -131,7 +135,8 @@ impl Keeper {
         loop {
             let due = kept.settle();
             if work.is_none() {
-                work = kept.life.step().map(|step| kept.start(step));
+                work =
+                    kept.life.step().filter(|step| !kept.waits_for_thaw(*step)).map(|step| kept.start(step));
             }
             kept.report();
             if kept.clean_up_if_removed() {
@@ -149,6 +154,7 @@ impl Keeper {
                 }
                 Some(observation) = verdicts.recv() => kept.on_observation(observation),
                 () = until(due) => {}
+                () = mirror::changed(kept.mirror.as_mut()) => {}
                 changed = states.changed() => {
                     if changed.is_err() {
                         break;
@@ -203,13 +209,8 @@ impl Keeper {
         }
     }
 
-    /// Whether the module has an application, and this node is a member that is not leaving.
     fn runs_here(&self, snapshot: &Snapshot) -> bool {
-        let has =
-            snapshot.state.modules.get(&self.name).is_some_and(farm_core::model::Module::has_application);
-        let me = snapshot.state.nodes.get(&self.context.cluster.me());
-        has && !self.context.cluster.is_shut_out()
-            && me.is_some_and(|node| node.membership != Membership::Leaving)
+        is_managed(&self.context.cluster, &snapshot.state, &self.name)
     }
 
     fn note(&self, kind: &str, text: Fact) {
@@ -253,6 +254,8 @@ impl ActiveKeeper {
         self.runs = match step {
             Step::Check => true,
             Step::Open | Step::Pause | Step::Gate | Step::Enter(_) => self.runs,
+            // PRIM ↔ ALONE.
+            Step::Run(_) if self.life.state() == State::UP => self.runs,
             // Processes are expected to exit during a stop.
             Step::Run(_) | Step::Close { .. } | Step::Kill => false,
         };
@@ -261,7 +264,7 @@ impl ActiveKeeper {
         let definition = self.running.definition.clone();
         match step {
             Step::Run(run) => Box::pin(async move {
-                if run.script == Script::StartBoth {
+                if run.script.starts_application() {
                     gate.context.network.add_addresses(&gate.name).await;
                 }
                 runner.run(run, &definition).await
@@ -305,7 +308,13 @@ impl ActiveKeeper {
 
     /// Applies the results of checks and pending requests. Returns when the next retry is due or a disabled check expires.
     fn settle(&mut self) -> Option<UnixTime> {
-        let due = [self.supervision.expire(UnixTime(now_ms())), self.retry()].into_iter().flatten().min();
+        self.follow_driver();
+        // No event reports that the peer has stopped responding.
+        let peer_poll = self.is_yielding().then(|| UnixTime(now_ms() + PEER_POLL_MS));
+        let due = [self.supervision.expire(UnixTime(now_ms())), self.retry(), peer_poll]
+            .into_iter()
+            .flatten()
+            .min();
         self.update_watchers();
         let (gate, begun) = self.supervision.assess();
         self.handle(Input::Gate(gate));
@@ -317,6 +326,7 @@ impl ActiveKeeper {
             self.why = begun.why;
             self.handle(Input::Ask(request, By::Automatism));
         }
+        self.instruct_driver(gate);
         let wait_over = match self.life.step() {
             Some(Step::Check) => self.supervision.checks_pass(),
             _ => false,
@@ -359,13 +369,15 @@ impl ActiveKeeper {
             modules: keeper.modules.clone(),
             network: keeper.context.network.clone(),
         };
-        self.supervision.update_watchers(wanted, self.runs, &context);
+        self.supervision.update_watchers(wanted, self.runs && !self.is_frozen(), &context);
     }
 
     fn on_step_done(&mut self, ended: Result<(), Fact>) {
         let was = self.life.step();
         let ended = match ended {
             Ok(()) => Ended::Well,
+            // The step is repeated when the volume is no longer frozen.
+            Err(_) if was == Some(Step::Kill) && self.is_frozen() => return,
             Err(why) => {
                 self.keeper.note("script_failed", why.clone());
                 self.log(&why);
@@ -394,7 +406,7 @@ impl ActiveKeeper {
     }
 
     fn follow(&mut self, snapshot: &Snapshot) {
-        if !self.keeper.runs_here(snapshot) {
+        if !self.keeper.runs_here(snapshot) || !self.is_current(&snapshot.state) {
             if !std::mem::replace(&mut self.gone, true) {
                 self.handle(Input::Ask(Request::Stop, By::Hand));
             }
@@ -416,10 +428,17 @@ impl ActiveKeeper {
         }
     }
 
+    /// Whether `state` has this very module, and not a later one with its name.
+    fn is_current(&self, state: &ClusterState) -> bool {
+        let definition = state.modules.get(&self.keeper.name).and_then(|module| module.definition.as_ref());
+        definition.is_some_and(|definition| definition.born == self.born)
+    }
+
     /// Deletes the files and cgroups of a module that was removed and has stopped. Returns whether it did.
     fn clean_up_if_removed(&self) -> bool {
-        let over = self.gone && self.is_stopped();
+        let over = self.gone && self.is_stopped() && !self.is_detaching();
         if over {
+            self.retire_volume();
             self.keeper.home.forget();
             // An operator may have put other processes into it.
             let _ = self.group.remove();
@@ -440,12 +459,12 @@ impl ActiveKeeper {
 
     /// Records a change of state as an event, saves the persistent state, and publishes the status.
     fn report(&mut self) {
-        let now = (self.life.state(), self.life.cause());
+        let now = (self.state(), self.life.cause());
         if now != self.shown {
             if now.0 != self.shown.0 {
                 self.since_ms = now_ms();
                 // Retries repeat, so only their success or failure is recorded.
-                if now.1 != Some(Cause::Alone) || now.0 == State::UP {
+                if now.1 != Some(Cause::Alone) || self.life.state() == State::UP {
                     self.keeper.note("module_state", self.sentence());
                 }
             }
@@ -473,7 +492,8 @@ impl ActiveKeeper {
         let off = self.supervision.off().iter().map(|(name, until)| (name.clone(), until.map(|t| t.0)));
         let failure = self.failure();
         let memory = Memory {
-            wanted: self.is_wanted(),
+            wanted: self.is_wanted() || self.should_replicate(),
+            duty: self.life.duty().filter(|_| self.mirror.is_some()).map(|duty| duty.place().name().into()),
             asked: self.asked,
             up: self.life.is_open(),
             busy: !self.is_stopped(),
@@ -513,9 +533,9 @@ impl ActiveKeeper {
 /// Whether the script is part of a start. From then on, the scripts of the newest revision are used.
 fn is_startup_script(run: Run) -> bool {
     match run.script {
-        Script::Prestart | Script::StartBoth => true,
-        Script::Transition => run.to > run.from,
-        Script::StopBoth | Script::Poststop => false,
+        Script::Prestart | Script::StartBoth | Script::StartPrim | Script::StartSecond => true,
+        Script::Transition => run.to > run.from && run.from <= Place::Wait,
+        Script::StopBoth | Script::StopPrim | Script::StopSecond | Script::Poststop => false,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Restores the state of a module after a daemon restart or a reboot.
 
-use farm_core::life::{By, Cause, Input, Life, Limit, Loops, Request};
+use farm_core::life::{By, Cause, Duty, Input, Life, Limit, Loops, Request};
+use farm_core::model::ModuleKind;
 use farm_core::time::UnixTime;
 use farm_core::{Fact, fact};
 use farm_module::{Boot, Definition, What};
@@ -29,7 +30,7 @@ impl ActiveKeeper {
                 keeper.context.network.keep_addresses(&keeper.name);
             }
             let in_unit = newest.definition.processes.iter().any(|p| matches!(p.what, What::Unit(_)));
-            resumed(&memory, limit, in_unit || group.is_populated().unwrap_or(false))
+            resumed(newest.definition.kind, &memory, limit, in_unit || group.is_populated().unwrap_or(false))
         };
         gate.wanted.send_replace(Some(first_readiness(&life)));
         let running = keeper.running_program(&keeper.context.cluster.snapshot(), &memory, &newest);
@@ -46,7 +47,7 @@ impl ActiveKeeper {
             }
             (None, _) => Fact::default(),
         };
-        let kept = Self {
+        let mut kept = Self {
             keeper,
             life,
             running,
@@ -72,7 +73,9 @@ impl ActiveKeeper {
             step_begun: None,
             asked,
             retry_at: None,
+            mirror: None,
         };
+        kept.mirror = kept.start_driver();
         (kept, verdicts)
     }
 }
@@ -84,7 +87,7 @@ fn asked(mut life: Life, request: Request, by: By) -> Life {
 
 /// The state after a reboot. Nothing is running, and the `boot` setting decides whether to start.
 fn after_reboot(definition: &Definition, memory: &Memory) -> Life {
-    let life = Life::new(limit(definition), Loops::default());
+    let life = Life::of(definition.kind, limit(definition), Loops::default());
     let starts = match definition.boot {
         Boot::On => true,
         Boot::Off => false,
@@ -95,16 +98,18 @@ fn after_reboot(definition: &Definition, memory: &Memory) -> Life {
 
 /// The state after a daemon restart. A running application is adopted, one that exited in the meantime is restarted as after
 /// a failure, and an interrupted stop continues.
-fn resumed(memory: &Memory, limit: Limit, runs: bool) -> Life {
-    let stopped = || Life::new(limit, memory.loops());
-    let found = || Life::found_running(limit, memory.loops(), memory.up);
+fn resumed(kind: ModuleKind, memory: &Memory, limit: Limit, runs: bool) -> Life {
+    let stopped = || Life::of(kind, limit, memory.loops());
+    let duty = if kind == ModuleKind::Mirror { memory.duty() } else { Some(Duty::Both) };
+    let found =
+        || duty.map_or_else(stopped, |duty| Life::found_running(limit, memory.loops(), duty, memory.up));
     match (memory.wanted, memory.busy) {
         (false, false) => stopped(),
         // The module is waiting for its next retry.
         (true, false) if stopped().retries_after().is_some() => stopped(),
         (false, true) => asked(found(), Request::Stop, By::Hand),
-        (true, _) if memory.waits && !runs => asked(stopped(), Request::Start, By::Hand),
-        (true, _) if memory.up && runs => found(),
+        (true, _) if duty.is_none() || (memory.waits && !runs) => asked(stopped(), Request::Start, By::Hand),
+        (true, _) if duty == Some(Duty::Second) || (memory.up && runs) => found(),
         (true, _) => asked(found(), Request::StopStart, By::Automatism),
     }
 }
@@ -149,16 +154,16 @@ mod tests {
     fn a_daemon_restart_adopts_a_running_application() {
         let up = Memory { wanted: true, up: true, busy: true, ..Memory::default() };
         let limit = Limit::default();
-        let runs = resumed(&up, limit, true);
+        let runs = resumed(ModuleKind::Farm, &up, limit, true);
         assert_eq!((runs.step(), runs.loops().noted().1), (Some(Step::Check), 0));
         assert!(runs.is_open(), "it keeps its clients");
-        let died = resumed(&up, limit, false);
+        let died = resumed(ModuleKind::Farm, &up, limit, false);
         assert_eq!(died.loops().noted().1, 1, "it counts as a failure");
-        let stopped = resumed(&Memory::default(), limit, false);
+        let stopped = resumed(ModuleKind::Farm, &Memory::default(), limit, false);
         assert_eq!((stopped.state(), stopped.step()), (State::STOP, None));
-        let half = resumed(&Memory { up: false, ..up.clone() }, limit, true);
+        let half = resumed(ModuleKind::Farm, &Memory { up: false, ..up.clone() }, limit, true);
         assert_eq!(half.loops().noted().1, 1, "it was on its way: it begins anew");
-        let waiting = resumed(&Memory { up: false, waits: true, ..up }, limit, false);
+        let waiting = resumed(ModuleKind::Farm, &Memory { up: false, waits: true, ..up }, limit, false);
         assert_eq!(waiting.loops().noted().1, 0, "what only waited has not failed");
         assert!(waiting.is_wanted() && waiting.step().is_some());
     }
@@ -166,7 +171,7 @@ mod tests {
     #[test]
     fn a_stop_continues_after_a_daemon_restart() {
         let stopping = Memory { wanted: false, busy: true, ..Memory::default() };
-        let mut life = resumed(&stopping, Limit::default(), true);
+        let mut life = resumed(ModuleKind::Farm, &stopping, Limit::default(), true);
         assert!(life.is_asked() && !life.is_wanted());
         while life.step().is_some() {
             life.handle(Input::Done(farm_core::life::Ended::Well), UnixTime(0));

@@ -31,7 +31,7 @@ pub(super) fn unusable(name: &ModuleName, me: NodeId, why: &str) -> v1::ModuleLi
 
 impl ActiveKeeper {
     pub(super) fn sentence(&self) -> Fact {
-        let State { place, status } = self.life.state();
+        let State { place, status } = self.state();
         let (module, place) = (&self.keeper.name, place.name());
         let state = match status {
             Status::NotReady => fact!("life_not_ready", "{module} is in {place} (not ready)", module, place),
@@ -45,6 +45,9 @@ impl ActiveKeeper {
     }
 
     fn cause(&self) -> Fact {
+        if let Some(obstacle) = self.obstacle() {
+            return obstacle.clone();
+        }
         let asked = |request: Request| match request {
             Request::Start => fact!("request_start", "start"),
             Request::Restart => fact!("request_restart", "restart"),
@@ -72,6 +75,7 @@ impl ActiveKeeper {
                 if self.retry_at.is_some() { retrying(&cause) } else { cause }
             }
             Some(Cause::Alone) => retrying(&fact!("life_failed", "it failed: {why}", why = self.why)),
+            Some(Cause::Reassigned) => fact!("life_reassigned", "the role of this server has changed"),
             Some(Cause::Failed(_) | Cause::Left) => self.why.clone(),
         }
     }
@@ -88,7 +92,7 @@ impl ActiveKeeper {
 
     pub(super) fn status(&self) -> v1::ModuleLife {
         let (cause, doing) = (self.cause(), self.doing());
-        let State { place, status } = self.life.state();
+        let State { place, status } = self.state();
         v1::ModuleLife {
             module: self.keeper.name.0.clone(),
             node: self.keeper.context.cluster.me().0,
@@ -96,6 +100,9 @@ impl ActiveKeeper {
                 Place::Stop => v1::Place::Stop,
                 Place::Wait => v1::Place::Wait,
                 Place::Up => v1::Place::Up,
+                Place::Prim => v1::Place::Prim,
+                Place::Alone => v1::Place::Alone,
+                Place::Second => v1::Place::Second,
             }
             .into(),
             status: match status {
@@ -112,10 +119,11 @@ impl ActiveKeeper {
             wanted: self.is_wanted(),
             revision: self.running.revision,
             failed: self.failure().is_some(),
-            busy: self.life.step().is_some() || self.life.is_asked(),
+            busy: self.life.step().is_some() || self.life.is_asked() || self.is_detaching(),
             coded_doing: coded(&doing),
             doing: doing.text,
             never_started: self.is_stopped() && !self.asked,
+            replica: self.replica(),
         }
     }
 }

@@ -139,7 +139,7 @@ impl Checker {
 
     fn module(&self, name: &ModuleName) -> Finding {
         match self.context.modules.place(name) {
-            Some(("UP", true)) => Finding::Good,
+            Some(("UP" | "PRIM" | "ALONE", true)) => Finding::Good,
             Some((place, _)) => {
                 Finding::Bad(fact!("check_module_not_up", "{name} is in {place} on this node", name, place))
             }

@@ -1,0 +1,221 @@
+//! The life of a mirror module. Every wait also writes, and fails if an acknowledged write is lost.
+
+use farm_mirror::Disk;
+use farm_proto::v1::farm_server::Farm;
+use farm_proto::v1::{self, LifeStatus, ModuleAction, Place};
+
+use super::trio::{A, B, MODULE, NAMES, Trio, WITNESS, local};
+
+#[track_caller]
+fn swap(trio: &Trio) {
+    let request = v1::ModuleSwapRequest { module: MODULE.into(), dry_run: false };
+    trio.call(A, async |api| api.module_swap(local(request)).await);
+}
+
+fn stop_and_remove(trio: &mut Trio, node: Option<usize>) {
+    trio.control(node, ModuleAction::Stop);
+    trio.until_in(A, Place::Stop);
+    trio.until(|trio| !trio.life(B).busy);
+    assert_eq!([A, B].map(|node| trio.disks.state(node).disk), [Disk::Detached; 2]);
+    trio.call(A, async |api| {
+        api.module_remove(local(v1::ModuleRemoveRequest { module: MODULE.into() })).await
+    });
+    trio.until(|trio| !trio.has_volume(A));
+    assert!(trio.disks.kept(A).is_empty(), "the data of the primary was moved out");
+}
+
+#[test]
+fn a_mirror_starts_where_the_files_are_and_is_swapped_verified_and_removed() {
+    let mut trio = Trio::new();
+    trio.disks.put_files(B);
+    trio.disks.hold_resync(true);
+    trio.control(None, ModuleAction::Start);
+    trio.until_in(B, Place::Alone);
+    trio.until(|trio| trio.life(A).place() == Place::Second && !trio.life(A).busy);
+    assert_eq!(trio.life(A).status(), LifeStatus::Transient);
+    assert_eq!(trio.life(A).replica.unwrap().resync.unwrap().remaining_ms, Some(2000));
+    trio.disks.hold_resync(false);
+    trio.until_redundant(B);
+
+    trio.set(B, "hold-stop_prim", true);
+    swap(&trio);
+    trio.until(|trio| trio.calls(B).ends_with("stop_prim"));
+    assert_eq!([A, B].map(|node| trio.disks.is_mounted(node)), [false, true]);
+    trio.set(B, "hold-stop_prim", false);
+    trio.until_redundant(A);
+    assert_eq!(trio.calls(A), "start_second stop_second start_prim");
+    assert_eq!(trio.calls(B), "start_prim stop_prim start_second");
+
+    let request = v1::ModuleVerifyRequest { module: MODULE.into(), dry_run: false };
+    trio.call(B, async |api| api.module_verify(local(request)).await);
+    trio.until(|trio| trio.life(A).replica.unwrap().verified.is_some());
+    let verified = trio.life(A).replica.unwrap().verified;
+    trio.apply("verify_interval = '1s'");
+    trio.until(|trio| trio.life(A).replica.unwrap().verified != verified);
+
+    stop_and_remove(&mut trio, None);
+    trio.until(|trio| !trio.has_volume(B));
+}
+
+#[test]
+fn the_secondary_takes_over_and_a_frozen_primary_is_freed() {
+    let mut trio = Trio::running();
+    trio.lose_power(A);
+    trio.until_in(B, Place::Alone);
+    trio.start(A);
+    trio.until_redundant(B);
+
+    trio.kill(B);
+    trio.until_in(A, Place::Alone);
+    assert!(trio.disks.state(B).frozen && trio.group(B).is_populated().unwrap());
+    // Like a real script, it does not end while the volume is frozen.
+    trio.set(B, "hold-stop_prim", true);
+    trio.start(B);
+    trio.until(|trio| !trio.disks.state(B).frozen);
+    trio.set(B, "hold-stop_prim", false);
+    trio.until_redundant(A);
+    assert_eq!(trio.life(B).loops, 0);
+}
+
+#[test]
+fn the_restart_limit_hands_over_and_replication_continues() {
+    let mut trio = Trio::running();
+    trio.group(A).kill().unwrap();
+    trio.until(|trio| trio.calls(A) == "start_prim stop_prim start_prim");
+    trio.until_redundant(A);
+    trio.group(A).kill().unwrap();
+    trio.until_in(B, Place::Prim);
+    assert!(trio.life(A).failed);
+    // Farm retries there when no other server is left.
+    trio.lose_power(B);
+    trio.until_in(A, Place::Alone);
+}
+
+mod thorough {
+    use super::*;
+
+    #[test]
+    fn a_primary_keeps_its_application_without_a_peer_a_quorum_or_a_daemon() {
+        let mut trio = Trio::running();
+        let processes = trio.group(A).processes().unwrap();
+        trio.disks.cut(true);
+        trio.until_in(A, Place::Alone);
+        trio.disks.cut(false);
+        trio.until_redundant(A);
+
+        trio.kill(WITNESS);
+        trio.lose_power(B);
+        trio.kill(A);
+        trio.start(A);
+        trio.until(|trio| trio.life(A).replica.is_some_and(|replica| replica.frozen));
+        trio.start(WITNESS);
+        trio.until_in(A, Place::Alone);
+        trio.start(B);
+        trio.until_redundant(A);
+        assert_eq!((trio.calls(A), trio.group(A).processes().unwrap()), ("start_prim".into(), processes));
+    }
+
+    #[test]
+    fn planned_stops_hand_over() {
+        let mut trio = Trio::running();
+        let request = v1::MaintenanceOnRequest { node: NAMES[A].into(), ..Default::default() };
+        trio.call(A, async |api| api.maintenance_on(local(request)).await);
+        trio.until_in(B, Place::Prim);
+        trio.call(A, async |api| {
+            api.maintenance_off(local(v1::MaintenanceOffRequest { node: NAMES[A].into() })).await
+        });
+        trio.until_redundant(B);
+
+        trio.terminate(B);
+        assert!(!trio.disks.is_mounted(B));
+        trio.start(B);
+        trio.until_redundant(A);
+
+        trio.control(Some(A), ModuleAction::Stopstart);
+        trio.until_redundant(B);
+
+        trio.control(Some(B), ModuleAction::Shutdown);
+        trio.until_in(B, Place::Stop);
+        trio.lose_power(B);
+        trio.until_in(A, Place::Alone);
+        trio.start(B);
+        trio.until_redundant(A);
+
+        trio.apply("prefer = 'b'");
+        trio.until_redundant(B);
+    }
+
+    #[test]
+    fn a_swap_survives_a_daemon_restart_in_each_script() {
+        let mut trio = Trio::running();
+        let mut primary = A;
+        for (script, on_primary) in
+            [("stop_prim", true), ("stop_second", false), ("start_prim", false), ("start_second", true)]
+        {
+            let (node, hold) = (if on_primary { primary } else { 1 - primary }, format!("hold-{script}"));
+            trio.set(node, &hold, true);
+            swap(&trio);
+            trio.until(|trio| trio.calls(node).ends_with(script));
+            trio.kill(node);
+            trio.set(node, &hold, false);
+            trio.start(node);
+            trio.until(|trio| [A, B].iter().all(|node| trio.life(*node).status() == LifeStatus::Ready));
+            primary = if trio.disks.is_mounted(A) { A } else { B };
+            trio.until_redundant(primary);
+            // Resets the count of automatic restarts.
+            trio.control(None, ModuleAction::Start);
+        }
+    }
+
+    #[test]
+    fn a_failing_start_and_a_failing_disk_hand_over() {
+        let mut trio = Trio::running();
+        trio.set(A, "fail-start_prim", true);
+        trio.control(Some(A), ModuleAction::Restart);
+        trio.until_redundant(B);
+        trio.set(A, "fail-start_prim", false);
+        trio.disks.fail_disk(B);
+        trio.until(|trio| trio.calls(A).ends_with("stop_second start_prim"));
+        trio.until_redundant(A);
+    }
+
+    #[test]
+    fn an_outdated_server_waits_until_it_is_forced_and_the_other_copy_is_kept() {
+        let mut trio = Trio::running();
+        trio.lose_power(B);
+        trio.until_in(A, Place::Alone);
+        trio.until(|trio| trio.disks.read(A) != trio.disks.read(B));
+        trio.lose_power(A);
+        trio.start(B);
+        trio.until_in(B, Place::Wait);
+        trio.until(|trio| trio.life(B).cause.contains("newer"));
+        assert!(!trio.calls(B).contains("start_prim"));
+
+        trio.acknowledged = trio.disks.read(B);
+        let mut request = v1::ModuleForceRequest {
+            module: MODULE.into(),
+            node: NAMES[B].into(),
+            dry_run: true,
+            ..Default::default()
+        };
+        let planned = trio.call(B, async |api| api.module_force(local(request.clone())).await);
+        assert!(planned.loss.contains("would be lost"), "{planned:?}");
+        (request.dry_run, request.generation) = (false, planned.generation);
+        trio.call(B, async |api| api.module_force(local(request)).await);
+        trio.until_in(B, Place::Alone);
+        trio.start(A);
+        trio.until_redundant(B);
+        assert_eq!(trio.disks.kept(A).len(), 1);
+    }
+
+    #[test]
+    fn a_server_that_missed_the_removal_keeps_its_volume_aside() {
+        let mut trio = Trio::running();
+        trio.lose_power(B);
+        trio.until_in(A, Place::Alone);
+        stop_and_remove(&mut trio, Some(A));
+        trio.start(B);
+        trio.until(|trio| !trio.has_volume(B));
+        assert_eq!(trio.disks.kept(B).len(), 1);
+    }
+}

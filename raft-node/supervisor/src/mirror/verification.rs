@@ -1,0 +1,79 @@
+//! Schedules the comparisons of both volumes, and remembers the last result.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use farm_core::mirror::Connection;
+use farm_host::file;
+use farm_mirror::Observed;
+use farm_proto::v1;
+use farm_telemetry::journal::now_ms;
+use serde::{Deserialize, Serialize};
+
+/// The contents of `verification.json`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Saved {
+    /// When this server last began a verification, or else first managed the module, as Unix time.
+    since_ms: u64,
+    /// When the last one finished.
+    finished_ms: Option<u64>,
+    different_bytes: u64,
+}
+
+/// The verifications of one mirror on this server.
+pub(super) struct Verifier {
+    path: PathBuf,
+    saved: Saved,
+    running: bool,
+}
+
+impl Verifier {
+    pub fn load(path: PathBuf) -> Self {
+        let saved = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let mut verifier = Self { path, saved: saved.unwrap_or_default(), running: false };
+        if verifier.saved.since_ms == 0 {
+            verifier.attempted(false);
+        }
+        verifier
+    }
+
+    pub fn last(&self) -> Option<v1::Verification> {
+        let different_bytes = self.saved.different_bytes;
+        self.saved.finished_ms.map(|at_ms| v1::Verification { at_ms, different_bytes })
+    }
+
+    pub fn is_due(&self, interval: Option<Duration>) -> bool {
+        let elapsed = Duration::from_millis(now_ms().saturating_sub(self.saved.since_ms));
+        interval.is_some_and(|interval| elapsed >= interval)
+    }
+
+    /// Begins the next interval.
+    pub fn attempted(&mut self, running: bool) {
+        (self.saved.since_ms, self.running) = (now_ms(), running);
+        self.save();
+    }
+
+    /// Follows the engine of a primary. Returns the bytes that differ, if a verification has just finished.
+    pub fn observe(&mut self, observed: &Observed) -> Option<u64> {
+        let was_running =
+            std::mem::replace(&mut self.running, observed.engine.mounted && observed.verification.is_some());
+        let interrupted = observed.resync.is_some()
+            || !matches!(observed.engine.connection, Connection::InSync | Connection::Syncing);
+        if !was_running || observed.verification.is_some() || interrupted {
+            return None;
+        }
+        (self.saved.finished_ms, self.saved.different_bytes) = (Some(now_ms()), observed.out_of_sync);
+        self.save();
+        Some(observed.out_of_sync)
+    }
+
+    fn save(&self) {
+        let saved = serde_json::to_vec(&self.saved)
+            .map_err(Into::into)
+            .and_then(|bytes| file::replace(&self.path, &bytes));
+        if let Err(error) = saved {
+            tracing::warn!(%error, path = %self.path.display(), "the time of the last verification cannot be saved");
+        }
+    }
+}
