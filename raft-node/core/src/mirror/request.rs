@@ -237,76 +237,63 @@ impl Wait {
     #[must_use]
     pub fn problem(self, module: &ModuleName, mirror: &Mirror, side: Side) -> Problem {
         let (node, peer) = (&mirror.pair.servers[side], &mirror.pair.servers[side.peer()]);
-        let start_peer = || format!("farmctl module start {module} --node {peer}");
-        let (fact, cure) = match self {
-            Self::Quorum => (
-                fact!(
-                    "record_wait_quorum",
-                    "{node} has no quorum, so it does not know which server is the primary",
-                    node
-                ),
-                "farmctl node list".into(),
-            ),
-            Self::Peer => (
-                fact!(
-                    "record_wait_peer",
-                    "{peer} may have newer data: start {module} there, or choose the primary with farmctl module prim",
-                    peer,
-                    module
-                ),
-                start_peer(),
-            ),
-            Self::FirstChoice => (
-                fact!(
-                    "record_wait_first",
-                    "both {node} and {peer} have files in the replicated directories: choose the server whose files to use",
-                    node,
-                    peer
-                ),
-                prim(module, "NODE"),
-            ),
-            Self::Doubt => (
-                fact!(
-                    "record_wait_doubt",
-                    "neither {node} nor {peer} is known to have all data: choose the copy to keep",
-                    node,
-                    peer
-                ),
-                prim(module, "NODE"),
-            ),
-            Self::Outdated => (
-                fact!("record_wait_outdated", "{peer} has newer data, and is not connected", peer),
-                start_peer(),
-            ),
-            Self::Diverged => (
-                fact!(
-                    "record_wait_diverged",
-                    "the copies on {node} and {peer} have different histories: choose the copy to keep",
-                    node,
-                    peer
-                ),
-                prim(module, peer),
-            ),
-            Self::DiskFailed => (
-                fact!(
-                    "record_wait_disk",
-                    "the volume of {module} on {node} has I/O errors: repair the disk first",
-                    module,
-                    node
-                ),
-                format!("farmctl module stopstart {module} --node {node}"),
-            ),
-            Self::VolumeLost => (
-                fact!(
-                    "record_wait_volume",
-                    "the only up-to-date volume was on {node}, and is damaged or missing: put it back, or use the older copy on {peer}",
-                    node,
-                    peer
-                ),
-                prim(module, peer),
-            ),
+        let cure = match self {
+            Self::Quorum => "farmctl node list".into(),
+            Self::Peer | Self::Outdated => format!("farmctl module start {module} --node {peer}"),
+            Self::FirstChoice | Self::Doubt => prim(module, "NODE"),
+            Self::Diverged | Self::VolumeLost => prim(module, peer),
+            Self::DiskFailed => format!("farmctl module stopstart {module} --node {node}"),
         };
-        not_ready(fact, cure)
+        not_ready(self.text(module, node, peer), cure)
+    }
+
+    fn text(self, module: &ModuleName, node: &str, peer: &str) -> Fact {
+        match self {
+            Self::Quorum => fact!(
+                "record_wait_quorum",
+                "{node} has no quorum, so it does not know which server is the primary",
+                node
+            ),
+            Self::Peer => fact!(
+                "record_wait_peer",
+                "{peer} may have newer data: start {module} there, or choose the primary with farmctl module prim",
+                peer,
+                module
+            ),
+            Self::FirstChoice => fact!(
+                "record_wait_first",
+                "both {node} and {peer} have files in the replicated directories: choose the server whose files to use",
+                node,
+                peer
+            ),
+            Self::Doubt => fact!(
+                "record_wait_doubt",
+                "neither {node} nor {peer} is known to have all data: choose the copy to keep",
+                node,
+                peer
+            ),
+            Self::Outdated => {
+                fact!("record_wait_outdated", "{peer} has newer data, and is not connected", peer)
+            }
+            Self::Diverged => fact!(
+                "record_wait_diverged",
+                "the copies on {node} and {peer} have different histories: choose the copy to keep",
+                node,
+                peer
+            ),
+            Self::DiskFailed => fact!(
+                "record_wait_disk",
+                "the volume of {module} on {node} has I/O errors: repair the disk first",
+                module,
+                node
+            ),
+            Self::VolumeLost => fact!(
+                "record_wait_volume",
+                "the only up-to-date volume was on {node}, and is damaged or missing: put it back, or use the older copy on {peer}",
+                node,
+                peer
+            ),
+        }
     }
 }
 

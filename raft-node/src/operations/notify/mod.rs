@@ -12,7 +12,7 @@ use farm_consensus::{Cluster, Peers};
 use farm_core::fact;
 use farm_core::notice::{Message, Notices, Open};
 use farm_proto::v1;
-use farm_telemetry::journal::Journal;
+use farm_telemetry::journal::{Journal, Record};
 use futures::future::join_all;
 use tokio::sync::broadcast::error::TryRecvError;
 use tokio::time::{MissedTickBehavior, interval};
@@ -63,7 +63,7 @@ impl Notifier {
         v1::NotifyTestResponse { ways: deliveries.into_iter().map(way).collect() }
     }
 
-    fn is_critical(&self, event: &v1::Event) -> bool {
+    fn is_critical(&self, event: &Record) -> bool {
         let kind = event.kind.as_str();
         CRITICAL.contains(&kind) || (CRITICAL_IN_LOG.contains(&kind) && self.cluster.leads() && !event.late)
     }
