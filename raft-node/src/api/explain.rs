@@ -38,10 +38,12 @@ pub(super) async fn explain(
     handles: &Handles,
     request: v1::ExplainRequest,
 ) -> Result<v1::ExplainResponse, Status> {
-    let begin = Instant::now();
+    let mut since = None;
     loop {
         let answer = answer(handles, &handles.cluster.snapshot().state, &request)?;
-        if answer.agree != Some(false) || begin.elapsed() >= AGREEMENT_TIMEOUT {
+        if answer.agree != Some(false)
+            || since.get_or_insert_with(Instant::now).elapsed() >= AGREEMENT_TIMEOUT
+        {
             return Ok(answer);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -141,11 +143,12 @@ fn verdicts(
     let frame = synthetic_frame(CLIENT_MAC, config.mac, client, service, payload).map_err(|e| failed(&e))?;
     let frame = tagged(frame, config.vlan);
     let mut image = farm_core::table::render(state, handles.cluster.me()).map_err(|e| failed(&e))?;
-    image.head.deadline = handles.lease.deadline();
     let (mac, ifindex, vlan) = (config.mac, config.ifindex, config.vlan.number());
     let port = layout::Port { mac, proof, ifindex, vlan, ..Default::default() };
     let ingress = Ingress { link: config.link, port: &port };
     let program = handles.host.explain(config.link, &frame).map_err(|e| failed(&e))?;
+    // Read afterwards, because the first query loads the program, which can take longer than a lease.
+    image.head.deadline = handles.lease.deadline();
     // Only the program can look up whether this client already has a connection here.
     let is_connected = program.as_ref().is_some_and(|p| p.reason == Reason::AcceptSocket);
     let socket = if is_connected { Socket::Flow } else { Socket::None };
