@@ -78,6 +78,10 @@ async fn empty(
 
 /// A mirror whose application still runs on `node`. It is an error if no server is going to take over.
 fn mirror_to_move<'a>(status: &'a v1::StatusResponse, node: &str) -> Result<Option<&'a str>, Problem> {
+    let is_leaving = |mirror: &MirrorView<'_>| mirror.agreed.handover && mirror.agreed.primary == node;
+    if let Some(mirror) = MirrorView::all(status).find(is_leaving) {
+        return Ok(Some(mirror.name));
+    }
     let runs_here =
         |mirror: MirrorView<'a>| Some((mirror, mirror.active().filter(|server| server.name == node)?));
     let Some((mirror, primary)) = MirrorView::all(status).find_map(runs_here) else { return Ok(None) };
@@ -89,7 +93,8 @@ fn mirror_to_move<'a>(status: &'a v1::StatusResponse, node: &str) -> Result<Opti
         }
         DataState::DiskFailed | DataState::New | DataState::InDoubt => false,
     };
-    if is_coming && !peer.in_maintenance {
+    let is_blocked = peer.life.is_some_and(|life| life.status() == v1::LifeStatus::NotReady);
+    if is_coming && !is_blocked && !peer.in_maintenance {
         return Ok(Some(module));
     }
     let fact = format!(
