@@ -2,7 +2,7 @@
 # Brings a bare Debian 12 machine with Rust to the point where a command of the Makefile works.
 # Idempotent: does nothing, in well under a second, when nothing is missing.
 #
-#   setup.sh build|packages|release|verify|demo|test|test-all|bench|filter
+#   setup.sh build|packages|release|verify|demo|test|test-all|mirrors|bench|filter
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -13,8 +13,10 @@ DEMO=("${BUILD[@]}" iproute2 nftables nginx-light)
 # The fuzzer's library is C++; crashes of disks need file systems; stock kernels boot in QEMU; small applications of modules; a browser.
 TEST=("${DEMO[@]}" g++ ethtool e2fsprogs curl openssl iputils-ping bpftool busybox-static apache2-bin qemu-system-x86 cpio kmod
     chromium chromium-driver)
+# The guests of the mirror lab; their applications are installed inside.
+MIRRORS=("${TEST[@]}" debootstrap zstd)
 # Applications in containers and in Java, a load balancer in front of a farm, a server with systemd.
-TEST_ALL=("${TEST[@]}" media-types podman runc haproxy tomcat10 debootstrap openssh-client rpm xz-utils zip)
+TEST_ALL=("${MIRRORS[@]}" media-types podman runc haproxy tomcat10 openssh-client rpm xz-utils zip)
 # What Farm is compared with.
 BENCH=("${DEMO[@]}" ethtool bpftool iptables keepalived haproxy wrk)
 # A Rust compiler whose `core` can be built for BPF, and the LLVM that bpf-linker links.
@@ -112,9 +114,10 @@ packages | release) packages=("${PACKAGES[@]}") ;;
 demo) packages=("${DEMO[@]}") ;;
 test) packages=("${TEST[@]}") ;;
 test-all) packages=("${TEST_ALL[@]}") ;;
+mirrors) packages=("${MIRRORS[@]}") ;;
 bench) packages=("${BENCH[@]}") ;;
 filter) packages=("${FILTER[@]}") ;;
-*) die "say what for: build, packages, release, verify, demo, test, test-all, bench or filter" ;;
+*) die "say what for: build, packages, release, verify, demo, test, test-all, mirrors, bench or filter" ;;
 esac
 install_packages "${packages[@]}"
 case $1 in

@@ -11,6 +11,7 @@ pub mod fault;
 pub mod foreign;
 pub mod inner;
 pub mod load;
+pub mod mirror;
 pub mod planted;
 pub mod split;
 pub mod talk;

@@ -1,0 +1,76 @@
+#!/usr/bin/env bash
+# Tests mirror modules on two servers in QEMU, with Debian's kernels and applications (tests/src/mirror). It needs no KVM.
+#
+#   test-mirrors.sh                           the main faults and scenarios, as in `make test-all`
+#   test-mirrors.sh all                       every fault and scenario, with both engines on Debian 12 and 13
+#   test-mirrors.sh campaign                  FAULTS (200) faults in a row for each engine, in the order of SEED (random)
+#   test-mirrors.sh bench                     failover, swap and throughput of PostgreSQL, for each engine
+#   test-mirrors.sh bookworm|trixie STEP...   these steps; --help lists them, and --keep leaves the lab up
+#
+# While a lab is up, `farm-mirror-lab sh bookworm node1 SCRIPT` runs a script on a server, and
+# `farm-lab exec --name bookworm node1 -- farmctl status` asks its daemon. After a failure, the logs are in target/mirrors.
+#
+#   BUILT=DIR   a release build of farmd and farmctl; without it, they are built
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+FARM_BIN_DIR=$(mktemp -d)
+export FARM_BIN_DIR
+trap 'rm -rf "$FARM_BIN_DIR"' EXIT
+
+# The guests need an optimized daemon. The lab comes from the build of the tests, so nothing else is compiled twice.
+build() {
+    [ -n "${BUILT:-}" ] || cargo build --quiet --locked --release
+    cargo test --quiet --locked --workspace --tests --no-run
+    cp "${BUILT:-$target/release}"/{farmd,farmctl} "$target"/debug/{farm-lab,farm-mirror-lab} "$FARM_BIN_DIR"
+    strip "$FARM_BIN_DIR"/*
+    # The witness runs without privileges.
+    chmod -R a+rX "$FARM_BIN_DIR"
+}
+
+labs=0 failed=0
+lab() {
+    local image
+    image=$(scripts/mirror-disk.sh "$1")
+    labs=$((labs + 1))
+    echo "lab $labs: $1"
+    "$FARM_BIN_DIR/farm-mirror-lab" run --name "$1" --image "$image" --logs "$target/mirrors/$labs" "${@:2}" || failed=1
+}
+
+main() {
+    lab bookworm drbd refusals move-data postgresql kill-primary swap remove \
+        ledger isolate-primary freeze-secondary fail-primary-disk verify remove
+    lab trixie md ledger swap freeze-primary blackout-secondary-first verify remove force
+}
+
+all() {
+    local release engine
+    lab bookworm planted-bugs
+    for release in bookworm trixie; do
+        for engine in drbd md; do
+            lab $release $engine refusals move-data resync force operate ledger campaign verify remove
+            lab $release $engine interrupted-swap interrupted-failover
+            lab $release $engine postgresql kill-primary freeze-primary swap remove mariadb kill-primary swap remove share virtual-machine
+            lab $release $engine router tie-break ledger kill-primary cut-from-peer isolate-primary blackout-outdated-first verify remove
+        done
+    done
+}
+
+campaign() {
+    local options=(--faults "${FAULTS:-200}" --seed "${SEED:-$RANDOM}")
+    echo "campaign: ${options[*]}"
+    lab bookworm "${options[@]}" drbd ledger campaign verify remove
+    lab trixie "${options[@]}" md ledger campaign verify remove
+}
+
+bench() { lab bookworm drbd bench md bench; }
+
+case ${1:-main} in
+main | all | campaign | bench) run=("${1:-main}") ;;
+bookworm | trixie) run=(lab "$@") ;;
+*) sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' scripts/test-mirrors.sh >&2 && exit 2 ;;
+esac
+build
+"${run[@]}"
+exit "$failed"

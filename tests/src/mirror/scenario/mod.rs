@@ -1,0 +1,76 @@
+//! Tests that are more than one fault. Each one creates its own module, and removes it at the end.
+
+mod bench;
+mod daemon;
+mod data;
+mod operate;
+mod outdated;
+mod planted;
+mod refusals;
+mod templates;
+
+use anyhow::{Result, bail, ensure};
+
+use super::{Engine, Servers};
+
+/// A test with its own module.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Scenario {
+    /// Without Farm, the judge finds lost writes and two primaries
+    PlantedBugs,
+    /// A server that cannot hold the mirror is refused, with the reason
+    Refusals,
+    /// Files keep their metadata on the way into the volume, to the peer, and out again
+    MoveData,
+    /// A returning secondary receives only the changes, and a verification finds a damaged copy
+    Resync,
+    /// An outdated server becomes primary only by force, and the losing copy is kept
+    Force,
+    /// An outdated server loses the tie-break (after the step `router`)
+    TieBreak,
+    /// farmd is killed at every step of a swap, on either side
+    InterruptedSwap,
+    /// farmd is killed at every step of a failover and of the return, on either side
+    InterruptedFailover,
+    /// The HTTP API and the console swap, verify and force
+    Operate,
+    /// A Samba share keeps its files and passwords
+    Share,
+    /// A virtual machine boots on the peer with what it wrote
+    VirtualMachine,
+    /// Measures failover, swap and throughput of PostgreSQL
+    Bench,
+}
+
+impl Scenario {
+    /// Runs it in a lab that has no module.
+    ///
+    /// # Errors
+    /// The test failed.
+    pub fn run(self, servers: &Servers, engine: Engine) -> Result<()> {
+        match self {
+            Self::PlantedBugs => planted::run(servers),
+            Self::Refusals => refusals::run(servers, engine),
+            Self::MoveData => data::move_in_and_out(servers, engine),
+            Self::Resync => data::resync_and_verify(servers, engine),
+            Self::Force => outdated::force(servers, engine),
+            Self::TieBreak => outdated::tie_break(servers, engine),
+            Self::InterruptedSwap => daemon::interrupt_swaps(servers, engine),
+            Self::InterruptedFailover => daemon::interrupt_failovers(servers, engine),
+            Self::Operate => operate::run(servers, engine),
+            Self::Share => templates::share(servers, engine),
+            Self::VirtualMachine => templates::virtual_machine(servers, engine),
+            Self::Bench => bench::run(servers, engine),
+        }
+    }
+}
+
+/// Checks that `result` is an error that contains all of `parts`.
+fn expect_error<T: std::fmt::Debug>(result: Result<T>, parts: &[&str]) -> Result<()> {
+    let message = match result {
+        Ok(value) => bail!("expected an error with {parts:?}, but got {value:?}"),
+        Err(error) => format!("{error:#}"),
+    };
+    ensure!(parts.iter().all(|part| message.contains(part)), "expected {parts:?} in: {message}");
+    Ok(())
+}

@@ -1,0 +1,188 @@
+//! Two guests and a witness that form a cluster.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use farm_lab::shell::{self, await_value};
+use farm_lab::{Lab, LabName, Place, Spec, Status, binaries};
+
+use super::client::Route;
+use super::{Guest, LIMIT};
+
+const WITNESS: Place = Place::Node(3);
+/// Every look at a guest takes time from its daemon.
+const POLL: Duration = Duration::from_millis(400);
+
+/// The lab. Dropping it takes it down.
+pub struct Servers {
+    /// The network, with its faults.
+    pub lab: Lab,
+    /// `node1` and `node2`.
+    pub guests: [Guest; 2],
+    image: PathBuf,
+}
+
+impl Servers {
+    /// Builds the lab, with the guests still off. `scripts/mirror-disk.sh` creates `image`.
+    ///
+    /// # Errors
+    /// As [`Lab::build`], or the image is missing.
+    pub fn build(name: LabName, image: &Path) -> Result<Self> {
+        let (lab, image) = (Lab::build(Spec::new(name, 3).witness())?, std::path::absolute(image)?);
+        let guests = [Guest::new(&lab, Place::Node(1), &image)?, Guest::new(&lab, Place::Node(2), &image)?];
+        Ok(Self { lab, guests, image })
+    }
+
+    /// Boots the guests, installs Farm, and creates the cluster.
+    ///
+    /// # Errors
+    /// The first step that failed.
+    pub fn start(&self) -> Result<()> {
+        self.on_both(|guest| {
+            guest.power_on()?;
+            let (name, ip) = (guest.place, guest.place.address());
+            let config = format!("name = '{name}'\n[[address]]\nnetwork = 'lan'\nip = '{ip}'\n[interfaces]\nservice = ['eth0']\n");
+            guest.feed("mkdir /etc/farm; cat >/etc/farm/farmd.toml", config.as_bytes())
+        })?;
+        self.install()?;
+        self.lab.start_farmd(WITNESS)?;
+        let first = Place::Node(1);
+        self.farmctl(first, "cluster init --profile virtual")?;
+        for (node, role) in [(Place::Node(2), "server"), (WITNESS, "witness")] {
+            self.await_rest()?;
+            let invitation = self.farmctl(first, &format!("node invite --role {role}"))?;
+            self.farmctl(node, invitation.trim_start_matches("farmctl"))?;
+        }
+        self.await_rest()
+    }
+
+    /// Installs the current programs and units on both guests, and starts or replaces their daemons.
+    ///
+    /// # Errors
+    /// The first step that failed.
+    pub fn install(&self) -> Result<()> {
+        const PACK: &str = "make --silent -C \"$0/..\" install DESTDIR=\"$PWD\" BUILT=\"${1%/*}\"
+            strip usr/bin/*; tar -cf farm.tar usr/bin/* usr/lib/sysctl.d/* usr/lib/systemd/system/*";
+        const UNPACK: &str = "tar -xiC / -b 2048; sysctl -qp /usr/lib/sysctl.d/99-farm-sysctl.conf
+            systemctl enable --quiet farmd farm-applications; sync
+            systemctl kill --signal=KILL farmd || true; systemctl start farm-applications
+            until [ -S /run/farm/farmd.sock ]; do sleep 0.3; done";
+        let (files, farmd) = (tempfile::tempdir()?, binaries::find("farmd")?);
+        shell::run(
+            Command::new("sh").args(["-ec", PACK, env!("CARGO_MANIFEST_DIR")]).arg(farmd).current_dir(&files),
+        )?;
+        self.on_both(|guest| guest.feed(UNPACK, File::open(files.path().join("farm.tar"))?))
+    }
+
+    /// Removes the witness, and sets the router as an exclusive tie-break.
+    ///
+    /// # Errors
+    /// The cluster refused, or the self-test fails.
+    pub fn replace_witness_by_router(&self) -> Result<()> {
+        let (first, router) = (Place::Node(1), Place::Router.address());
+        self.farmctl(first, &format!("node leave {WITNESS}"))?;
+        self.lab.kill_farmd(WITNESS)?;
+        self.farmctl(first, &format!("cluster tie-break exclusive --address 10.77.0.99 {router}"))?;
+        self.await_tolerance()
+    }
+
+    pub(super) fn has_witness(&self) -> Result<bool> {
+        Ok(self.lab.farmd(WITNESS)?.is_some())
+    }
+
+    fn await_rest(&self) -> Result<()> {
+        eventually("every member votes", || {
+            let status: Status = self.lab.farmctl_json(Place::Node(1), &["cluster", "status"])?;
+            ensure!(status.leader().is_some() && status.electors.len() == status.nodes.len(), "{status:?}");
+            Ok(())
+        })
+    }
+
+    /// Waits until both servers say that the service would survive the loss of any node.
+    pub(super) fn await_tolerance(&self) -> Result<()> {
+        self.on_both(|guest| {
+            eventually("the cluster tolerates a failure", || self.farmctl(guest.place, "cluster check"))
+        })
+    }
+
+    /// Runs `work` for both guests at the same time.
+    ///
+    /// # Errors
+    /// It failed for one of them.
+    pub fn on_both<T: Send>(&self, work: impl Fn(&Guest) -> Result<T> + Sync) -> Result<()> {
+        std::thread::scope(|scope| {
+            let second = scope.spawn(|| work(&self.guests[1]));
+            work(&self.guests[0])?;
+            second.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map(drop)
+        })
+    }
+
+    /// Runs `farmctl` natively against the daemon of `node`, in the directory with the definitions of the modules.
+    ///
+    /// # Errors
+    /// It failed. The error has all that it printed.
+    pub fn farmctl(&self, node: Place, arguments: &str) -> Result<String> {
+        let mut farmctl = self.lab.command(node, binaries::find("farmctl")?)?;
+        farmctl.args(arguments.split_whitespace()).arg(format!("--timeout={}s", LIMIT.as_secs()));
+        let output = farmctl.current_dir(self.definitions()?).output()?;
+        let [printed, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+        ensure!(output.status.success(), "{node}# farmctl {arguments}\n{printed}{errors}");
+        Ok(printed.into_owned())
+    }
+
+    pub(super) fn definitions(&self) -> Result<PathBuf> {
+        self.lab.directory(Place::Client)
+    }
+
+    /// Runs a script natively on the client's machine, with the programs of the guests' release.
+    pub(super) fn run_client(&self, script: &str) -> Result<String> {
+        const ENTER: &str = "for d in run tmp var/cache var/lib; do mount -t tmpfs none \"$0/$d\"; done
+            exec chroot \"$0\" sh -ec \"$1\"";
+        let mut command = self.lab.command(Place::Client, "unshare")?;
+        shell::run(
+            command
+                .args(["--mount", "sh", "-ec", ENTER])
+                .arg(self.image.join("debian"))
+                .arg(script)
+                .env("LC_ALL", "C"),
+        )
+    }
+
+    /// The route to `guest` over the control network. A connection survives a freeze, so a late acknowledgement is seen.
+    pub(super) fn direct_route(&self, guest: &Guest) -> Route {
+        Route { from: self.lab.namespace(Place::Switch), to: guest.control_address().into(), timeout: LIMIT }
+    }
+
+    /// Copies the consoles of the guests, and the status and events of every node that responds, to `directory`.
+    ///
+    /// # Errors
+    /// A file cannot be written.
+    pub fn save_logs(&self, directory: &Path) -> Result<()> {
+        fs::create_dir_all(directory)?;
+        for guest in &self.guests {
+            fs::copy(guest.console(), directory.join(format!("{}.console", guest.place)))?;
+        }
+        for node in self.lab.nodes() {
+            let answers = [&["status"][..], &["events", "--last", "300"]]
+                .map(|arguments| self.lab.farmctl(node, arguments));
+            let texts = answers.map(|answer| answer.unwrap_or_else(|error| format!("{error:#}\n")));
+            fs::write(directory.join(format!("{node}.events")), texts.concat())?;
+        }
+        Ok(())
+    }
+}
+
+/// Waits until `look` succeeds. After the timeout, the error includes its last failure.
+pub(super) fn eventually<T>(what: &str, mut look: impl FnMut() -> Result<T>) -> Result<T> {
+    let mut last = String::new();
+    let found = await_value(what, LIMIT, || {
+        if !last.is_empty() {
+            std::thread::sleep(POLL);
+        }
+        Ok(look().inspect_err(|error| last = format!("{error:#}")).ok())
+    });
+    found.context(last)
+}
