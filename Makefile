@@ -20,10 +20,10 @@ PROFILE ?= release
 # Where `make bench` writes.
 BENCH_OUT ?= bench.json
 
-.PHONY: help build install packages release build-lab filter test test-all test-kernel fuzz bench crash splits verify advisories fix demo demo-table figures pages lab-up lab-down lab-status
+.PHONY: help build install packages release build-lab filter test test-all test-kernel test-mirrors mirror-campaign mirror-bench fuzz bench crash splits verify advisories fix demo demo-table figures pages lab-up lab-down lab-status
 
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # Packages for one purpose, and what else it needs of the machine; quick when nothing is missing.
 setup-%:
@@ -45,6 +45,7 @@ install: ## what make build built, into DESTDIR: below PREFIX, which is /usr
 	cp -r conf/modules $(SHARE)/farm
 	rm -r $(SHARE)/farm/modules/shared
 	for bin in $(SHARE)/farm/modules/*/bin; do cp conf/modules/shared/bin/* $$bin; done
+	for script in $(SHARE)/farm/modules/*/bin/start_prim; do rm $${script%/*}/{prestart,server}; done
 	chmod -R u=rwX,go=rX $(SHARE)/farm
 	install -D -m 0644 LICENSE $(SHARE)/doc/farm/copyright
 	gzip -9nc CHANGELOG.md | install -D -m 0644 /dev/stdin $(SHARE)/doc/farm/changelog.gz
@@ -75,6 +76,15 @@ test-all: setup-test-all ## every test: an hour or more
 test-kernel: setup-test ## the XDP program and a small farm on stock kernels of Debian, in QEMU
 	@scripts/test-kernel.sh load
 	@scripts/test-kernel.sh farm
+
+test-mirrors: setup-mirrors ## every fault and scenario of mirror modules, in QEMU: hours
+	@scripts/test-mirrors.sh all
+
+mirror-campaign: setup-mirrors ## FAULTS faults in a row, which is 200, for each engine; SEED repeats an order
+	@scripts/test-mirrors.sh campaign
+
+mirror-bench: setup-mirrors ## failover, swap and throughput of PostgreSQL on a mirror, in QEMU
+	@scripts/test-mirrors.sh bench
 
 bench: setup-bench ## the figures, into BENCH_OUT, which is bench.json (BENCH_ARGS="--runs 5" for a shorter look)
 	$(CARGO) build --locked --profile $(PROFILE) $(BINARIES)
