@@ -222,13 +222,17 @@ fn the_volume_keeps_its_space_and_works_on_a_full_disk() {
     let server = Server::new();
     let copy = server.start();
     run(command("fstrim").arg(&copy.root)).unwrap_err();
+    copy.unmount().unwrap();
+    // ext4 zeroes its inode tables with the same kind of request, which may also punch holes.
+    let spare = format!("--offset={}", server.plan.size);
+    run(command("fallocate").args(["--punch-hole", &spare, "--length=1M"]).arg(copy.backing().unwrap()))
+        .unwrap_err();
     let image = copy.volume.image().metadata().unwrap();
     assert!(image.blocks() * 512 >= image.len());
-    copy.unmount().unwrap();
     server.fill_disk();
     server.start().mark_ahead(true).unwrap();
-    assert!(server.open().is_ahead());
     farm_files::replace(&server.data.join("big"), &vec![1; 32 << 20]).unwrap();
+    assert!(server.open().is_ahead());
 }
 
 #[test]
