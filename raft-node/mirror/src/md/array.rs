@@ -60,7 +60,6 @@ impl Array {
         })?;
         while_busy(|| self.set("new_dev", &device_number(&self.local)?))?;
         self.set("fail_last_dev", "0")?;
-        self.set("sync_speed_min", SLOWEST_RESYNC)?;
         self.set("array_state", "active")?;
         // Otherwise each write after 200 ms of rest would first update both superblocks. The bitmap has the same information.
         self.set("safe_mode_delay", "0")?;
@@ -83,6 +82,7 @@ impl Array {
     /// Adds the connected NBD device, and starts to copy the chunks that either leg has marked. Returns those.
     pub fn add_remote(&self, local: &Leg, marked_by_peer: &Bitmap) -> io::Result<Bitmap> {
         let name = self.remote.name();
+        self.set("sync_speed_min", SLOWEST_RESYNC)?;
         self.set("sync_action", "frozen")?;
         // First, because md overwrites the peer's bitmap once the leg has a slot.
         self.mark(marked_by_peer)?;
