@@ -73,7 +73,8 @@ pub(crate) fn release(plan: &Plan, content: impl Fn(&Directory) -> &PathBuf) -> 
             rename(content, path).at(path)?;
         }
     }
-    farm_files::remove(&manifest(plan)).at(manifest(plan))
+    let path = manifest(plan);
+    if path.exists() { farm_files::remove(&path).at(&path) } else { Ok(()) }
 }
 
 /// Whether the directories had any content before they were sealed.

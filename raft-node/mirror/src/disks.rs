@@ -15,9 +15,10 @@ use crate::error::{At, Result, failed};
 use crate::loop_device::LoopDevice;
 use crate::md::Md;
 use crate::mounts::{self, MountTable};
-use crate::volume::{Volume, free_bytes, remove_tree};
+use crate::volume::{Volume, free_bytes, remove_tree, set_fallback_aside};
 use crate::{
-    Disk, Engine, EngineConfig, LinkState, LocalCopy, Plan, Storage, Survey, directories, preflight,
+    Disk, Engine, EngineConfig, EngineStatus, LinkState, LocalCopy, Plan, Storage, Survey, directories,
+    preflight,
 };
 
 /// The storage of this machine.
@@ -36,6 +37,10 @@ impl Storage for Disks {
         Volume::exists(&plan.home)
     }
 
+    fn restore_directories(&self, plan: &Plan) -> Result<()> {
+        directories::release(plan, |directory| &directory.original)
+    }
+
     fn open(&self, plan: &Plan, changed: Arc<Notify>) -> Result<Arc<dyn LocalCopy>> {
         preflight::check_engine(plan.engine)?;
         let copy = DiskCopy::open(plan, changed, |config| match plan.engine {
@@ -49,6 +54,7 @@ impl Storage for Disks {
 struct DiskCopy {
     plan: Plan,
     volume: Volume,
+    backing: LoopDevice,
     engine: Box<dyn Engine>,
     /// Where the whole file system is mounted.
     root: PathBuf,
@@ -61,7 +67,8 @@ impl DiskCopy {
         engine: impl FnOnce(EngineConfig) -> Result<Box<dyn Engine>>,
     ) -> Result<Self> {
         let volume = Volume::open(&plan.home, plan.size)?;
-        let backing = LoopDevice::attach(&volume.image())?.path();
+        let device = LoopDevice::attach(&volume.image())?;
+        let backing = device.path();
         let root = volume.directory.with_file_name("mount");
         // A daemon that was killed while it moved data has left the loop device mounted, and no engine could open it.
         if MountTable::read()?.device_at(&root) == Some(backing.metadata().at(&backing)?.rdev()) {
@@ -70,7 +77,7 @@ impl DiskCopy {
         let Plan { module, slot, position, size, .. } = plan.clone();
         let directory = volume.directory.clone();
         let engine = engine(EngineConfig { module, slot, position, backing, size, directory, changed })?;
-        Ok(Self { plan: plan.clone(), volume, engine, root })
+        Ok(Self { plan: plan.clone(), volume, backing: device, engine, root })
     }
 
     fn attached_disk(&self) -> Result<Disk> {
@@ -83,19 +90,10 @@ impl DiskCopy {
         self.engine.detach()
     }
 
-    fn backing(&self) -> Result<PathBuf> {
-        Ok(LoopDevice::attach(&self.volume.image())?.path())
-    }
-
-    fn release_backing(&self) -> Result<()> {
-        LoopDevice::find(&self.volume.image())?.map_or(Ok(()), LoopDevice::detach)
-    }
-
-    /// Copies to or from the volume, which is mounted without its engine for that time.
-    fn copy_offline(&self, trees: &[(PathBuf, PathBuf)]) -> Result<()> {
-        mounts::mount(&self.backing()?, &self.root)?;
-        let copied = copy_trees(trees);
-        copied.and(self.unmount())
+    /// Runs `job` while the volume is mounted without its engine.
+    fn offline(&self, job: impl FnOnce() -> Result<()>) -> Result<()> {
+        mounts::mount(&self.backing.path(), &self.root)?;
+        job().and(self.unmount())
     }
 
     /// Copies the content of the volume next to each directory. A marker says that all copies are complete.
@@ -107,8 +105,9 @@ impl DiskCopy {
         let clear = || directories.iter().try_for_each(|directory| remove_tree(&directory.outgoing));
         clear()?;
         let trees: Vec<_> = directories.iter().map(|d| (d.within(&self.root), d.outgoing.clone())).collect();
+        let copy = || preflight::ensure_copies_fit(&trees).and_then(|()| copy_trees(&trees));
         // A partial copy may have filled the disk.
-        self.copy_offline(&trees).or_else(|problem| clear().and(Err(problem)))?;
+        self.offline(copy).or_else(|problem| clear().and(Err(problem)))?;
         farm_files::replace(&self.staged_marker(), &[]).at(self.staged_marker())
     }
 
@@ -165,9 +164,9 @@ impl LocalCopy for DiskCopy {
         }
         let directories = directories::seal(&self.plan)?;
         self.stop()?;
-        mounts::format(&self.backing()?, self.volume.size)?;
+        mounts::format(&self.backing.path(), self.volume.size)?;
         let trees: Vec<_> = directories.iter().map(|d| (d.original.clone(), d.within(&self.root))).collect();
-        self.copy_offline(&trees)?;
+        self.offline(|| copy_trees(&trees))?;
         // This promotion commits the move: until then the engine calls the volume empty, and the next call starts again.
         self.engine.attach()?;
         self.engine.promote(true)?;
@@ -217,13 +216,31 @@ impl LocalCopy for DiskCopy {
         }
     }
 
+    fn set_fallback_aside(&self) -> Result<()> {
+        set_fallback_aside(&self.volume.directory)
+    }
+
+    fn close_if_replaced(&self) -> Result<bool> {
+        // The loop device still has the old file, so what is written to it would be gone after a reboot.
+        let replaced = self.volume.is_replaced() && self.engine.state()?.disk == Disk::Detached;
+        if replaced {
+            self.backing.detach()?;
+        }
+        Ok(replaced)
+    }
+
     fn kept(&self) -> Vec<PathBuf> {
-        self.volume.kept()
+        let is_interrupted = |status: EngineStatus| {
+            status.disk == Disk::Incomplete
+                && matches!(status.connection, LinkState::Isolated | LinkState::Waiting)
+        };
+        let fallback = self.volume.fallback().filter(|_| self.engine.state().is_ok_and(is_interrupted));
+        self.volume.kept().into_iter().chain(fallback).collect()
     }
 
     fn set_aside(&self) -> Result<PathBuf> {
         self.stop()?;
-        self.release_backing()?;
+        self.backing.detach()?;
         self.volume.set_aside()
     }
 
@@ -234,12 +251,12 @@ impl LocalCopy for DiskCopy {
             self.stage_outgoing()?;
             directories::release(&self.plan, |directory| &directory.outgoing)?;
         } else {
-            directories::release(&self.plan, |directory| &directory.original)?;
+            Disks.restore_directories(&self.plan)?;
             if disk != Disk::Empty {
                 return self.set_aside().map(Some);
             }
         }
-        self.release_backing()?;
+        self.backing.detach()?;
         self.volume.delete().map(|()| None)
     }
 }

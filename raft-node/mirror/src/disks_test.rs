@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileExt, PermissionsExt, lchown, symlink};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
@@ -15,7 +16,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::tool::{command, run};
 use crate::volume::MIB;
-use crate::{EngineStatus, Link};
+use crate::{Executor, Link};
 
 /// user::rwx, user:1234:r-x, group::---, mask::r-x, other::---
 const ACL: &[u8] =
@@ -31,11 +32,14 @@ const ATTRIBUTES: [(&str, &str, &[u8]); 5] = [
     ("program", "security.capability", b"\x01\0\0\x02\0\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
 ];
 
-/// Remembers only whether it was ever promoted.
-struct Unreplicated(EngineConfig);
+/// Knows only whether it is attached, and whether it was ever promoted.
+struct Unreplicated(EngineConfig, AtomicBool);
 
 impl Engine for Unreplicated {
     fn state(&self) -> Result<EngineStatus> {
+        if !self.1.load(Ordering::Relaxed) {
+            return Ok(EngineStatus::default());
+        }
         let disk = if self.0.directory.join("promoted").exists() { Disk::Complete } else { Disk::Empty };
         Ok(EngineStatus { disk, ..EngineStatus::default() })
     }
@@ -46,9 +50,11 @@ impl Engine for Unreplicated {
         self.0.backing.clone()
     }
     fn attach(&self) -> Result<()> {
+        self.1.store(true, Ordering::Relaxed);
         Ok(())
     }
     fn detach(&self) -> Result<()> {
+        self.1.store(false, Ordering::Relaxed);
         Ok(())
     }
     fn follow(&self, _: &Link) -> Result<()> {
@@ -109,7 +115,8 @@ impl Server {
 
     /// What a new daemon gets.
     fn open(&self) -> DiskCopy {
-        DiskCopy::open(&self.plan, Arc::default(), |config| Ok(Box::new(Unreplicated(config)))).unwrap()
+        DiskCopy::open(&self.plan, Arc::default(), |config| Ok(Box::new(Unreplicated(config, false.into()))))
+            .unwrap()
     }
 
     fn start(&self) -> DiskCopy {
@@ -225,7 +232,7 @@ fn the_volume_keeps_its_space_and_works_on_a_full_disk() {
     copy.unmount().unwrap();
     // ext4 zeroes its inode tables with the same kind of request, which may also punch holes.
     let spare = format!("--offset={}", server.plan.size);
-    run(command("fallocate").args(["--punch-hole", &spare, "--length=1M"]).arg(copy.backing().unwrap()))
+    run(command("fallocate").args(["--punch-hole", &spare, "--length=1M"]).arg(copy.backing.path()))
         .unwrap_err();
     let image = copy.volume.image().metadata().unwrap();
     assert!(image.blocks() * 512 >= image.len());
@@ -244,8 +251,8 @@ fn an_interrupted_move_in_starts_again() {
     // One directory was renamed but not replaced, and the volume is still mounted with a part of the copy.
     run(command("chattr").arg("-i").arg(&server.data)).unwrap();
     fs::remove_dir(&server.data).unwrap();
-    mounts::format(&copy.backing().unwrap(), server.plan.size).unwrap();
-    mounts::mount(&copy.backing().unwrap(), &copy.root).unwrap();
+    mounts::format(&copy.backing.path(), server.plan.size).unwrap();
+    mounts::mount(&copy.backing.path(), &copy.root).unwrap();
     fs::create_dir_all(directories::recorded(&server.plan).unwrap()[0].within(&copy.root).join("part"))
         .unwrap();
     assert!(server.open().has_files().unwrap());
@@ -260,7 +267,7 @@ fn an_interrupted_move_out_continues() {
     fs::write(server.data.join("new"), vec![1; 8 << 20]).unwrap();
     let before = server.content();
     let filler = server.fill_disk();
-    assert!(copy.move_out(true).unwrap_err().fact.contains("No space left"));
+    assert_eq!(copy.move_out(true).unwrap_err().code, "mirror_no_space");
     fs::remove_file(filler).unwrap();
     nix::unistd::syncfs(File::open(&server.disk).unwrap()).unwrap();
     // The daemon dies after the first directory, and the next one no longer knows that the volume was fresh.
@@ -298,6 +305,38 @@ fn a_volume_that_is_not_fresh_is_kept_as_a_plain_image() {
     let new = server.open();
     assert_ne!(new.id(), old.id());
     assert_eq!(new.kept(), [kept]);
+}
+
+#[test]
+fn a_restored_image_is_used_once_the_engine_has_stopped() {
+    let server = Server::new();
+    let copy = server.open();
+    copy.move_in().unwrap();
+    let saved = server.disk.join("saved.img");
+    fs::copy(copy.volume.image(), &saved).unwrap();
+    copy.mount().unwrap();
+    fs::remove_file(server.data.join("program")).unwrap();
+    fs::rename(saved, copy.volume.image()).unwrap();
+    assert!(!copy.close_if_replaced().unwrap());
+    copy.stop().unwrap();
+    assert!(copy.close_if_replaced().unwrap());
+    assert!(!server.open().close_if_replaced().unwrap());
+    server.start();
+    assert!(server.data.join("program").exists());
+}
+
+#[test]
+fn the_directories_and_the_fallback_outlive_a_deleted_image() {
+    let server = Server::new();
+    let before = server.content();
+    let copy = server.open();
+    copy.seal().unwrap();
+    fs::write(copy.volume.directory.join("before-resync.img"), "consistent").unwrap();
+    fs::remove_file(copy.volume.image()).unwrap();
+    assert!(copy.close_if_replaced().unwrap());
+    Executor::new(Arc::new(Disks), server.plan.clone(), Arc::default()).move_out(true).unwrap();
+    assert_eq!(server.content(), before);
+    assert_eq!(fs::read(&server.open().kept()[0]).unwrap(), b"consistent");
 }
 
 fn refusals(plan: &Plan) -> Vec<String> {

@@ -96,7 +96,8 @@ impl Executor {
                 copy.move_in()?;
                 engine.promote(false)
             }
-            Step::Promote { force } => engine.promote(force),
+            Step::Promote { force: true } => copy.set_fallback_aside().and_then(|()| engine.promote(true)),
+            Step::Promote { force: false } => engine.promote(false),
             Step::Resume if engine.state()?.frozen => engine.resume(),
             Step::Resume | Step::Propose(_) => Ok(()),
             Step::Mount => self.unless_frozen(&copy, |copy| copy.mount()).map(drop),
@@ -113,24 +114,31 @@ impl Executor {
 
     /// Gives the directories back; see [`LocalCopy::move_out`].
     pub fn move_out(&self, fresh: bool) -> Result<Option<PathBuf>> {
-        self.existing()?.map_or(Ok(None), |copy| self.close(|| copy.move_out(fresh)))
+        match self.existing()? {
+            Some(copy) => self.close(|| copy.move_out(fresh)),
+            None => self.storage.restore_directories(&self.plan).map(|()| None),
+        }
     }
 
     fn existing(&self) -> Result<Option<Arc<dyn LocalCopy>>> {
-        if self.storage.has_volume(&self.plan) {
-            return self.open().map(Some);
-        }
-        // An administrator may have deleted the volume. A running engine keeps using it.
         let mut copy = lock(&self.copy);
-        copy.take_if(|copy| copy.engine().state().is_ok_and(|status| status.disk == Disk::Detached));
+        if let Some(open) = &*copy
+            && open.close_if_replaced()?
+        {
+            *copy = None;
+        }
+        if copy.is_none() && self.storage.has_volume(&self.plan) {
+            *copy = Some(self.storage.open(&self.plan, Arc::clone(&self.changed))?);
+        }
         Ok(copy.clone())
     }
 
     fn open(&self) -> Result<Arc<dyn LocalCopy>> {
+        if let Some(copy) = self.existing()? {
+            return Ok(copy);
+        }
         let mut copy = lock(&self.copy);
-        let opened =
-            copy.take().map_or_else(|| self.storage.open(&self.plan, Arc::clone(&self.changed)), Ok)?;
-        Ok(Arc::clone(copy.insert(opened)))
+        Ok(Arc::clone(copy.insert(self.storage.open(&self.plan, Arc::clone(&self.changed))?)))
     }
 
     /// Forgets the copy even if `end` fails, because its loop device may belong to another file by then.

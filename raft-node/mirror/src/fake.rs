@@ -246,6 +246,10 @@ impl Storage for Side {
         self.pair.world().servers[self.index].id.is_some()
     }
 
+    fn restore_directories(&self, _: &Plan) -> Result<()> {
+        Ok(())
+    }
+
     fn open(&self, _: &Plan, changed: Arc<Notify>) -> Result<Arc<dyn LocalCopy>> {
         let World { servers, last_id, .. } = &mut *self.pair.world();
         *last_id += 1;
@@ -305,6 +309,14 @@ impl LocalCopy for Side {
     fn keep_fallback(&self) {}
 
     fn drop_fallback(&self) {}
+
+    fn set_fallback_aside(&self) -> Result<()> {
+        Ok(())
+    }
+
+    fn close_if_replaced(&self) -> Result<bool> {
+        Ok(false)
+    }
 
     fn kept(&self) -> Vec<PathBuf> {
         self.pair.kept(self.index)

@@ -49,7 +49,7 @@ impl LoopDevice {
         Path::new("/dev").join(&self.name)
     }
 
-    pub fn detach(self) -> Result<()> {
+    pub fn detach(&self) -> Result<()> {
         // Newer kernels keep the limit for the next user of the device. Older ones reset it, and may refuse this value.
         let _ = self.read("queue/discard_max_hw_bytes").and_then(|limit| self.limit_discards(&limit));
         run(command("losetup").arg("--detach").arg(self.path())).map(drop)

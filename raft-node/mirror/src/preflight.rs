@@ -1,15 +1,15 @@
 //! Finds the reasons why a server cannot hold a mirror, before anything is changed.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use farm_core::{Fact, Problem, fact};
 use farm_module::EngineKind;
 use nix::unistd::{Group, User};
 
 use crate::copy::walk;
-use crate::error::{Result, quoted};
+use crate::error::{At, Result, quoted};
 use crate::mounts::{BLOCK_SIZE, BYTES_PER_INODE, MountTable};
 use crate::tool::{self, command, run};
 use crate::users::FileId;
@@ -141,6 +141,17 @@ fn ensure_apart(path: &Path, home: &Path) -> Result<()> {
         home = home.display()
     );
     Err(directories::unsuitable(fact, "realpath -m", home))
+}
+
+/// Checks that each source directory fits at its target, together with the others that go to the same disk.
+pub(crate) fn ensure_copies_fit(trees: &[(PathBuf, PathBuf)]) -> Result<()> {
+    let mut disks = HashMap::<u64, Content>::new();
+    trees.iter().try_for_each(|(source, target)| {
+        let parent = target.parent().unwrap_or(target);
+        let content = disks.entry(parent.metadata().at(parent)?.dev()).or_default();
+        content.add(source)?;
+        volume::ensure_free(parent, content.bytes)
+    })
 }
 
 /// What the directories contain.

@@ -39,6 +39,12 @@ pub trait Storage: Send + Sync {
     /// Whether the volume exists.
     fn has_volume(&self, plan: &Plan) -> bool;
 
+    /// Gives the directories their content from before Farm, for a mirror that has no volume any more.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    fn restore_directories(&self, plan: &Plan) -> Result<()>;
+
     /// Opens the volume, and creates it if there is none. `changed` is notified when the engine's state may have changed.
     ///
     /// # Errors
@@ -91,7 +97,13 @@ pub trait LocalCopy: Send + Sync {
     /// Deletes that copy. A secondary calls this when it is synchronized.
     fn drop_fallback(&self);
 
-    /// The images that were set aside, until an administrator deletes them.
+    /// Keeps that copy for good, because the resynchronization will never end.
+    fn set_fallback_aside(&self) -> Result<()>;
+
+    /// Ends this copy if the engine is detached and an administrator has deleted or replaced the image. Returns whether it did.
+    fn close_if_replaced(&self) -> Result<bool>;
+
+    /// The images that were set aside, and the fallback while a resynchronization is interrupted.
     fn kept(&self) -> Vec<PathBuf>;
 
     /// Keeps the volume under another name, and returns the path of its image. This ends the copy; the next

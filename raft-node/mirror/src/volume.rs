@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,10 +15,11 @@ use farm_files::{PRIVATE, PRIVATE_DIRECTORY};
 use rustix::fs::{FallocateFlags, fallocate, ioctl_ficlone, statvfs};
 
 use crate::error::{At, Result, failed, quoted};
+use crate::users::FileId;
 
 pub(crate) const MIB: u64 = 1 << 20;
 
-/// Space that a volume must leave free, because the replicated log is usually on the same disk.
+/// Space that must stay free, because the replicated log is usually on the same disk.
 const RESERVE: u64 = 64 * MIB;
 
 const CURRENT: &str = "volume";
@@ -35,6 +36,8 @@ pub(crate) struct Volume {
     pub size: u64,
     /// The content of the file, which a failed disk would not return.
     ahead: AtomicBool,
+    /// The image that was opened.
+    file: FileId,
 }
 
 impl Volume {
@@ -44,12 +47,14 @@ impl Volume {
         let directory = home.canonicalize().at(home)?.join(CURRENT);
         let (image, id_file) = (directory.join(IMAGE), directory.join("id"));
         if !image.try_exists().at(&image)? {
+            set_fallback_aside(&directory)?;
             remove_tree(&directory)?;
             ensure_space(home, size)?;
             create(&directory, size).at(&image)?;
         }
         // The engine would not find its metadata at the end of another size, and take the volume for empty.
-        if image.metadata().at(&image)?.len() != image_size(size) {
+        let metadata = image.metadata().at(&image)?;
+        if metadata.len() != image_size(size) {
             let (path, size) = (image.display(), size / MIB);
             return Err(failed(fact!(
                 "volume_wrong_size",
@@ -65,6 +70,7 @@ impl Volume {
             directory,
             size,
             ahead: ahead.into(),
+            file: (&metadata).into(),
         })
     }
 
@@ -74,6 +80,13 @@ impl Volume {
 
     pub fn image(&self) -> PathBuf {
         self.directory.join(IMAGE)
+    }
+
+    pub fn is_replaced(&self) -> bool {
+        match self.image().metadata() {
+            Ok(image) => FileId::from(&image) != self.file,
+            Err(error) => error.kind() == ErrorKind::NotFound,
+        }
     }
 
     pub fn is_ahead(&self) -> bool {
@@ -120,10 +133,23 @@ impl Volume {
             .at(self.image())
     }
 
-    pub fn drop_fallback(&self) -> Result<()> {
-        let fallback = self.directory.join(FALLBACK);
-        if fallback.exists() { farm_files::remove(&fallback).at(&fallback) } else { Ok(()) }
+    pub fn fallback(&self) -> Option<PathBuf> {
+        Some(self.directory.join(FALLBACK)).filter(|path| path.exists())
     }
+
+    pub fn drop_fallback(&self) -> Result<()> {
+        self.fallback().map_or(Ok(()), |path| farm_files::remove(&path).at(&path))
+    }
+}
+
+/// Makes the fallback of the volume in `directory` a kept copy, because it may be the last consistent one.
+pub(crate) fn set_fallback_aside(directory: &Path) -> Result<()> {
+    let fallback = directory.join(FALLBACK);
+    let Ok(file) = fallback.metadata() else { return Ok(()) };
+    let kept = directory.with_file_name(format!("{KEPT}before-resync-{}", file.ino()));
+    farm_files::create_directories(&kept, PRIVATE_DIRECTORY)
+        .and_then(|()| rename(&fallback, &kept.join(IMAGE)))
+        .at(&kept)
 }
 
 /// Adds room for the engine's metadata: twice the bitmap of DRBD, which has a bit for 4 KiB, and a fixed part.
@@ -133,14 +159,19 @@ fn image_size(size: u64) -> u64 {
 
 /// Checks that a volume of `size` fits in `home`, which need not exist yet.
 pub(crate) fn ensure_space(home: &Path, size: u64) -> Result<()> {
-    let path = home.ancestors().find(|path| path.exists()).unwrap_or(home);
-    let (free, needed) = (free_bytes(path)? / MIB, image_size(size).saturating_add(RESERVE) / MIB);
+    ensure_free(home, image_size(size))
+}
+
+/// Checks that `bytes` fit at `path`, which need not exist yet.
+pub(crate) fn ensure_free(path: &Path, bytes: u64) -> Result<()> {
+    let path = path.ancestors().find(|path| path.exists()).unwrap_or(path);
+    let (free, needed) = (free_bytes(path)? / MIB, bytes.saturating_add(RESERVE) / MIB);
     if free >= needed {
         return Ok(());
     }
     let fact = fact!(
         "volume_no_space",
-        "the volume needs {needed} MiB in {path}, but only {free} MiB are free",
+        "the mirror needs {needed} MiB in {path}, but only {free} MiB are free",
         needed,
         path = path.display(),
         free
@@ -172,7 +203,7 @@ fn build(directory: &Path, name: &str, fill: impl FnOnce(&File) -> io::Result<()
     rename(&unfinished, &directory.join(name))
 }
 
-/// Renames durably within one directory.
+/// Renames durably.
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync_parent(to)
