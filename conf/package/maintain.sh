@@ -132,6 +132,14 @@ removed() {
     apply_settings
 }
 
+# The volumes of mirrors stay, because they hold the data of applications, and may still be mounted.
 purged() {
-    rm -rf /etc/farm /run/farm /var/lib/farm /var/lib/private/farm
+    rm -rf /etc/farm /run/farm /var/lib/private/farm
+    set -- /var/lib/farm/mirror/*/*/*.img
+    if [ ! -e "$1" ]; then
+        rm -rf --one-file-system /var/lib/farm
+        return
+    fi
+    find /var/lib/farm/ -mindepth 1 -maxdepth 1 ! -name mirror -exec rm -rf {} +
+    say "the data of mirror modules is kept in /var/lib/farm/mirror. To read it: mount -t ext4 -o loop,ro $1 /mnt"
 }
