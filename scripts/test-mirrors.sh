@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Tests mirror modules on two servers in QEMU, with Debian's kernels and applications (tests/src/mirror). It needs no KVM.
+# Tests mirror modules on two servers in QEMU, with Debian's kernels and applications (tests/src/mirror). It needs no KVM,
+# but two idle processors: on a busy machine, the guests miss the timeouts of Farm.
 #
-#   test-mirrors.sh                           the main faults and scenarios, as in `make test-all`
+#   test-mirrors.sh                           the main faults and scenarios
 #   test-mirrors.sh all                       every fault and scenario, with both engines on Debian 12 and 13
 #   test-mirrors.sh campaign                  FAULTS (200) faults in a row for each engine, in the order of SEED (random)
 #   test-mirrors.sh bench                     failover, swap and throughput of PostgreSQL, for each engine

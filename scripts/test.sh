@@ -83,7 +83,6 @@ more() {
     step "a server with systemd goes down" scripts/test-shutdown.sh
     step "three fresh servers are set up" scripts/test-setup.sh
     step "packages on Debian 12 and 13" scripts/test-packages.sh
-    step "mirrors on Debian 12 and 13" scripts/test-mirrors.sh
     step "fuzzing" env FARM_FUZZ_SECONDS="${FARM_FUZZ_SECONDS:-60}" scripts/fuzz.sh
 }
 

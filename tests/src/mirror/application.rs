@@ -17,7 +17,7 @@ printf '[Service]\nExecStart=farm-mirror-lab ledger /var/lib/application\n[Insta
 
 const POSTGRESQL: &str = r#"cd /etc/postgresql/*/main
 echo "listen_addresses = '*'" >conf.d/lab.conf
-echo 'max_wal_size = 64MB' >>conf.d/lab.conf
+echo 'max_wal_size = 32MB' >>conf.d/lab.conf
 echo 'host all postgres 10.0.0.0/8 trust' >>pg_hba.conf
 echo 'CREATE TABLE IF NOT EXISTS ledger (entry text)' |
     setpriv --reuid postgres --regid postgres --init-groups /usr/lib/postgresql/*/bin/postgres --single -D "$PWD" postgres"#;
@@ -69,7 +69,8 @@ impl Application {
     pub(super) fn volume_mib(self) -> u32 {
         match self {
             Self::Ledger | Self::Samba | Self::Kvm => 64,
-            Self::Postgresql | Self::Mariadb => 320,
+            Self::Postgresql => 160,
+            Self::Mariadb => 224,
         }
     }
 

@@ -92,7 +92,13 @@ impl Fault {
         let cut = |other: Place| lab.block(&[(primary.place, other), (other, primary.place)]);
         let outage = |victim: &Guest, cause: Action, repair: Action| {
             cause(victim)?;
-            mirror.await_service(&[if victim.place == primary.place { secondary } else { primary }])?;
+            let (began, peer) =
+                (Instant::now(), if victim.place == primary.place { secondary } else { primary });
+            println!(
+                "    {} acknowledged a write after {:.1?}",
+                peer.place,
+                mirror.await_service(&[peer])?.acknowledged - began
+            );
             repair(victim)
         };
         let fail_disk =

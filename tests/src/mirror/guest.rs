@@ -109,6 +109,8 @@ impl Guest {
             format!("lan={} router={} control={control}", place.address(), Place::Router.address());
         let mut qemu = self.control.switch.command("qemu-system-x86_64")?;
         qemu.current_dir(&self.directory).stdin(Stdio::null()).args(MACHINE.split_whitespace());
+        // Huge pages speed up the table in which QEMU looks up translated code.
+        qemu.env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1");
         qemu.arg("-kernel").arg(self.image.join("kernel")).arg("-initrd").arg(self.image.join("initrd"));
         qemu.args(["-append", &format!("{KERNEL_PARAMETERS} {addresses} systemd.hostname={place}")]);
         for (tap, network) in [(place.to_string(), Network::Lan), (format!("{place}-c"), Network::Second)] {

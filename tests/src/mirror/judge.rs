@@ -16,9 +16,9 @@ use farm_lab::shell::await_value;
 use super::LIMIT;
 use super::client::{Client, Connect, Route};
 
-/// Leaves an emulated processor time for the daemon.
-const WRITE_PAUSE: Duration = Duration::from_millis(50);
-const CONNECT_PAUSE: Duration = Duration::from_millis(200);
+/// A writer pauses four times as long as its last write took, up to this, so that an emulated processor has time for the daemon.
+const WRITE_PAUSE_MAX: Duration = Duration::from_secs(1);
+const CONNECT_PAUSE: Duration = Duration::from_millis(300);
 
 /// An acknowledged write.
 #[derive(Clone, Debug)]
@@ -170,7 +170,7 @@ impl Writer {
                     public: self.public,
                 });
             }
-            std::thread::sleep(WRITE_PAUSE);
+            std::thread::sleep(WRITE_PAUSE_MAX.min(4 * sent.elapsed()));
         }
         Ok(())
     }

@@ -134,15 +134,17 @@ impl<'a> Module<'a> {
         let ready = |life: &Value, place: &str| {
             life["place"] == place && life["status"] == "ready" && life["replica"]["connected"] == true
         };
-        self.servers.await_tolerance()?;
-        eventually("the mirror is redundant", || {
-            let (first, second) = (self.life(one)?, self.life(two)?);
+        let roles = eventually("the mirror is redundant", || {
+            let first = self.life(one)?;
+            ensure!(ready(&first, "prim") || ready(&first, "second"), "{first}");
+            let second = self.life(two)?;
             if ready(&first, "prim") && ready(&second, "second") {
                 return Ok(Roles { primary: one, secondary: two });
             }
             ensure!(ready(&first, "second") && ready(&second, "prim"), "{first}\n{second}");
             Ok(Roles { primary: two, secondary: one })
-        })
+        })?;
+        self.servers.await_tolerance().map(|()| roles)
     }
 
     /// The path of the volume on each server.
@@ -206,14 +208,8 @@ impl<'a> Mirror<'a> {
     /// # Errors
     /// It does not recover, or a promise is broken.
     pub fn await_recovery(&self) -> Result<Roles<'a>> {
-        eventually("the primary serves", || {
-            let roles = self.module.await_redundancy()?;
-            let served =
-                self.judge.await_write(&[roles.primary.place, roles.secondary.place], Instant::now())?;
-            ensure!(served.server == roles.primary.place, "the roles have changed again");
-            Ok(roles)
-        })
-        .and_then(|roles| self.judge.check().map(|_| roles))
+        let roles = self.module.await_redundancy()?;
+        self.await_service(&[roles.primary, roles.secondary]).map(|_| roles)
     }
 
     /// Checks that `guest` acknowledges nothing for longer than a takeover lasts.

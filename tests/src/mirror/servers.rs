@@ -14,7 +14,7 @@ use super::{Guest, LIMIT};
 
 const WITNESS: Place = Place::Node(3);
 /// Every look at a guest takes time from its daemon.
-const POLL: Duration = Duration::from_millis(400);
+const POLL: Duration = Duration::from_secs(1);
 
 /// The lab. Dropping it takes it down.
 pub struct Servers {
@@ -44,7 +44,7 @@ impl Servers {
         self.on_both(|guest| {
             guest.power_on()?;
             let (name, ip) = (guest.place, guest.place.address());
-            let config = format!("name = '{name}'\n[[address]]\nnetwork = 'lan'\nip = '{ip}'\n[interfaces]\nservice = ['eth0']\n");
+let config = format!("name = '{name}'\n[[address]]\nnetwork = 'lan'\nip = '{ip}'\n[interfaces]\nservice = ['eth0']\n");
             guest.feed("mkdir /etc/farm; cat >/etc/farm/farmd.toml", config.as_bytes())
         })?;
         self.install()?;
