@@ -108,7 +108,7 @@ pub enum Bug {
     PromoteConnected,
     /// An incomplete volume may take over.
     AloneUnable,
-    /// A primary writes alone without marking its volume as ahead.
+    /// The mark that a volume is ahead does not survive a power loss. Planted by the shell.
     NoMark,
 }
 

@@ -5,7 +5,7 @@ use super::{Done, ensure};
 use crate::event::{Event, Kind};
 use crate::id::EntryId;
 use crate::mirror::{Ledger, Mirror, MirrorEvent, MirrorGeneration, Proposal, Side, Void};
-use crate::model::{ModuleKind, ModuleName, Outline, Readiness};
+use crate::model::{Membership, ModuleKind, ModuleName, Node, Outline, Readiness};
 use crate::state::ClusterState;
 use crate::tiebreak::{TieBreak, decide};
 use crate::{Problem, fact};
@@ -76,15 +76,16 @@ impl ClusterState {
         })
     }
 
-    /// Refuses to remove a server that has the only fresh volume of a mirror.
-    pub(super) fn ensure_replicated(&self, node: &str) -> Result<(), Problem> {
+    /// Refuses to remove a server that may have the last fresh volume of a mirror.
+    pub(super) fn ensure_replicated(&self, leaving: &Node) -> Result<(), Problem> {
+        let node = &leaving.name;
         self.mirrors().try_for_each(|(module, mirror)| {
             let Some(side) = mirror.pair.side_of(node) else { return Ok(()) };
-            ensure(!mirror.ledger.is_only_fresh(side), || {
+            ensure(self.can_spare(mirror, side, leaving), || {
                 let peer = &mirror.pair.servers[side.peer()];
                 let fact = fact!(
                     "pair_last_copy",
-                    "{node} has the only up-to-date copy of {module}: make {peer} the primary first",
+                    "{node} may have the only up-to-date copy of {module}: make {peer} the primary first",
                     node,
                     module,
                     peer
@@ -92,6 +93,17 @@ impl ClusterState {
                 Problem::new("mirror_last_copy", fact, format!("farmctl module prim {module} {peer}"))
             })
         })
+    }
+
+    fn can_spare(&self, mirror: &Mirror, side: Side, node: &Node) -> bool {
+        let ledger = mirror.ledger;
+        if ledger.trusted().is_none() {
+            // A server that started alone accepts no `Force` until its peer is removed.
+            return ledger.is_unused() || node.membership == Membership::Overruled;
+        }
+        let peer = self.node_named(&mirror.pair.servers[side.peer()]);
+        let peer_stays = peer.is_some_and(|id| self.nodes[&id].membership != Membership::Leaving);
+        !ledger.is_fresh(side) || (peer_stays && ledger.is_fresh(side.peer()))
     }
 
     /// Stores `mirror`, and takes the clients from a server that is not its primary any more.

@@ -94,7 +94,7 @@ impl ClusterState {
             );
             Problem::new("last_node", fact, "farmctl node list")
         })?;
-        self.ensure_replicated(&name)?;
+        self.ensure_replicated(node)?;
         // It may have decided something while this server served alone.
         let doubted = self.is_unsure() && node.membership == Membership::Overruled;
         let follows = |n: &Node| n.membership == Membership::Member && n.id != self.generation.survivor;

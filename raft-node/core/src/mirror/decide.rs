@@ -279,7 +279,7 @@ impl Case<'_> {
         let looks_alone =
             planted!(LookInsteadOfAsk) && self.ledger.record.is_some_and(|record| !record.is_redundant());
         if self.permitted || looks_alone {
-            (!self.engine.ahead && !planted!(NoMark)).then_some(Step::MarkAhead(true))
+            (!self.engine.ahead).then_some(Step::MarkAhead(true))
         } else {
             Some(self.propose(self.seen.side, Entry::Alone(self.volume, self.seen.now)))
         }

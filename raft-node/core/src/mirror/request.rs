@@ -161,6 +161,10 @@ impl Mirror {
     pub fn loss(&self, module: &ModuleName, side: Side) -> Option<Fact> {
         let (ledger, node, peer) = (self.ledger, &self.pair.servers[side], &self.pair.servers[side.peer()]);
         let data = ledger.reports[side].map_or(Data::Blank, |report| report.data);
+        if ledger.is_unused() {
+            let has_files = ledger.reports.map(|report| report.is_none_or(|report| report.has_files));
+            return (!has_files[side] && has_files[side.peer()]).then(|| fact!("record_loss_files", "the replicated directories are empty on {node}: {module} would start without any files that {peer} has", node, module, peer));
+        }
         let diverged = ledger.reports[side.peer()].is_some_and(|report| report.diverged);
         let is_safe = match ledger.trusted() {
             Some(record) => {
@@ -168,7 +172,7 @@ impl Mirror {
                     && (data == Data::Complete || record.declared == Some(data))
                     && !diverged
             }
-            None => ledger.is_unused() || ledger.has_everything(side),
+            None => ledger.has_everything(side),
         };
         let since =
             ledger.trusted().filter(|record| record.primary != side).and_then(|record| record.alone_since);
@@ -242,7 +246,7 @@ impl Wait {
             Self::Peer | Self::Outdated => format!("farmctl module start {module} --node {peer}"),
             Self::FirstChoice | Self::Doubt => prim(module, "NODE"),
             Self::Diverged | Self::VolumeLost => prim(module, peer),
-            Self::DiskFailed => format!("farmctl module stopstart {module} --node {node}"),
+            Self::DiskFailed => format!("farmctl module stop {module} --node {node}"),
         };
         not_ready(self.text(module, node, peer), cure)
     }
@@ -283,7 +287,7 @@ impl Wait {
             ),
             Self::DiskFailed => fact!(
                 "record_wait_disk",
-                "the volume of {module} on {node} has I/O errors: repair the disk first",
+                "the volume of {module} on {node} has I/O errors: stop the module there, repair the disk, and start it again",
                 module,
                 node
             ),

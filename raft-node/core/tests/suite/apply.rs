@@ -18,7 +18,7 @@ use farm_core::tiebreak::{SelfTest, TieBreak};
 use farm_core::time::{Span, UnixTime};
 use proptest::prelude::*;
 
-use crate::world::{code, founding, node, service};
+use crate::world::{World, code, founding, node, service};
 
 const BUCKETS: usize = 4;
 
@@ -844,5 +844,38 @@ proptest! {
         }
         prop_assert!(log.state.nodes.values().any(|n| n.membership != Membership::Leaving));
         prop_assert!(log.state.nodes.values().all(|n| n.role == Role::Server));
+    }
+}
+
+#[test]
+fn several_weights_change_together_or_not_at_all() {
+    let mut log = Log::with_nodes(2);
+    log.any(add("web", service(80), Mode::Directed)).unwrap();
+    let set = |second| Body::WeightsSet {
+        module: name("web"),
+        weights: [(NodeId(1), Weight(0)), (NodeId(second), Weight(7))].into(),
+    };
+    assert_eq!(log.any(set(2)), Err("level_not_final"));
+    log.any(Body::FinalizeLevel(LEVEL)).unwrap();
+    assert_eq!(log.any(set(9)), Err("unknown_node"));
+    assert!(log.state.modules[&name("web")].weights.is_empty());
+    log.any(set(2)).unwrap();
+    assert!(log.state.modules[&name("web")].weights.values().eq(&[Weight(0), Weight(7)]));
+}
+
+#[test]
+fn a_maintenance_without_a_drain_does_not_wait_for_connections() {
+    for no_drain in [false, true] {
+        let (mut world, node) = (World::new(3, BUCKETS), NodeId(1));
+        world.propose(Body::FinalizeLevel(LEVEL));
+        world.service_add();
+        world.run(1_000);
+        world.servers.get_mut(&node).unwrap().busy = true;
+        world.propose(Body::MaintenanceOn {
+            node,
+            maintenance: Maintenance { no_drain, ..maintenance(None) },
+        });
+        world.run(5_000);
+        assert_eq!(world.state().is_party(node), !no_drain);
     }
 }

@@ -219,6 +219,15 @@ fn the_server_with_the_only_fresh_volume_cannot_leave() {
     let mut state = running();
     let leave = Side::BOTH.map(|side| Command::any(Body::NodeLeave(id(&state, side))));
     assert_eq!(state.dry_run(&leave[A]), Ok(()));
+    let generation = state.generation.next(Decided::People, id(&state, A), 1);
+    for first in [leave[B].body.clone(), Body::TakeOver { generation, overruled: vec![id(&state, B)] }] {
+        let mut state = state.clone();
+        apply(&mut state, first).unwrap();
+        assert_eq!(
+            (state.dry_run(&leave[A]).map_err(code), state.dry_run(&leave[B])),
+            (Err("mirror_last_copy"), Ok(()))
+        );
+    }
     assert_eq!(enter(&mut state, A, alone(A)), Ok(vec!["mirror_alone"]));
     assert_eq!(leave.map(|leave| state.dry_run(&leave).map_err(code)), [Err("mirror_last_copy"), Ok(())]);
 }
@@ -256,6 +265,8 @@ fn only_a_tie_break_keeps_the_record_out_of_doubt() {
 fn an_operator_chooses_if_both_servers_have_files() {
     let mut state = Farm::defined(None).0.state();
     assert_eq!(state.make_primary(&web(), "node3", true, true).map_err(code), Err("mirror_not_ready"));
+    enter(&mut state, B, Entry::Report(Report { data: Data::Blank, ..ready(B) })).unwrap();
+    assert_eq!(state.make_primary(&web(), "node3", false, true).map_err(code), Err("mirror_data_loss"));
     for side in Side::BOTH {
         let report = Report { data: Data::Blank, has_files: true, comparable: true, ..ready(side) };
         enter(&mut state, side, Entry::Report(report)).unwrap();
