@@ -40,8 +40,10 @@ const MODULE_TIMEOUT: Duration = Duration::from_secs(8);
 /// A self-test lasts as long as a real tie-break, and the node may have to learn of it first.
 const SELF_TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Exceeds the time in which a node tries the checks of a draft, or the ports of its peers.
+/// Exceeds the time in which a node tries the checks of a draft.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Reporting firewalld starts Python twice, which is slow on a busy server. A page waits 10 seconds.
+const FIREWALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Exceeds the sum of the timeouts with which a node examines its machine and every peer.
 const EXAMINE_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -329,7 +331,7 @@ impl Peers {
         node: NodeId,
         request: v1::PeerFirewallRequest,
     ) -> Result<v1::PeerFirewallResponse, Problem> {
-        let timeout = if request.open { EXAMINE_TIMEOUT } else { PROBE_TIMEOUT };
+        let timeout = if request.open { EXAMINE_TIMEOUT } else { FIREWALL_TIMEOUT };
         let mut answer = ask!(self, node, firewall(request), Purpose::Probe, timeout)?;
         check_refusal(answer.refused.take()).map(|()| answer)
     }
