@@ -7,6 +7,7 @@
 //! activates its peer's buckets when that lease has expired on the slowest clock. Not modelled: the log (there is one
 //! survivor or none), several routers, and the time after a takeover, when the peer is refused everywhere.
 
+use std::cmp::Ordering;
 use std::fmt::{self, Write as _};
 
 use farm_core::tiebreak::decide::{Act, Decider, Kind, Loss, Phase, Rules};
@@ -27,6 +28,8 @@ pub struct Config {
     pub name: &'static str,
     /// What each node's clock counts in a tick.
     pub rates: [u64; 2],
+    /// How each node ranks itself against its peer.
+    pub ranks: [Ordering; 2],
     /// Ticks.
     pub ticks: u64,
     /// Allowed deviations from the default schedule, in which the nodes are partitioned, run in every tick, and get
@@ -278,6 +281,7 @@ impl State {
             self.restart(n);
         }
         if self.nodes[n].up {
+            self.nodes[n].decider.set_rank(config.ranks[n]);
             self.live(n, turn);
         }
         self.reach_router(n, turn);

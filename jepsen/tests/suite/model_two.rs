@@ -3,6 +3,7 @@
 //! `cargo test -p farm-chaos model_two -- --nocapture` prints the table of docs/model.md; `FARM_MODEL_STATES` cuts
 //! later.
 
+use std::cmp::Ordering;
 use std::time::Instant;
 
 use farm_chaos::model::two::{ALL, Config, Found, search};
@@ -13,6 +14,7 @@ const STATES: usize = 3_000_000;
 const EVEN: Config = Config {
     name: "even clocks",
     rates: [10, 10],
+    ranks: [Ordering::Equal; 2],
     ticks: 14,
     surprises: 5,
     crashes: 0,
@@ -27,6 +29,14 @@ const CRASH: Config = Config { name: "a crash", surprises: 2, crashes: 1, ..EVEN
 const HEARD: Config =
     Config { name: "a decision is withdrawn", ticks: 10, surprises: 3, crashes: 1, heard: true, ..EVEN };
 const FORGETS: Config = Config { name: "the router restarts", surprises: 3, forgets: 1, ..EVEN };
+const RANKED: Config = Config {
+    name: "one node ranks higher",
+    ranks: [Ordering::Less, Ordering::Greater],
+    surprises: 4,
+    ..FIRST_FAST
+};
+const BOTH_HIGHER: Config =
+    Config { name: "both believe that they rank higher", ranks: [Ordering::Greater; 2], ..RANKED };
 
 fn cut(config: &Config) -> Config {
     let states = std::env::var("FARM_MODEL_STATES").ok();
@@ -47,7 +57,7 @@ fn searched(config: &Config) -> Found {
 fn never_both_go_on() {
     println!("| configuration | states | depth | end | seconds |\n|---|---|---|---|---|");
     let (mut met, mut states) = (Vec::new(), 0);
-    for config in [EVEN, FIRST_FAST, SECOND_FAST, CRASH, HEARD, FORGETS] {
+    for config in [EVEN, FIRST_FAST, SECOND_FAST, CRASH, HEARD, FORGETS, RANKED, BOTH_HIGHER] {
         let found = searched(&cut(&config));
         if let Some((broken, steps, story)) = found.broken {
             panic!("{}: {broken:?} in {steps} steps\n{story}", config.name);
