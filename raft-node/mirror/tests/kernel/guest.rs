@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::process::{self, Command};
 use std::sync::Arc;
@@ -115,7 +115,12 @@ fn write(name: &str) -> Result<()> {
     let mut file = File::create_new(format!("{DATA}/{name}"))?;
     File::open(DATA)?.sync_all()?;
     for index in (0..usize::MAX).take_while(|_| !Path::new(&stop_file(name)).exists()) {
-        file.write_all(format!("{}\n", record(name, index)).as_bytes())?;
+        let line = record(name, index) + "\n";
+        // As a database does with its log. Most records then need no journal commit, whose failure would hide a wrong success.
+        if index % 64 == 0 {
+            file.write_all_at(&vec![b' '; 64 * line.len()], (index * line.len()) as u64)?;
+        }
+        file.write_all(line.as_bytes())?;
         file.sync_data()?;
         writeln!(io::stdout(), "\n{}", index + 1)?;
         thread::sleep(Duration::from_millis(10));
