@@ -45,25 +45,31 @@ fn check(cases: &[Case<'_>]) {
 }
 
 #[test]
-fn values_of_the_module_itself() {
+fn the_kind_is_required_and_known() {
     check(&[
         ("", &[(1, "kind is missing", "add kind = \"farm\"")]),
         (
             "kind = \"big\"",
             &[(
                 1,
-                "kind = \"big\" is not \"farm\", \"light\" or \"mirror\"",
-                "write one of \"farm\", \"light\" or \"mirror\"",
+                "kind = \"big\" is not \"farm\" or \"light\" or \"mirror\"",
+                "write one of \"farm\" or \"light\" or \"mirror\"",
             )],
         ),
         (
             "kind = 1",
             &[(
                 1,
-                "kind = 1 is not \"farm\", \"light\" or \"mirror\"",
-                "write one of \"farm\", \"light\" or \"mirror\"",
+                "kind = 1 is not \"farm\" or \"light\" or \"mirror\"",
+                "write one of \"farm\" or \"light\" or \"mirror\"",
             )],
         ),
+    ]);
+}
+
+#[test]
+fn values_of_the_module_itself() {
+    check(&[
         (
             "kind = \"farm\"\nbooth = 1",
             &[(

@@ -177,6 +177,10 @@ mod thorough {
         trio.disks.fail_disk(B);
         trio.until(|trio| trio.calls(A).ends_with("stop_second start_prim"));
         trio.until_redundant(A);
+        trio.disks.fail_disk(B);
+        trio.until_in(A, Place::Alone);
+        trio.control(Some(B), ModuleAction::Stopstart);
+        trio.until_redundant(A);
     }
 
     #[test]

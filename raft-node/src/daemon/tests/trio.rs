@@ -13,7 +13,7 @@ use farm_proto::v1::farm_server::Farm;
 use farm_proto::v1::{self, LifeStatus, ModuleAction, Place};
 use nix::sched::{CloneFlags, unshare};
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 
 use crate::api::Api;
@@ -36,7 +36,7 @@ cd "$FARM_VAR"; name=${0##*/}
 [ "$1" = force ] || echo "$name" >>calls
 while [ -e "hold-$name" ]; do sleep 0.05; done
 [ ! -e "fail-$name" ] || exit 1
-[ "$name" != start_prim ] || { tail -f /dev/null & }
+[ "$name" != start_prim ] || { tail -f calls >/dev/null & }
 "#;
 
 const SETTINGS: &str = r#"kind = "mirror"
@@ -69,6 +69,10 @@ pub fn local<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.extensions_mut().insert(Origin::Socket);
     request
+}
+
+fn runtime() -> Runtime {
+    Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
 fn isolate_thread() {
@@ -147,7 +151,7 @@ impl Trio {
         );
         let path = self.directory.path().join(name).with_extension("toml");
         fs::write(&path, text).unwrap();
-        let (config, runtime) = (Config::load(&path, None).unwrap(), crate::run::runtime().unwrap());
+        let (config, runtime) = (Config::load(&path, None).unwrap(), runtime());
         let daemon = runtime.block_on(async {
             let daemon = Daemon::new(
                 config,
@@ -320,7 +324,7 @@ impl Drop for Trio {
         }
         let group = Cgroup::open(&self.cgroup()).unwrap();
         group.kill().unwrap();
-        crate::run::runtime().unwrap().block_on(group.emptied()).unwrap();
+        runtime().block_on(group.emptied()).unwrap();
         group.remove().unwrap();
     }
 }

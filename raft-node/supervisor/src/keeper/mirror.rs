@@ -14,6 +14,17 @@ use tokio::task::JoinSet;
 use super::ActiveKeeper;
 use crate::mirror::{Driver, Permit, Removal, Requests, View, can_hand_over, seat};
 
+/// What a `stopstart` does with the storage.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cycle {
+    /// The primary leaves the application to its peer.
+    Yielding,
+    /// The engine is stopped too, which ends a disk error or a read-only mount.
+    Detaching,
+    /// The storage is done, and the scripts are not.
+    Done,
+}
+
 /// Owns the driver of a mirror.
 pub(super) struct Mirroring {
     requests: Arc<Requests>,
@@ -22,8 +33,7 @@ pub(super) struct Mirroring {
     view: View,
     /// Outlasts the permit of `view` until the application has stopped.
     permit: Option<Permit>,
-    /// A `stopstart` of the primary leaves the application to the peer.
-    yields: bool,
+    cycle: Option<Cycle>,
     driver: JoinSet<()>,
 }
 
@@ -56,7 +66,7 @@ impl ActiveKeeper {
         let (keeper, mut driver) = (&self.keeper, JoinSet::new());
         let (context, volumes) = (keeper.context.clone(), keeper.modules.volumes.clone());
         driver.spawn(Driver::new(context, volumes, keeper.name.clone(), requests.clone(), sender).run());
-        Some(Mirroring { requests, views, view, permit, yields: false, driver })
+        Some(Mirroring { requests, views, view, permit, cycle: None, driver })
     }
 
     /// Gives the driver's latest view to the lifecycle.
@@ -64,7 +74,7 @@ impl ActiveKeeper {
         let Some(mirror) = &mut self.mirror else { return };
         let view = mirror.views.borrow_and_update().clone();
         let failure = view.obstacle.clone().filter(|_| view.failed_starts != mirror.view.failed_starts);
-        let duty = view.duty.filter(|_| !mirror.yields);
+        let duty = view.duty.filter(|_| mirror.cycle.is_none());
         mirror.permit = view.permit.clone().or(mirror.permit.take());
         mirror.view = view;
         self.handle(Input::Assign(duty));
@@ -78,14 +88,16 @@ impl ActiveKeeper {
     /// Tells the driver what has changed in the lifecycle.
     pub(super) fn instruct_driver(&mut self, gate: Gate) {
         let Some(mut mirror) = self.mirror.take() else { return };
-        let yielded = mirror.yields;
-        mirror.yields = (yielded || self.life.is_stopping())
-            && self.life.is_wanted()
-            && can_hand_over(&self.keeper.context.cluster, &self.keeper.name);
-        if mirror.yields != yielded {
+        let cycle = self.next_cycle(&mirror);
+        if std::mem::replace(&mut mirror.cycle, cycle) != cycle {
+            // The duty is withheld during a cycle.
             mirror.views.mark_changed();
         }
-        let wish = self.wish(mirror.yields || gate == Gate::Shut);
+        let wish = match cycle {
+            Some(Cycle::Yielding) => Wish::Standby,
+            Some(Cycle::Detaching) => Wish::Stop,
+            Some(Cycle::Done) | None => self.wish(gate == Gate::Shut),
+        };
         let needs_volume = mirror.view.permit.is_some() || self.life.duty().is_some_and(Duty::is_primary);
         let released = mirror.permit.take_if(|_| !needs_volume).is_some();
         if let Some(replicate) = &self.newest.definition.replicate {
@@ -95,6 +107,21 @@ impl ActiveKeeper {
             mirror.requests.wake.notify_one();
         }
         self.mirror = Some(mirror);
+    }
+
+    fn next_cycle(&self, mirror: &Mirroring) -> Option<Cycle> {
+        let can_yield = || can_hand_over(&self.keeper.context.cluster, &self.keeper.name);
+        match mirror.cycle {
+            _ if !self.life.is_wanted() => None,
+            None => {
+                self.life.is_stopping().then(|| if can_yield() { Cycle::Yielding } else { Cycle::Detaching })
+            }
+            Some(Cycle::Yielding) if can_yield() => mirror.cycle,
+            Some(Cycle::Detaching) if !mirror.view.down => mirror.cycle,
+            Some(Cycle::Yielding | Cycle::Detaching | Cycle::Done) => {
+                self.life.is_stopping().then_some(Cycle::Done)
+            }
+        }
     }
 
     fn wish(&self, is_blocked: bool) -> Wish {
@@ -117,11 +144,16 @@ impl ActiveKeeper {
     }
 
     pub(super) fn is_yielding(&self) -> bool {
-        self.mirror.as_ref().is_some_and(|mirror| mirror.yields)
+        self.mirror.as_ref().is_some_and(|mirror| mirror.cycle == Some(Cycle::Yielding))
     }
 
     pub(super) fn is_frozen(&self) -> bool {
         self.view().is_some_and(|view| view.frozen)
+    }
+
+    /// Whether the application would fail its checks only because its volume is frozen, or is being taken away.
+    pub(super) fn lacks_volume(&self) -> bool {
+        self.view().is_some_and(|view| view.frozen || view.permit.is_none())
     }
 
     /// Whether `step` must wait, because a process that uses a frozen volume can neither finish nor be killed.

@@ -369,7 +369,7 @@ impl ActiveKeeper {
             modules: keeper.modules.clone(),
             network: keeper.context.network.clone(),
         };
-        self.supervision.update_watchers(wanted, self.runs && !self.is_frozen(), &context);
+        self.supervision.update_watchers(wanted, self.runs && !self.lacks_volume(), &context);
     }
 
     fn on_step_done(&mut self, ended: Result<(), Fact>) {

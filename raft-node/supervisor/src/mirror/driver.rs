@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use farm_core::life::Duty;
 use farm_core::mirror::{
     Application, Connection, Decision, EngineRole, Mirror, Observation, Proposal, Replica, Side, Step, Wait,
     Wish,
@@ -67,6 +66,7 @@ pub(crate) struct Driver {
     /// The step that keeps failing, and why.
     failure: Option<(Step, Problem)>,
     waiting_since: Option<Instant>,
+    killed: bool,
     /// What this daemon last gave to the engine.
     link: Option<Link>,
 }
@@ -96,6 +96,7 @@ impl Driver {
             pace: Pace::default(),
             failure: None,
             waiting_since: None,
+            killed: false,
             link: None,
         }
     }
@@ -131,9 +132,7 @@ impl Driver {
         if decision.step.is_none() && self.pace.retry_at().is_none() {
             self.recovered();
         }
-        if decision.application == Application::Kill {
-            self.kill_application();
-        }
+        self.kill_if_decided(&decision);
         let differences = self.verifier.observe(&observed).inspect(|bytes| self.note_verified(*bytes));
         self.publish(state, &seen, &observed, &decision);
         // Only a new connection repairs the differences.
@@ -195,9 +194,10 @@ impl Driver {
     }
 
     /// Kills only once, because the stop scripts run in the same group afterwards.
-    fn kill_application(&self) {
-        let View { duty, frozen, .. } = *self.view.borrow();
-        if (frozen || duty.is_some_and(Duty::is_primary))
+    fn kill_if_decided(&mut self, decision: &Decision) {
+        let was_killed = std::mem::replace(&mut self.killed, decision.application == Application::Kill);
+        if self.killed
+            && !was_killed
             && let Err(error) = self.requests.group.kill()
         {
             tracing::warn!(%error, module = %self.name, "the application cannot be killed");
@@ -225,7 +225,7 @@ impl Driver {
         let view = View {
             duty,
             permit,
-            frozen: seen.engine.frozen && decision.application != Application::Kill,
+            frozen: seen.engine.frozen && !self.killed,
             down: seen.engine.role == EngineRole::Down && decision.step.is_none(),
             fresh: seen.ledger.map(|ledger| ledger.is_fresh(seen.side)).or(fresh),
             obstacle: self.obstacle(state, decision.wait),
@@ -262,11 +262,17 @@ impl Driver {
         ))
     }
 
-    /// Ends a link that still waits with an old address or secret. The next decision connects again.
+    /// Ends a link to a former peer, or one that waits with an old address or secret. The next decision connects again.
     fn renew_link(&self, state: &ClusterState, seen: &Observation) -> Option<Step> {
-        let waits = seen.ledger.is_some() && seen.engine.connection == Connection::Waiting;
-        let current = waits.then(|| self.agreed_link(state).ok()).flatten().flatten()?;
-        (self.link != Some(current)).then_some(Step::Disconnect)
+        let agreed = self.agreed_link(state).ok().flatten().filter(|_| seen.ledger.is_some())?;
+        let is_obsolete = match seen.engine.connection {
+            Connection::Waiting => self.link != Some(agreed),
+            Connection::Syncing | Connection::InSync => {
+                self.link.as_ref().is_some_and(|link| link.peer != agreed.peer)
+            }
+            _ => false,
+        };
+        is_obsolete.then_some(Step::Disconnect)
     }
 
     fn agreed_link(&self, state: &ClusterState) -> Result<Option<Link>, Problem> {
