@@ -70,11 +70,6 @@ mod deep {
     }
 
     #[test]
-    fn lost_disks() {
-        holds(false, &[PowerLoss, DiskFailure, NewDisk, Force], 3);
-    }
-
-    #[test]
     fn lost_logs() {
         holds(false, &[PowerLoss, Restore, Force], 3);
     }

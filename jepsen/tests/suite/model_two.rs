@@ -3,7 +3,7 @@
 //! `cargo test -p farm-chaos model_two -- --nocapture` prints the table of docs/model.md; `FARM_MODEL_STATES` cuts
 //! later.
 
-use std::cmp::Ordering;
+use std::cmp::Ordering::{Equal, Greater, Less};
 use std::time::Instant;
 
 use farm_chaos::model::two::{ALL, Config, Found, search};
@@ -14,7 +14,7 @@ const STATES: usize = 3_000_000;
 const EVEN: Config = Config {
     name: "even clocks",
     rates: [10, 10],
-    ranks: [Ordering::Equal; 2],
+    ranks: [Equal; 2],
     ticks: 14,
     surprises: 5,
     crashes: 0,
@@ -29,14 +29,6 @@ const CRASH: Config = Config { name: "a crash", surprises: 2, crashes: 1, ..EVEN
 const HEARD: Config =
     Config { name: "a decision is withdrawn", ticks: 10, surprises: 3, crashes: 1, heard: true, ..EVEN };
 const FORGETS: Config = Config { name: "the router restarts", surprises: 3, forgets: 1, ..EVEN };
-const RANKED: Config = Config {
-    name: "one node ranks higher",
-    ranks: [Ordering::Less, Ordering::Greater],
-    surprises: 4,
-    ..FIRST_FAST
-};
-const BOTH_HIGHER: Config =
-    Config { name: "both believe that they rank higher", ranks: [Ordering::Greater; 2], ..RANKED };
 
 fn cut(config: &Config) -> Config {
     let states = std::env::var("FARM_MODEL_STATES").ok();
@@ -57,7 +49,7 @@ fn searched(config: &Config) -> Found {
 fn never_both_go_on() {
     println!("| configuration | states | depth | end | seconds |\n|---|---|---|---|---|");
     let (mut met, mut states) = (Vec::new(), 0);
-    for config in [EVEN, FIRST_FAST, SECOND_FAST, CRASH, HEARD, FORGETS, RANKED, BOTH_HIGHER] {
+    for config in [EVEN, FIRST_FAST, SECOND_FAST, CRASH, HEARD, FORGETS] {
         let found = searched(&cut(&config));
         if let Some((broken, steps, story)) = found.broken {
             panic!("{}: {broken:?} in {steps} steps\n{story}", config.name);
@@ -68,6 +60,17 @@ fn never_both_go_on() {
     let never: Vec<_> = ALL.iter().filter(|what| !met.contains(what)).collect();
     assert!(never.is_empty(), "never met: {never:?}");
     assert!(states >= 1_000_000, "{states} states in all");
+}
+
+/// Only even clocks tick twice within the time in which a claim may start.
+#[test]
+fn repeated_claims_never_let_both_win() {
+    let [none, one, both] = [[Less, Less], [Less, Greater], [Greater, Greater]].map(|ranks| {
+        let found = search(&Config { ranks, surprises: 3, ..EVEN });
+        assert!(found.complete && found.broken.is_none(), "{ranks:?}: {found:?}");
+        found.states
+    });
+    assert!(none != one && one != both, "no claim was repeated");
 }
 
 #[track_caller]
