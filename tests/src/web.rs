@@ -266,7 +266,8 @@ impl Followed {
     /// It does not.
     pub fn await_end(mut self) -> Result<()> {
         self.lines.try_for_each(|line| line.map(drop))?;
-        ensure!(self.curl.wait()?.success(), "the node did not end the stream");
+        let status = self.curl.wait()?;
+        ensure!(status.success(), "the node did not end the stream; curl ended with {status}");
         Ok(())
     }
 }

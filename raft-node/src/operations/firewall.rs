@@ -3,6 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use farm_auth::Vault;
 use farm_core::event::protocol_name;
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Node};
@@ -13,6 +14,7 @@ use farm_proto::v1;
 use farm_view::firewall::{Manager, Ports, Rule, Side};
 use tokio::process::Command;
 
+use super::mirrors;
 use crate::config::Config;
 
 /// Both managers are Python programs, which take about a second on a busy machine.
@@ -36,17 +38,17 @@ impl Firewall {
     pub async fn find(
         config: &Config,
         state: &ClusterState,
+        vault: &Vault,
         me: NodeId,
         module: &str,
     ) -> Result<Self, Problem> {
         let wanted = if module.is_empty() {
-            cluster_rules(config, state)
-                .await
-                .map_err(|error| Problem::new("firewall_failed", Fact::foreign(error), "ip address"))?
+            cluster_rules(config, state).await
         } else {
-            let known = state.nodes.get(&me).zip(state.modules.get(&ModuleName(module.into())));
-            known.map(|(node, module)| service_rules(node, module)).unwrap_or_default()
+            module_rules(state, vault, me, &ModuleName(module.into())).await
         };
+        let wanted =
+            wanted.map_err(|error| Problem::new("firewall_failed", Fact::foreign(error), "ip address"))?;
         let (manager, mut commands) = (active_manager().await, Vec::new());
         for (interface, rules) in wanted.iter().filter(|(_, rules)| !rules.is_empty()) {
             match manager {
@@ -119,6 +121,25 @@ async fn cluster_rules(config: &Config, state: &ClusterState) -> Result<Rules, f
         Some((link.name.clone(), sources.flat_map(|source| ports.rules(&source)).collect()))
     });
     Ok(rules.collect())
+}
+
+/// Opens the services of a module and, for a mirror, its replication.
+async fn module_rules(
+    state: &ClusterState,
+    vault: &Vault,
+    me: NodeId,
+    name: &ModuleName,
+) -> Result<Rules, farm_host::Error> {
+    let Some((node, module)) = state.nodes.get(&me).zip(state.modules.get(name)) else {
+        return Ok(Vec::new());
+    };
+    let mut rules = service_rules(node, module);
+    if let Some((own, rule)) = mirrors::firewall_rule(vault, state, name, &node.name) {
+        let mut links = links::list(&Netlink::open()?).await?.into_iter();
+        let link = links.find(|link| link.addresses.iter().any(|net| net.addr() == own));
+        rules.extend(link.map(|link| (link.name, vec![rule])));
+    }
+    Ok(rules)
 }
 
 /// Opens the services to all clients, but only on their virtual IPs.

@@ -142,20 +142,19 @@ fn sixty_four_open_pages_cost_no_lease_and_little_more_than_one() -> Result<()> 
     add_user(&farm, "mona", "monitor")?;
     let viewer =
         Caller::new(&farm, ONE)?.log_in("mona", PASSWORD)?.with_header("Accept", "text/event-stream");
-    let open = || {
-        let mut page = viewer.follow("/")?;
-        page.await_line("All is well").map(|_| page)
-    };
     // Opens one more page, and returns the share of a core that node1 uses for ten of its heartbeats.
     let measure = || -> Result<_> {
-        let mut page = open()?;
+        let mut page = viewer.follow("/")?;
+        page.await_line("All is well")?;
         let (began, used) = (Instant::now(), processor_time(&farm, ONE)?);
         (0..10).try_for_each(|_| page.await_line("event: alive").map(drop))?;
         Ok(((processor_time(&farm, ONE)? - used).div_duration_f64(began.elapsed()), page))
     };
     let known = farm.events(ONE)?.len();
     let (one, first) = measure()?;
-    let others = (0..62).map(|_| open()).collect::<Result<Vec<_>>>()?;
+    // All at once, because a page takes half a second, and curl follows a stream for only a minute.
+    let mut others = (0..62).map(|_| viewer.follow("/")).collect::<Result<Vec<_>>>()?;
+    others.iter_mut().try_for_each(|page| page.await_line("All is well").map(drop))?;
     let (all, last) = measure()?;
     println!("node1 uses {:.1} % of a core with one page, and {:.1} % with 64", 100.0 * one, 100.0 * all);
     ensure!(all - one < 0.05, "one page: {one}; 64 pages: {all}");

@@ -24,7 +24,7 @@ texts! {
     names = "Host names", "Noms d’hôte";
     names_hint = "The names in the address bar, such as node1.example.org. Separate them with commas.",
         "Les noms saisis dans la barre d’adresse, comme node1.example.org. Séparez-les par des virgules.";
-    from_farm = "The farm issues and renews the certificate.", "La ferme émet et renouvelle le certificat.";
+    issued_by_farm = "The farm issues and renews the certificate.", "La ferme émet et renouvelle le certificat.";
     own(path) = "Your certificate {path} expires:", "Votre certificat {path} expire :";
     unusable(path) = "Your certificate {path} cannot be used. The logs say why.", "Votre certificat {path} est inutilisable. Les journaux en indiquent la raison.";
     certificate = "New certificate (optional)", "Nouveau certificat (facultatif)";
@@ -108,7 +108,7 @@ fn reopen(visit: &Visit, left_ms: u64, urls: &[String]) -> Page {
     let t = Texts(visit.language);
     let content = html! {
         section.card.pad.stack {
-            (countdown(t, left_ms))
+            div #countdown { (countdown(t, left_ms)) }
             p { (t.reopen()) }
             ul.bullets {
                 @for url in urls { li { a href={ (url.trim_end_matches('/')) (PATH) "?changed" } { (url) } } }
@@ -125,11 +125,17 @@ fn page(visit: &Visit, settings: &v1::ConsoleSettings, problem: Option<&Problem>
     let field = |name, label| Field::new(&visit.form, name, label);
     let content = html! {
         div #pending data-live { (pending(visit, settings)) }
+        // For the answer to a change, which has the same URL.
+        @if visit.is_update {
+            div #countdown data-live {
+                (settings.reverts_in_ms.map_or_else(|| ui::notice(Tone::Wait, t.not_pending()), |left| countdown(t, left)))
+            }
+        }
         form #settings .card.pad.stack method="post" action=(PATH) {
             (field("listen", t.listen()).or(settings.listen.join(", ")).hint(t.listen_hint()).required().text())
             (field("names", t.names()).or(settings.names.join(", ")).hint(t.names_hint()).text())
             @match (settings.certificate.as_str(), settings.certificate_expires_ms) {
-                ("", _) => p { (t.from_farm()) }
+                ("", _) => p { (t.issued_by_farm()) }
                 (path, Some(expires)) => p { (t.own(path)) " " (ui::time(expires)) }
                 (path, None) => (ui::notice(Tone::Failed, t.unusable(path))),
             }

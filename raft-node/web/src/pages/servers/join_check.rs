@@ -20,7 +20,7 @@ texts! {
     open(node) = "No firewall blocks the ports to or from {node}.", "Aucun pare-feu ne bloque les ports vers ou depuis {node}.";
 }
 
-/// Longer than a check can take, so that they do not overlap.
+/// Pause between two checks, which run programs on every node.
 const REPEAT_AFTER: Duration = Duration::from_secs(5);
 /// How long after an invitation the checks end: twice as long as it is valid.
 const GIVE_UP_AFTER: Duration = Duration::from_mins(30);
@@ -33,7 +33,8 @@ struct Expected {
     invited: Instant,
     /// The highest id before the invitation.
     after: u64,
-    checked: Option<Instant>,
+    /// When the next check begins; `None` while one runs.
+    due: Option<Instant>,
     /// Only the blocked ports that concern the new node.
     found: Option<v1::FirewallCheckResponse>,
 }
@@ -41,7 +42,8 @@ struct Expected {
 impl JoinCheck {
     pub(super) fn expect_node(&self, visit: &Visit) {
         let after = visit.nodes().map(|(node, _)| node.id).max().unwrap_or_default();
-        *self.lock() = Some(Expected { invited: Instant::now(), after, checked: None, found: None });
+        *self.lock() =
+            Some(Expected { invited: Instant::now(), after, due: Some(Instant::now()), found: None });
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Expected>> {
@@ -61,8 +63,7 @@ pub(super) fn show(client: &Client, visit: &Visit, node: &v1::Node) -> Markup {
     if expected.found.as_ref().is_some_and(|found| found.blocked.is_empty()) {
         return html! { p.marked { (ui::icon(Tone::Up)) (t.open(&node.name)) } };
     }
-    if expected.checked.is_none_or(|at| at.elapsed() > REPEAT_AFTER) {
-        expected.checked = Some(Instant::now());
+    if expected.due.take_if(|at| *at <= Instant::now()).is_some() {
         tokio::spawn(check(client.clone(), node.name.clone(), expected.invited));
     }
     html! {
@@ -77,13 +78,14 @@ pub(super) fn show(client: &Client, visit: &Visit, node: &v1::Node) -> Markup {
 }
 
 async fn check(client: Client, node: String, invited: Instant) {
-    let Ok(mut found) = rpc!(client, firewall_check, v1::FirewallCheckRequest::default()) else { return };
+    let mut found = rpc!(client, firewall_check, v1::FirewallCheckRequest::default()).unwrap_or_default();
     // Another node that is down says nothing about the new one.
     found.blocked.retain(|port| port.node == node || (port.from == node && port.node_responds));
     let has_reported = found.nodes.iter().any(|one| one.node == node && one.failed.is_empty());
     if let Some(expected) =
         client.site.join_check.lock().as_mut().filter(|expected| expected.invited == invited)
     {
+        expected.due = Some(Instant::now() + REPEAT_AFTER);
         expected.found = (has_reported || !found.blocked.is_empty()).then_some(found);
     }
 }

@@ -212,5 +212,8 @@ fn a_server_is_added_although_the_asked_one_dies_and_a_port_is_blocked() -> Resu
     browser.await_text("of node1 at 10.77.0.11 does not answer")?;
     browser.screenshot("firewall")?;
     farm.power_on(ONE)?;
+    farm.await_status(ONE, "all four nodes are up to date", shell::LIMIT, |status| {
+        status.nodes.iter().filter(|node| node.applied >= status.epoch).count() == 4
+    })?;
     farm.add_web_service()
 }
