@@ -338,7 +338,7 @@ pub(super) async fn remove(handles: &Handles, request: v1::ModuleRemoveRequest) 
     let name = ModuleName(request.module);
     let snapshot = handles.cluster.snapshot();
     if snapshot.state.mirror(&name).is_ok() {
-        mirrors::ensure_stopped(handles, &name).await?;
+        mirrors::ensure_removable(&handles.health.status().await, &name).map_err(|p| refuse::refused(&p))?;
     }
     let on = module(&snapshot.state, &name)?.definition.as_ref().and_then(|d| d.application.clone());
     let left: BTreeMap<NodeId, Readiness> = on.unwrap_or_default();

@@ -11,7 +11,7 @@ use farm_core::model::ModuleName;
 use farm_core::state::ClusterState;
 use farm_core::{Fact, Problem, fact};
 use farm_proto::v1::{self, ModuleAction};
-use farm_view::mirror::MirrorView;
+use farm_view::mirror::{DataState, MirrorView};
 use farm_wire::coded;
 use tokio::time::timeout;
 use tonic::Status;
@@ -204,11 +204,61 @@ pub(super) fn recipients(state: &ClusterState, mirror: &Mirror, action: ModuleAc
     }
 }
 
-/// The cluster only knows whether the primary accepts clients, but a started secondary could take over at any moment.
-pub(super) async fn ensure_stopped(handles: &Handles, name: &ModuleName) -> Result<(), Status> {
-    let status = handles.health.status().await;
-    let mut servers = MirrorView::named(&status, &name.0).into_iter().flat_map(|mirror| mirror.servers);
-    let Some(started) = servers.find(|server| server.is_started()) else { return Ok(()) };
-    let fact = fact!("module_runs", "{name} runs on {node}: stop it first", name, node = started.name);
-    Err(refused(&Problem::new("module_runs", fact, format!("farmctl module stop {name} --wait"))))
+/// Refuses the removal of a mirror whose secondary is still started, or whose data no server could move back into the directories.
+pub(super) fn ensure_removable(status: &v1::StatusResponse, name: &ModuleName) -> Result<(), Problem> {
+    let Some(mirror) = MirrorView::named(status, &name.0) else { return Ok(()) };
+    if let Some(started) = mirror.servers.iter().find(|server| server.is_started()) {
+        let fact = fact!("module_runs", "{name} runs on {node}: stop it first", name, node = started.name);
+        return Err(Problem::new("module_runs", fact, format!("farmctl module stop {name} --wait")));
+    }
+    let has_data = mirror
+        .servers
+        .into_iter()
+        .any(|server| server.life.is_some() && mirror.data(server) == DataState::UpToDate);
+    let has_members =
+        status.nodes.iter().flat_map(|entry| &entry.node).any(|node| mirror.server(&node.name).is_some());
+    if has_data || !has_members || mirror.agreed.primary.is_empty() {
+        return Ok(());
+    }
+    let fact = fact!(
+        "mirror_removal_outdated",
+        "no server that responds is known to have the latest data of {name}: bring that server back, or first choose the copy to keep",
+        name
+    );
+    Err(Problem::new("mirror_last_copy", fact, format!("farmctl module prim {name} NODE")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mirror_is_removed_only_if_a_server_can_move_the_latest_data_out() {
+        // Only node1 responds.
+        let removal = |primary: &str, in_doubt, wanted| {
+            let (servers, up_to_date) = (vec!["node1".into(), "node2".into()], vec![primary.into()]);
+            let module = v1::ModuleStatus {
+                module: Some(v1::Module { name: "db".into(), ..Default::default() }),
+                mirror: Some(v1::MirrorStatus {
+                    servers,
+                    primary: primary.into(),
+                    up_to_date,
+                    in_doubt,
+                    handover: false,
+                }),
+                lives: vec![v1::ModuleLife { node: 1, wanted, ..Default::default() }],
+                ..Default::default()
+            };
+            let node = Some(v1::Node { id: 1, name: "node1".into(), ..Default::default() });
+            let nodes = vec![v1::NodeStatus { node, ..Default::default() }];
+            let status = v1::StatusResponse { nodes, modules: vec![module], ..Default::default() };
+            ensure_removable(&status, &ModuleName("db".into()))
+                .map_or_else(|problem| problem.code, |()| "removed".into())
+        };
+        assert_eq!(removal("node1", false, false), "removed");
+        assert_eq!(removal("", false, false), "removed");
+        assert_eq!(removal("node1", false, true), "module_runs");
+        assert_eq!(removal("node1", true, false), "mirror_last_copy");
+        assert_eq!(removal("node2", false, false), "mirror_last_copy");
+    }
 }
