@@ -18,7 +18,7 @@ use farm_module::EngineKind;
 
 pub const PORT: u16 = 7000;
 pub const DATA: &str = "/srv/data";
-pub const IMAGE: &str = "/srv/home/volume/data.img";
+pub const IMAGE: &str = "/srv/mirror/volume/data.img";
 pub const SIZE: u64 = 128 << 20;
 
 pub fn address(number: u8) -> IpAddr {
@@ -39,7 +39,7 @@ pub fn run(number: u8, engine: EngineKind) -> Result<()> {
         module: "shop".into(),
         slot: 0,
         position: number - 1,
-        home: "/srv/home".into(),
+        home: "/srv/mirror".into(),
         directories: vec![DATA.into()],
         size: SIZE,
         engine,
