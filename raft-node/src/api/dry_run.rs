@@ -7,9 +7,10 @@ use tonic::metadata::MetadataMap;
 use super::refuse::invalid;
 
 /// The calls whose handlers change nothing except through [`super::changes::submit`].
-const CALLS: [&str; 14] = [
+const CALLS: [&str; 15] = [
     "cluster_finalize",
     "cluster_rename",
+    "explain",
     "leave",
     "maintenance_off",
     "maintenance_on",

@@ -75,7 +75,12 @@ fn answer(
             "farmctl cluster status",
         ));
     };
-    let verdicts = verdicts(handles, state, client, (vip, port), protocol)?;
+    // A dry run does not query the filter, because the first query loads a program, which blocks this thread for seconds.
+    let verdicts = if super::dry_run::is_active() {
+        None
+    } else {
+        verdicts(handles, state, client, (vip, port), protocol)?
+    };
     Ok(v1::ExplainResponse {
         module: found.module.0.clone(),
         bucket: u32::try_from(bucket).unwrap_or(u32::MAX),

@@ -83,6 +83,8 @@ async fn owner(client: &Client, visit: &Visit, module: &v1::Module) -> Option<u6
     let v1::Service { vip, protocol, port, vlan, .. } = module.services.iter().find(is_by_address)?.clone();
     let request =
         v1::ExplainRequest { client: address.to_string(), client_port: 0, vip, protocol, port, vlan };
+    // The owner is known without the slow query of the filter.
+    let client = Client { dry_run: true, ..client.clone() };
     Some(rpc!(client, explain, request).ok()?.owner).filter(|owner| *owner != 0)
 }
 
