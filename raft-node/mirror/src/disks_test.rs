@@ -230,7 +230,7 @@ fn the_volume_keeps_its_space_and_works_on_a_full_disk() {
     let copy = server.start();
     run(command("fstrim").arg(&copy.root)).unwrap_err();
     copy.unmount().unwrap();
-    // ext4 zeroes its inode tables with the same kind of request, which may also punch holes.
+    // ext4 zeroes blocks with the same kind of request, which may also punch holes.
     let spare = format!("--offset={}", server.plan.size);
     run(command("fallocate").args(["--punch-hole", &spare, "--length=1M"]).arg(copy.backing.path()))
         .unwrap_err();

@@ -19,6 +19,9 @@ pub(crate) const BLOCK_SIZE: u64 = 4096;
 /// Twice as many inodes as usual, because file shares and mail stores have many small files.
 pub(crate) const BYTES_PER_INODE: u64 = 8192;
 
+/// A new image reads as zeros, so ext4 need not clear its inode tables. Without discards, each attempt would log an error.
+const OPTIONS: &str = "errors=remount-ro,noinit_itable";
+
 /// The mount points of this thread with their devices. Reading them touches no file system, so it cannot freeze.
 pub(crate) struct MountTable(Vec<(PathBuf, u64)>);
 
@@ -68,8 +71,7 @@ pub(crate) fn format(device: &Path, size: u64) -> Result<()> {
 
 pub(crate) fn mount(device: &Path, point: &Path) -> Result<()> {
     farm_files::create_directories(point, farm_files::PRIVATE_DIRECTORY).at(point)?;
-    nix::mount::mount(Some(device), point, Some("ext4"), MsFlags::empty(), Some("errors=remount-ro"))
-        .at(device)
+    nix::mount::mount(Some(device), point, Some("ext4"), MsFlags::empty(), Some(OPTIONS)).at(device)
 }
 
 pub(crate) fn bind(source: &Path, point: &Path) -> Result<()> {

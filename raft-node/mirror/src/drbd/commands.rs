@@ -122,7 +122,8 @@ impl Resource {
 
     pub fn create_metadata(&self) -> Call {
         self.meta(match self.version {
-            Version::V8 => "create-md --force",
+            // Without this size, DRBD splits all requests into 4 KiB until it has met its peer.
+            Version::V8 => "create-md --force --peer-max-bio-size=1048576",
             Version::V9 => "create-md 1 --force",
         })
     }
