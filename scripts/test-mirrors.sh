@@ -3,7 +3,7 @@
 # but two idle processors: on a busy machine, the guests miss the timeouts of Farm.
 #
 #   test-mirrors.sh                           the main faults and scenarios
-#   test-mirrors.sh all                       every fault and scenario, with both engines on Debian 12 and 13
+#   test-mirrors.sh all                       the engines in user-mode Linux, then every fault and scenario on Debian 12 and 13
 #   test-mirrors.sh campaign                  FAULTS (200) faults in a row for each engine, in the order of SEED (random)
 #   test-mirrors.sh bench                     failover, swap and throughput of PostgreSQL, for each engine
 #   test-mirrors.sh bookworm|trixie STEP...   these steps; --help lists them, and --keep leaves the lab up
@@ -47,6 +47,7 @@ main() {
 
 all() {
     local release engine
+    cargo test --locked --workspace --test kernel || failed=1
     lab bookworm planted-bugs
     for release in bookworm trixie; do
         for engine in drbd md; do

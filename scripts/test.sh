@@ -58,12 +58,13 @@ sum_up() {
 
 # Only a failed build ends it early: `set -e` does not apply in a function whose status is tested.
 run() {
-    local skip=()
+    # Tests with guests that replicate belong to test-mirrors.sh.
+    local skip=(--skip=keeps_the_engine_contract)
     if [ "$1" != all ]; then
-        mapfile -t skip < <(skipped)
+        mapfile -t -O 1 skip < <(skipped)
     elif [ -z "${FARM_RELEASED:-}" ]; then
         echo "FARM_RELEASED is not set: the upgrade from an earlier release is not tried"
-        skip=(--skip=an_earlier_release)
+        skip+=(--skip=an_earlier_release)
     fi
     step "the XDP program is that of its sources" scripts/filter.sh --check
     step "build" cargo test "${TESTS[@]}" --no-run || return
