@@ -1,5 +1,6 @@
 //! The simulation and the models.
 
+mod model_mirror;
 mod model_protocol;
 mod model_two;
 mod planted;

@@ -115,7 +115,7 @@ fn clients_that_nobody_else_could_serve_keep_their_node() {
     only(&cluster.second(), words);
 
     let mut cluster = Cluster::of(3);
-    let maintenance = Maintenance { since: UnixTime(1), until: None, reason: String::new() };
+    let maintenance = Maintenance { since: UnixTime(1), until: None, reason: String::new(), no_drain: false };
     cluster.state.maintenance = BTreeMap::from([(first, maintenance.clone()), (third, maintenance)]);
     only(&cluster.second(), words);
 
