@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Lines};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::{Lab, Place, shell};
@@ -177,7 +178,13 @@ impl<'a> Caller<'a> {
     /// # Errors
     /// curl does not start.
     pub fn follow(&self, path: &str) -> Result<Followed> {
-        let mut curl = self.curl(path)?.args(["--no-buffer", "--fail"]).stdout(Stdio::piped()).spawn()?;
+        // A stream outlasts several steps of a test. Each wait for it has its own limit.
+        let lifetime = (5 * LIMIT).as_secs().to_string();
+        let mut curl = self
+            .curl(path)?
+            .args(["--no-buffer", "--fail", "-m", &lifetime])
+            .stdout(Stdio::piped())
+            .spawn()?;
         let lines = BufReader::new(curl.stdout.take().context("the output of curl")?).lines();
         Ok(Followed { curl, lines })
     }
@@ -256,8 +263,14 @@ impl Followed {
     /// # Errors
     /// The stream ends first.
     pub fn await_line(&mut self, text: &str) -> Result<String> {
-        let found = self.lines.by_ref().map_while(Result::ok).find(|line| line.contains(text));
-        found.with_context(|| format!("the stream ended without {text:?}"))
+        let began = Instant::now();
+        let found = self
+            .lines
+            .by_ref()
+            .map_while(Result::ok)
+            .take_while(|_| began.elapsed() < LIMIT)
+            .find(|line| line.contains(text));
+        found.with_context(|| format!("the stream ended or timed out without {text:?}"))
     }
 
     /// Waits until the node ends the stream.
@@ -265,9 +278,11 @@ impl Followed {
     /// # Errors
     /// It does not.
     pub fn await_end(mut self) -> Result<()> {
-        self.lines.try_for_each(|line| line.map(drop))?;
+        let began = Instant::now();
+        self.lines.by_ref().map_while(Result::ok).take_while(|_| began.elapsed() < LIMIT).for_each(drop);
+        ensure!(began.elapsed() < LIMIT, "the node did not end the stream");
         let status = self.curl.wait()?;
-        ensure!(status.success(), "the node did not end the stream; curl ended with {status}");
+        ensure!(status.success(), "the stream broke: curl ended with {status}");
         Ok(())
     }
 }
