@@ -179,7 +179,7 @@ fn correct_a_script_and_start_at_boot(
 }
 
 fn set_a_tie_break(operator @ Operator { farm, browser }: &Operator) -> Result<()> {
-    const FREE: &str = "10.77.0.249";
+    const FREE: &str = "10.77.0.99";
     browser.open(&address(THREE, "/tie-break"))?;
     browser.fill("Free address", FREE)?;
     operator.fail_over_with_draft(THREE, TWO)?;
