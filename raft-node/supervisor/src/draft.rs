@@ -90,7 +90,11 @@ impl Modules {
         let group = group.map(|group| group.path().to_owned()).unwrap_or_default();
         match tokio::task::spawn_blocking(move || holder(&[port], &group)).await.ok().flatten() {
             Some(holder) if is_watched(draft, &holder) => (PortUse::Own, None),
-            Some(holder) => (PortUse::Taken, Some(holder)),
+            // A listener on another address does not compete with the module.
+            Some(holder) => {
+                let ip = holder.at.ip().to_canonical();
+                (PortUse::Taken, (ip.is_unspecified() || ip == vip.ip).then_some(holder))
+            }
             None => (if is_up { PortUse::Own } else { PortUse::Taken }, None),
         }
     }
