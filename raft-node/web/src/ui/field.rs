@@ -58,6 +58,11 @@ impl<'a> Field<'a> {
         })
     }
 
+    /// Several lines that are never sent back.
+    pub(crate) fn secret_lines(self) -> Markup {
+        Self { value: None, ..self }.lines()
+    }
+
     /// A password is never sent back. `autocomplete` is `new-password` or `current-password`.
     pub(crate) fn password(self, autocomplete: &str) -> Markup {
         Self { value: None, ..self }.input("password", autocomplete)

@@ -143,7 +143,7 @@ fn page(visit: &Visit, settings: &v1::ConsoleSettings, problem: Option<&Problem>
                 (ui::checkbox("no-certificate", t.no_certificate(), visit.form.has("no-certificate")))
             }
             (field("certificate", t.certificate()).hint(t.certificate_hint()).lines())
-            (field("key", t.key()).lines())
+            (field("key", t.key()).secret_lines())
             (ui::problem(t.0, problem))
             p.small.soft { (t.safety()) }
             div.buttons { button.button.first[settings.reverts_in_ms.is_none()] { (t.apply()) } }
