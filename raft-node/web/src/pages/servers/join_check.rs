@@ -81,11 +81,13 @@ async fn check(client: Client, node: String, invited: Instant) {
     let mut found = rpc!(client, firewall_check, v1::FirewallCheckRequest::default()).unwrap_or_default();
     // Another node that is down says nothing about the new one.
     found.blocked.retain(|port| port.node == node || (port.from == node && port.node_responds));
-    let has_reported = found.nodes.iter().any(|one| one.node == node && one.failed.is_empty());
+    // The new node tests the ports of the others, and they test its ports.
+    let reports = || found.nodes.iter().filter(|one| one.failed.is_empty());
+    let is_complete = reports().any(|one| one.node == node) && reports().any(|one| one.node != node);
     if let Some(expected) =
         client.site.join_check.lock().as_mut().filter(|expected| expected.invited == invited)
     {
         expected.due = Some(Instant::now() + REPEAT_AFTER);
-        expected.found = (has_reported || !found.blocked.is_empty()).then_some(found);
+        expected.found = (is_complete || !found.blocked.is_empty()).then_some(found);
     }
 }
