@@ -82,8 +82,11 @@ audited! {
             node = shown(&r.node)));
     NodeRestartRequest(r, here) =>
         action(Verb::Restart, fact!("object_daemon", "the daemon of {node}", node = shown(or(&r.node, here))));
-    MaintenanceOnRequest(r, here) =>
-        action(Verb::Start, fact!("object_maintenance", "the maintenance of {node}", node = shown(or(&r.node, here))));
+    MaintenanceOnRequest(r, here) => action(Verb::Start, if r.no_drain {
+        fact!("object_maintenance_no_drain", "the maintenance of {node} without a drain", node = shown(or(&r.node, here)))
+    } else {
+        fact!("object_maintenance", "the maintenance of {node}", node = shown(or(&r.node, here)))
+    });
     MaintenanceOffRequest(r, here) =>
         action(Verb::End, fact!("object_maintenance", "the maintenance of {node}", node = shown(or(&r.node, here))));
     ClusterFinalizeRequest(_, _) => action(Verb::Raise, fact!("object_feature_level", "the feature level"));
