@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use farm_proto::v1::{self, PreviewAction};
 
+use super::module::server_weight;
 use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
@@ -29,11 +30,23 @@ pub enum Preview {
         /// 0 to 65535
         weight: u16,
     },
+    /// Preview `module weights`
+    Weights {
+        /// The module
+        #[arg(value_parser = module_name)]
+        module: String,
+        /// For example node1=100 node2=50
+        #[arg(required = true, value_parser = server_weight, value_name = "NODE=WEIGHT")]
+        weights: Vec<v1::ServerWeight>,
+    },
     /// Preview `node maintenance on` and `node drain`
     Maintenance {
         /// The node [default: the one that answers]
         #[arg(value_parser = name)]
         node: Option<String>,
+        /// Do not wait for open connections
+        #[arg(long)]
+        no_drain: bool,
     },
     /// Preview `node leave`
     Leave {
@@ -77,7 +90,12 @@ impl From<Preview> for v1::PreviewRequest {
                 weights: vec![v1::ServerWeight { node, weight: weight.into() }],
                 ..on(PreviewAction::Weights, None)
             },
-            Preview::Maintenance { node } => on(PreviewAction::Maintenance, node),
+            Preview::Weights { module, weights } => {
+                Self { module, weights, ..on(PreviewAction::Weights, None) }
+            }
+            Preview::Maintenance { node, no_drain } => {
+                Self { no_drain, ..on(PreviewAction::Maintenance, node) }
+            }
             Preview::Leave { node, now } => Self { no_drain: now, ..on(PreviewAction::Leave, node) },
         }
     }

@@ -227,7 +227,7 @@ async fn set_weight(
     done(out, &answer, &said)
 }
 
-fn server_weight(text: &str) -> Result<v1::ServerWeight, String> {
+pub(super) fn server_weight(text: &str) -> Result<v1::ServerWeight, String> {
     let (node, weight) = text.split_once('=').ok_or("write it as NODE=WEIGHT, without spaces")?;
     let weight: u16 = weight.parse().map_err(|_| "a weight is a whole number from 0 to 65535")?;
     Ok(v1::ServerWeight { node: name(node)?, weight: weight.into() })
