@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
+use std::io::Read;
 use std::os::unix::fs::{FileExt, PermissionsExt, lchown, symlink};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -131,7 +132,11 @@ impl Server {
     }
 
     fn visitor(&self) -> Child {
-        Command::new("sleep").arg("60").current_dir(self.data.join("base")).spawn().unwrap()
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "echo; read line"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut visitor = shell.current_dir(self.data.join("base")).spawn().unwrap();
+        visitor.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        visitor
     }
 
     fn fill_disk(&self) -> PathBuf {
@@ -376,6 +381,17 @@ fn a_directory_in_use_is_not_moved() {
     visitor.kill().unwrap();
     visitor.wait().unwrap();
     assert_eq!(refused, ["directory_in_use"]);
-    assert!(moved.unwrap_err().fact.contains(&format!("sleep (pid {})", visitor.id())));
+    assert!(moved.unwrap_err().fact.contains(&format!("sh (pid {})", visitor.id())));
     assert_eq!(server.content(), before);
+}
+
+#[test]
+fn a_program_that_is_being_started_is_not_killed_for_inherited_descriptors() {
+    let server = Server::new();
+    let inherited = File::open(&server.data).unwrap();
+    let starter = std::thread::spawn(|| (0..300).try_for_each(|_| run(&mut command("true")).map(drop)));
+    while !starter.is_finished() {
+        crate::users::kill_users(inherited.metadata().unwrap().dev()).unwrap();
+    }
+    starter.join().unwrap().unwrap();
 }

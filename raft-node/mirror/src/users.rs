@@ -64,7 +64,18 @@ pub(crate) fn kill_users(device: u64) -> Result<()> {
 fn processes() -> Result<impl Iterator<Item = (Pid, PathBuf)>> {
     let entries = fs::read_dir("/proc").at("/proc")?.flatten();
     Ok(entries
-        .filter_map(|entry| Some((Pid::from_raw(entry.file_name().to_str()?.parse().ok()?), entry.path()))))
+        .filter_map(|entry| Some((Pid::from_raw(entry.file_name().to_str()?.parse().ok()?), entry.path())))
+        .filter(|(_, process)| !is_starting_child(process)))
+}
+
+/// A child that has not loaded its program yet has copies of this process's descriptors, which it is about to close.
+fn is_starting_child(process: &Path) -> bool {
+    const PF_FORKNOEXEC: u64 = 0x40;
+    let stat = fs::read_to_string(process.join("stat")).unwrap_or_default();
+    // Numbered as in proc_pid_stat(5). The second field is in parentheses, and may contain anything.
+    let field = |number: usize| stat.rsplit_once(") ")?.1.split(' ').nth(number - 3)?.parse::<u64>().ok();
+    let [Some(parent), Some(flags), Some(code_address)] = [4, 9, 26].map(field) else { return false };
+    parent == u64::from(std::process::id()) && (flags & PF_FORKNOEXEC != 0 || code_address == 0)
 }
 
 fn open_files(process: &Path) -> impl Iterator<Item = FileId> {
