@@ -31,6 +31,8 @@ struct Finding {
     resource: String,
     fact: String,
     remedy: String,
+    coded_fact: Option<serde_json::Value>,
+    coded_remedy: Option<serde_json::Value>,
 }
 
 impl Report {
@@ -150,6 +152,8 @@ fn a_cable_that_carries_less_is_named() -> Result<()> {
     // A veth takes a VLAN's tag more than its MTU says.
     let carried = ["up to 1400 reach", "up to 1404 reach"];
     ensure!(seen.fact.contains("1500 bytes") && carried.iter().any(|c| seen.fact.contains(c)), "{seen:?}");
+    ensure!(seen.coded_fact.as_ref().is_some_and(|fact| fact["code"] == "doctor_mtu_too_large"), "{seen:?}");
+    ensure!(seen.coded_remedy.as_ref().is_some_and(|fix| fix["code"] == "doctor_set_path_mtu"), "{seen:?}");
     report.find("mtu", "node1", "node3 on lan", "ok")?;
     let differ = report.find("mtu_differs", "", "lan", "warning")?;
     ensure!(differ.fact.contains("node1 1500, node2 1400, node3 1500"), "{differ:?}");
