@@ -2,6 +2,8 @@
 
 use farm_proto::v1::{self, LifeStatus, Place};
 
+use crate::BUCKETS;
+
 /// A mirror module.
 #[derive(Clone, Copy, Debug)]
 pub struct MirrorView<'a> {
@@ -186,6 +188,20 @@ impl<'a> MirrorServer<'a> {
 #[must_use]
 pub fn runs_application(life: &v1::ModuleLife) -> bool {
     matches!(life.place(), Place::Up | Place::Prim | Place::Alone)
+}
+
+/// Whether this is a state in which a start ends.
+#[must_use]
+pub fn ends_a_start(life: &v1::ModuleLife) -> bool {
+    runs_application(life) || life.place() == Place::Second
+}
+
+/// Whether the node of `life` gets all clients of its module. That is true of a module without services.
+#[must_use]
+pub fn has_all_clients(status: &v1::StatusResponse, life: &v1::ModuleLife) -> bool {
+    let has_services = |module: &v1::Module| module.name == life.module && !module.services.is_empty();
+    let mut served = status.modules.iter().filter(|entry| entry.module.as_ref().is_some_and(has_services));
+    served.all(|entry| entry.shares.iter().any(|share| (share.node, share.buckets) == (life.node, BUCKETS)))
 }
 
 /// Whether a start or a stop is in progress. A resynchronization is neither, and can take hours.

@@ -14,7 +14,7 @@ use crate::exit::Exit;
 use crate::output::Output;
 use crate::render;
 use crate::values::{module_name, name};
-use crate::view::mirror::{MirrorView, in_transition, runs_application};
+use crate::view::mirror::{MirrorView, ends_a_start, in_transition};
 
 /// Timeout of `--wait`: twice that of a script.
 pub(super) const WAIT: Duration = Duration::from_secs(10 * 60);
@@ -110,7 +110,7 @@ fn has_arrived(
     }
     let is_there = |life: &v1::ModuleLife| match action {
         ModuleAction::Stop => life.place() == Place::Stop,
-        _ => runs_application(life) || life.place() == Place::Second,
+        _ => ends_a_start(life),
     };
     // A secondary waits because its primary has failed, so the failure is the better explanation.
     if let Some(life) = lives.iter().filter(|life| !is_there(life)).min_by_key(|life| !life.failed) {

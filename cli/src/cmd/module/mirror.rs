@@ -12,8 +12,7 @@ use crate::input::confirm;
 use crate::output::Output;
 use crate::render::mirror::{progress, verified};
 use crate::values::{module_name, name};
-use crate::view::BUCKETS;
-use crate::view::mirror::{MirrorView, in_transition, percent_done};
+use crate::view::mirror::{MirrorView, has_all_clients, in_transition, percent_done};
 
 /// The arguments of all three commands.
 #[derive(Debug, Args)]
@@ -124,7 +123,7 @@ fn has_taken_over(
     let life = mirror.server(&change.to).and_then(|server| server.life);
     let serving = mirror.active().filter(|server| server.is_ready());
     match (serving, life) {
-        (Some(server), Some(life)) if server.name == change.to => Ok(has_clients(status, life)),
+        (Some(server), Some(life)) if server.name == change.to => Ok(has_all_clients(status, life)),
         (_, Some(life)) if !in_transition(life) && (life.failed || !life.wanted) => {
             Err(elsewhere(module, life, status))
         }
@@ -137,12 +136,6 @@ fn has_taken_over(
         }
         _ => Ok(false),
     }
-}
-
-fn has_clients(status: &v1::StatusResponse, life: &v1::ModuleLife) -> bool {
-    let has_services = |module: &v1::Module| module.name == life.module && !module.services.is_empty();
-    let mut served = status.modules.iter().filter(|entry| entry.module.as_ref().is_some_and(has_services));
-    served.all(|entry| entry.shares.iter().any(|share| (share.node, share.buckets) == (life.node, BUCKETS)))
 }
 
 pub(super) async fn verify(args: MirrorArgs, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
