@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use farm_consensus::Proposed;
+use farm_consensus::{ProposeError, Proposed};
 use farm_core::command::{Body, Command};
-use farm_core::id::NodeId;
-use farm_core::model::{Maintenance, Mode, ModuleName, Node, Profile, Service, VirtualIp, Weight};
+use farm_core::id::{Epoch, NodeId};
+use farm_core::model::{Maintenance, Mode, ModuleName, Node, Profile, Readiness, Service, VirtualIp, Weight};
 use farm_core::restart::RESTART_LEASE;
 use farm_core::time::{Span, UnixTime};
 use farm_core::{Fact, fact};
@@ -49,6 +49,22 @@ pub(super) async fn submit(handles: &Handles, command: Command) -> Result<Propos
         });
     }
     handles.proposer.propose_and_learn(command).await.map_err(|e| refuse::not_proposed(&e))
+}
+
+/// Returns when this node has every change that was committed before the call. Fails without a quorum.
+///
+/// The log has no empty command that earlier versions know. This one changes nothing, because epoch 0 ended when the
+/// cluster was created.
+pub(super) async fn catch_up(handles: &Handles, module: &ModuleName) -> Result<(), Status> {
+    let (module, node) = (module.clone(), handles.cluster.me());
+    let outdated =
+        Command::at(Epoch(0), Body::ModuleReadiness { module, node, readiness: Readiness::Closed });
+    let index = submit(handles, outdated).await?.index;
+    if (1..=handles.cluster.snapshot().last_applied.index).contains(&index) {
+        Ok(())
+    } else {
+        Err(refuse::not_proposed(&ProposeError::NotLeader { leader: None }))
+    }
 }
 
 pub(super) fn done(proposed: Proposed) -> Result<v1::Done, Status> {

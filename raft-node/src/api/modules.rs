@@ -19,7 +19,7 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use tonic::{Code, Status};
 
-use super::changes::{check_vip_available, done, named_or_all, propose_current, submit};
+use super::changes::{catch_up, check_vip_available, done, named_or_all, propose_current, submit};
 use super::refuse::{self, invalid, status};
 use super::{files, mirrors};
 use crate::handles::Handles;
@@ -80,7 +80,7 @@ pub(super) async fn rollback(
     apply_files(handles, name, files, None, request.dry_run).await
 }
 
-/// Proposes `files` as the module's new revision. All validation happens before anything is changed.
+/// Makes `files` the module's newest revision, unless they already are.
 async fn apply_files(
     handles: &Handles,
     name: ModuleName,
@@ -88,8 +88,27 @@ async fn apply_files(
     expected: Option<u64>,
     dry_run: bool,
 ) -> Result<v1::ModuleApplyResponse, Status> {
+    let answer = propose_files(handles, name.clone(), files.clone(), expected, dry_run).await?;
+    if dry_run || answer.revision != 0 || !answer.findings.is_empty() {
+        return Ok(answer);
+    }
+    // The files equal this node's copy, which may be stale.
+    catch_up(handles, &name).await?;
+    propose_files(handles, name, files, expected, dry_run).await
+}
+
+/// Proposes `files` if they differ from this node's copy. All validation happens before anything is changed.
+async fn propose_files(
+    handles: &Handles,
+    name: ModuleName,
+    files: Files,
+    expected: Option<u64>,
+    dry_run: bool,
+) -> Result<v1::ModuleApplyResponse, Status> {
     let snapshot = handles.cluster.snapshot();
-    check_revision(&snapshot.state, &name, expected)?;
+    if let Err(conflict) = check_revision(&snapshot.state, &name, expected) {
+        return stored_after(handles, &name, expected, &files).filter(|_| !dry_run).ok_or(conflict);
+    }
     let definition = match Definition::parse(&name.0, files) {
         Ok(definition) => definition,
         Err(found) => return Ok(findings(found)),
@@ -130,8 +149,42 @@ async fn apply_files(
         // Every revision makes an epoch, so the base epoch keeps out one that is applied after this check.
         Ok(Command { base: expected.map(|_| state.epoch), ..command() })
     };
-    let done = propose_current(handles, checked).await?;
-    Ok(v1::ModuleApplyResponse { revision: done.index, epoch: done.epoch, index: done.index, ..answer })
+    let stored = match propose_current(handles, checked).await {
+        Ok(done) => stored_by(handles, &name, done),
+        Err(error) => stored_after(handles, &name, expected, &definition.files).ok_or(error)?,
+    };
+    Ok(v1::ModuleApplyResponse { changes: answer.changes, ..stored })
+}
+
+/// The answer for an entry that was applied. A repeated entry makes no revision, so the number is that of the first one.
+fn stored_by(handles: &Handles, name: &ModuleName, done: v1::Done) -> v1::ModuleApplyResponse {
+    let (snapshot, v1::Done { epoch, index }) = (handles.cluster.snapshot(), done);
+    let known = revisions(&snapshot.state, name).ok().filter(|_| snapshot.last_applied.index >= index);
+    let revision = known.into_iter().flatten().map(|r| r.number).rfind(|number| *number <= index);
+    v1::ModuleApplyResponse { revision: revision.unwrap_or(index), epoch, index, ..Default::default() }
+}
+
+/// The answer if `files` are the revision that follows `expected`. When an answer is lost, the proposer or the client
+/// repeats the update, which must not conflict with itself.
+fn stored_after(
+    handles: &Handles,
+    name: &ModuleName,
+    expected: Option<u64>,
+    files: &Files,
+) -> Option<v1::ModuleApplyResponse> {
+    let snapshot = handles.cluster.snapshot();
+    let definition = snapshot.state.modules.get(name)?.definition.as_ref()?;
+    let next = match expected? {
+        0 => definition.revisions.first().filter(|first| first.number == definition.born),
+        number => definition.revisions.iter().skip_while(|r| r.number != number).nth(1),
+    }?;
+    let (revision, epoch) = (next.number, snapshot.state.epoch.0);
+    (handles.cluster.vault().files(next).ok()? == *files).then(|| v1::ModuleApplyResponse {
+        revision,
+        epoch,
+        index: revision,
+        ..Default::default()
+    })
 }
 
 /// Refuses to overwrite a revision that the client has not seen. 0 stands for none.

@@ -7,6 +7,7 @@ mod input;
 mod login;
 mod modules;
 mod previews;
+mod revisions;
 mod servers;
 
 use anyhow::Result;
