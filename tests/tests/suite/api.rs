@@ -6,6 +6,7 @@ mod first_visit;
 mod input;
 mod login;
 mod modules;
+mod operations;
 mod previews;
 mod revisions;
 mod servers;

@@ -80,14 +80,14 @@ pub(super) async fn counters(
         .with_status(StatusCode::CONFLICT))
 }
 
-pub(super) async fn drill(call: Call, request: v1::DrillRequest) -> Result<Json<v1::DrillResponse>> {
+pub(super) async fn drill(client: &Client, request: v1::DrillRequest) -> Result<v1::DrillResponse> {
     let is_named = !request.node.is_empty() || !request.module.is_empty();
     if is_named == request.leader {
         return Err(Problem::bad_request(
             "a drill needs one target: node, leader, or module with an optional node",
         ));
     }
-    rpc!(call.client, drill, request).map(Json::new)
+    rpc!(client, drill, request)
 }
 
 async fn find_node(client: &Client, name: &str) -> Result<v1::NodeStatus> {

@@ -3,10 +3,13 @@
 mod definitions;
 mod downloads;
 mod farm;
+mod goal;
 pub(crate) mod input;
 mod login;
+mod long_actions;
 mod modules;
 mod openapi;
+mod operations;
 pub(crate) mod output;
 mod previews;
 mod route;
@@ -52,7 +55,8 @@ async fn answer(route: Arc<Route>, client: Client, request: Request) -> Result<R
     let (head, body) = request.into_parts();
     guard::ensure_own_site(&client, &head).await?;
     let (call, input) = input::read(&route, client.clone(), head, body).await?;
-    let handled = tokio::time::timeout(ANSWER_WITHIN, (route.handler)(call, input)).await;
+    let wait = if route.can_wait() { operations::preferred_wait(&call.headers) } else { Duration::ZERO };
+    let handled = tokio::time::timeout(ANSWER_WITHIN + wait, (route.handler)(call, input)).await;
     let mut response = handled.map_err(|_| no_answer())??;
     *response.status_mut() = route.status;
     if !route.method.is_safe() && !response.headers().contains_key(SET_COOKIE) {

@@ -42,15 +42,15 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<v1::ModuleStatus
 
 /// Fails unless every node has accepted the action, so that a script can rely on the HTTP status.
 pub(super) async fn control(
-    call: Call,
+    client: &Client,
     request: v1::ModuleControlRequest,
-) -> Result<Json<v1::ModuleControlResponse>> {
+) -> Result<v1::ModuleControlResponse> {
     let remedy = format!("farmctl module show {}", request.module);
-    let response = rpc!(call.client, module_control, request)?;
+    let response = rpc!(client, module_control, request)?;
     let failed = response.nodes.iter().filter(|node| !node.failed.is_empty());
     let facts: Vec<String> = failed.map(|node| format!("{}: {}", node.name, node.failed)).collect();
     if facts.is_empty() {
-        return Ok(Json::new(response));
+        return Ok(response);
     }
     let mut problem = Problem::new("not_accepted", facts.join("; "), remedy);
     problem.details.nodes = response.nodes;
@@ -73,8 +73,8 @@ object! {
 pub(super) async fn set_check(call: Call, setting: CheckSetting) -> Result<Json<v1::ModuleControlResponse>> {
     let CheckSetting { module, check: resource, node, off, until_ms } = setting;
     let action = if off { v1::ModuleAction::CheckOff } else { v1::ModuleAction::CheckOn }.into();
-    control(call, v1::ModuleControlRequest { module, node, action, resource, until_ms, no_drain: false })
-        .await
+    let request = v1::ModuleControlRequest { module, node, action, resource, until_ms, no_drain: false };
+    control(&call.client, request).await.map(Json::new)
 }
 
 object! {

@@ -8,6 +8,7 @@ use farm_proto::v1;
 use serde_json::{Map, Value, json};
 
 use super::input::DRY_RUN_FIELD;
+use super::operations::{BEGUN, PREFER};
 use super::output::{EVENT_STREAM, Format, JSON, JSON_LINES, Output};
 use super::route::{Call, Location, Route};
 use super::{PREFIX, table};
@@ -99,7 +100,8 @@ impl Schemas {
     fn parameters(&mut self, route: &Route) -> Vec<Value> {
         let mut query = route.fields(Location::Query);
         query.extend(route.has_dry_run.then_some(DRY_RUN_FIELD));
-        let headers = if route.is_conditional { CONDITIONS.to_vec() } else { Vec::new() };
+        let mut headers = if route.is_conditional { CONDITIONS.to_vec() } else { Vec::new() };
+        headers.extend(route.can_wait().then_some(PREFER));
         let mut parameters = Vec::new();
         for (location, fields) in
             [("path", route.fields(Location::Path)), ("query", query), ("header", headers)]
@@ -116,6 +118,13 @@ impl Schemas {
     fn content(&mut self, format: &Format) -> Value {
         match *format {
             Format::Object(object) => json!({ JSON: { "schema": self.reference(object) } }),
+            Format::Accepted(object) => {
+                json!({ JSON: { "schema": { "allOf": [self.reference(object), self.reference(BEGUN)] } } })
+            }
+            Format::ObjectOrStream(object) => {
+                let content = json!({ "schema": self.reference(object) });
+                json!({ JSON: content, JSON_LINES: content, EVENT_STREAM: {} })
+            }
             Format::Stream(item) => {
                 json!({ JSON_LINES: { "schema": self.reference(item) }, EVENT_STREAM: {} })
             }

@@ -14,7 +14,10 @@ pub(super) const EVENT_STREAM: &str = "text/event-stream";
 /// The body of a successful response, for the description.
 pub(super) enum Format {
     Object(&'static Object),
+    /// The object, with the operation of a long action.
+    Accepted(&'static Object),
     Stream(&'static Object),
+    ObjectOrStream(&'static Object),
     /// A file of this media type.
     File(&'static str),
 }

@@ -28,8 +28,20 @@ object! {
     }
 }
 
+impl Changed {
+    pub(super) fn index(&self) -> u64 {
+        self.index
+    }
+}
+
+impl Controlled {
+    pub(super) fn nodes(&self) -> &[v1::ModuleControlled] {
+        &self.nodes
+    }
+}
+
 /// Stops or restarts an application.
-pub(super) async fn stop(call: Call, request: v1::ModuleControlRequest) -> Result<Json<Controlled>> {
+pub(super) async fn stop(client: &Client, request: v1::ModuleControlRequest) -> Result<Controlled> {
     let action =
         if request.action() == v1::ModuleAction::Stop { PreviewAction::Stop } else { PreviewAction::Restart };
     let planned = v1::PreviewRequest {
@@ -37,10 +49,9 @@ pub(super) async fn stop(call: Call, request: v1::ModuleControlRequest) -> Resul
         no_drain: request.no_drain,
         ..on(&request.node, action)
     };
-    let consequences = preview(&call.client, planned).await?;
-    let nodes =
-        if call.client.dry_run { Vec::new() } else { modules::control(call, request).await?.body.nodes };
-    Ok(Json::new(Controlled { nodes, consequences }))
+    let consequences = preview(client, planned).await?;
+    let nodes = if client.dry_run { Vec::new() } else { modules::control(client, request).await?.nodes };
+    Ok(Controlled { nodes, consequences })
 }
 
 pub(super) async fn weight(call: Call, request: v1::ModuleWeightRequest) -> Result<Json<Changed>> {
@@ -68,10 +79,10 @@ pub(super) async fn maintenance(call: Call, request: v1::MaintenanceOnRequest) -
     changed(&call.client, done, planned).await
 }
 
-pub(super) async fn leave(call: Call, request: v1::LeaveRequest) -> Result<Json<Changed>> {
+pub(super) async fn leave(client: &Client, request: v1::LeaveRequest) -> Result<Changed> {
     let planned = v1::PreviewRequest { no_drain: request.now, ..on(&request.node, PreviewAction::Leave) };
-    let done = rpc!(call.client, leave, request)?;
-    changed(&call.client, done, planned).await
+    let done = rpc!(client, leave, request)?;
+    Ok(changed(client, done, planned).await?.body)
 }
 
 fn on(node: &str, action: PreviewAction) -> v1::PreviewRequest {

@@ -109,7 +109,11 @@ impl Route {
             has_dry_run: false,
             is_conditional: false,
             body_bytes: BODY_BYTES,
-            status: StatusCode::OK,
+            status: if matches!(O::FORMAT, Format::Accepted(_)) {
+                StatusCode::ACCEPTED
+            } else {
+                StatusCode::OK
+            },
             output: O::FORMAT,
             handler,
         }
@@ -146,9 +150,9 @@ impl Route {
         Self { body_bytes, ..self }
     }
 
-    /// Answers 202, because the action continues after the response.
-    pub(super) fn accepted(self) -> Self {
-        Self { status: StatusCode::ACCEPTED, ..self }
+    /// Whether it follows `Prefer: wait`.
+    pub(super) fn can_wait(&self) -> bool {
+        matches!(self.output, Format::Accepted(_) | Format::ObjectOrStream(_))
     }
 
     /// The fields that a client sends at `location`.

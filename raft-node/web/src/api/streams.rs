@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use farm_proto::schema::Described;
@@ -39,6 +40,10 @@ pub(super) async fn live(call: Call, request: v1::StatusRequest) -> Result<Lines
     Lines::new(rpc!(call.client, watch, request)?, &call, true)
 }
 
+pub(super) fn wants_events(headers: &HeaderMap) -> bool {
+    header_text(headers, ACCEPT).is_some_and(|types| types.contains(EVENT_STREAM))
+}
+
 pub(super) struct Lines<T> {
     items: Streamed<T>,
     as_events: bool,
@@ -46,8 +51,8 @@ pub(super) struct Lines<T> {
 }
 
 impl<T: Serialize + Send + 'static> Lines<T> {
-    fn new(items: Streamed<T>, call: &Call, endless: bool) -> Result<Self> {
-        let as_events = header_text(&call.headers, ACCEPT).is_some_and(|types| types.contains(EVENT_STREAM));
+    pub(super) fn new(items: Streamed<T>, call: &Call, endless: bool) -> Result<Self> {
+        let as_events = wants_events(&call.headers);
         Ok(Self { items, as_events, _permit: endless.then(|| call.client.stream_permit()).transpose()? })
     }
 

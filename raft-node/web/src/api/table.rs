@@ -5,7 +5,9 @@ use farm_proto::v1::ModuleAction;
 
 use super::output::Json;
 use super::route::{Call, Label, Route};
-use super::{definitions, downloads, farm, login, modules, openapi, previews, streams};
+use super::{
+    definitions, downloads, farm, login, long_actions, modules, openapi, operations, previews, streams,
+};
 use crate::client::rpc;
 
 /// Defines `routes()` from rows of the form `METHOD PATH ID: CALLS [=> HANDLER] [, OPTION]…;`. The options are methods of
@@ -101,14 +103,14 @@ routes! {
     /// Changes the addresses or the room of a node.
     PATCH "/servers/{node}" set_server: node_set, dry_run();
     /// Removes a node from the farm for good.
-    DELETE "/servers/{node}" remove_server: leave + preview => previews::leave, dry_run(), accepted();
+    DELETE "/servers/{node}" remove_server: leave + preview => long_actions::remove, dry_run();
     /// Moves the clients of a server to the other servers.
     PUT "/servers/{node}/maintenance" begin_maintenance: maintenance_on + preview => previews::maintenance,
         dry_run();
     /// Ends the maintenance.
     DELETE "/servers/{node}/maintenance" end_maintenance: maintenance_off, dry_run();
     /// Restarts the daemon of a node, which keeps its clients.
-    POST "/servers/{node}/restart" restart_server: node_restart, dry_run(), accepted();
+    POST "/servers/{node}/restart" restart_server: node_restart => long_actions::restart_daemon, dry_run();
     /// Opens the ports of Farm, or the services of a module, in firewalld or ufw.
     POST "/servers/{node}/firewall" open_firewall: firewall_open;
     /// Returns the packet counters. Send the request to that node.
@@ -155,25 +157,27 @@ routes! {
     /// Applies an earlier revision again.
     POST "/modules/{module}/rollback" roll_back_module: module_rollback => definitions::rollback, dry_run();
     /// Starts the application.
-    POST "/modules/{module}/start" start_module: module_control => modules::control,
-        fix("action", ModuleAction::Start), without(CHECK_FIELDS), without(&["no_drain"]), accepted();
+    POST "/modules/{module}/start" start_module: module_control => long_actions::start,
+        fix("action", ModuleAction::Start), without(CHECK_FIELDS), without(&["no_drain"]);
     /// Stops the application.
-    POST "/modules/{module}/stop" stop_module: module_control + preview => previews::stop,
-        fix("action", ModuleAction::Stop), without(CHECK_FIELDS), dry_run(), accepted();
+    POST "/modules/{module}/stop" stop_module: module_control + preview => long_actions::stop,
+        fix("action", ModuleAction::Stop), without(CHECK_FIELDS), dry_run();
     /// Restarts the application.
-    POST "/modules/{module}/restart" restart_module: module_control + preview => previews::stop,
-        fix("action", ModuleAction::Restart), without(CHECK_FIELDS), dry_run(), accepted();
+    POST "/modules/{module}/restart" restart_module: module_control + preview => long_actions::stop,
+        fix("action", ModuleAction::Restart), without(CHECK_FIELDS), dry_run();
     /// Stops the module completely, and starts it again.
-    POST "/modules/{module}/stopstart" stop_and_start_module: module_control + preview => previews::stop,
-        fix("action", ModuleAction::Stopstart), without(CHECK_FIELDS), dry_run(), accepted();
+    POST "/modules/{module}/stopstart" stop_and_start_module: module_control + preview => long_actions::stop,
+        fix("action", ModuleAction::Stopstart), without(CHECK_FIELDS), dry_run();
     /// Moves the application of a mirror to its secondary.
-    POST "/modules/{module}/swap" swap_mirror: module_swap, dry_run(), accepted();
+    POST "/modules/{module}/swap" swap_mirror: module_swap => long_actions::swap, dry_run();
     /// Makes a server the primary of a mirror, if that loses no acknowledged write.
-    POST "/modules/{module}/prim" set_primary: module_prim, require(&["node"]), dry_run(), accepted();
+    POST "/modules/{module}/prim" set_primary: module_prim => long_actions::prim,
+        require(&["node"]), dry_run();
     /// Makes a server the primary of a mirror, even if its data is outdated. A dry run must come first.
-    POST "/modules/{module}/force" force_primary: module_force, require(&["node"]), dry_run(), accepted();
+    POST "/modules/{module}/force" force_primary: module_force => long_actions::force,
+        require(&["node"]), dry_run();
     /// Starts to compare both copies of a mirror. The status of the module has the progress and the result.
-    POST "/modules/{module}/verify" verify_mirror: module_verify, dry_run(), accepted();
+    POST "/modules/{module}/verify" verify_mirror: module_verify => long_actions::verify, dry_run();
     /// Disables or enables a health check.
     PATCH "/modules/{module}/checks/{check}" set_check: module_control => modules::set_check, require(&["off"]);
     /// Sets the weight of one server.
@@ -195,6 +199,8 @@ routes! {
     /// Streams the output of the scripts and the application on one server.
     GET "/modules/{module}/output" stream_module_output: module_applog => streams::output;
 
+    /// Reports how far a long action has come. Any server can answer.
+    GET "/operations/{id}" show_operation: status + watch => operations::show;
     /// Streams events.
     GET "/events" stream_events: events => streams::events;
     /// Streams the status of the farm, several times a second.
@@ -206,7 +212,7 @@ routes! {
     /// Reports what an action would do to clients, and changes nothing.
     POST "/previews" preview: preview, require(&["action"]);
     /// Causes a failure on purpose, if the farm would survive it now.
-    POST "/drills" start_drill: drill => farm::drill, dry_run(), accepted();
+    POST "/drills" start_drill: drill => long_actions::drill, dry_run();
     /// Sends a test notification through every channel of the answering node.
     POST "/notifications/test" test_notifications: notify_test;
 
