@@ -38,9 +38,10 @@ fn predictions_come_true() -> Result<()> {
 
 fn count_connections(farm: &Farm, admin: &Caller) -> Result<()> {
     let service = Service::tcp(FIRST_VIP, 8081);
+    // First, because the filter remembers the connections of a service without a socket, and later drains would wait for them.
+    let _servers = Servers::echo_tcp(farm, service.at)?;
     farm.add_service(service, "source-port")?;
     farm.await_applied()?;
-    let _servers = Servers::echo_tcp(farm, service.at)?;
     let talks = Talk::open_many(farm, service.at, 60)?;
     let held = talks.iter().filter(|talk| talk.node == TWO).count();
     let predicted = predict(admin, "PUT /servers/node2/maintenance", &Value::Null)?;
