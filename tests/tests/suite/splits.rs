@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use farm_lab::{Lab, Mode, Place, shell};
+use farm_lab::{Lab, Mode, Place, WEB_MODULE, shell};
 use farm_tests::farm::{Farm, LIMIT};
 use farm_tests::split::{Expected, Split};
 
@@ -17,6 +17,8 @@ const WITNESS: Place = Place::Node(3);
 const ROUTER: Place = Place::Router;
 /// An unused address.
 const LOCK: &str = "10.77.0.99";
+/// The longest wait of a flapping node for its buckets, in the profile `standard` (docs/protocol.md).
+const DAMPING_MAX: Duration = Duration::from_secs(130);
 /// Steps of a take-over: the last event that the survivor has written down, and the time since, in ms.
 const STEPS: [(&str, u64); 6] = [
     ("", 20),
@@ -204,8 +206,13 @@ fn two_servers_and_a_cable_that_comes_and_goes() -> Result<()> {
         }
         Ok(())
     };
+    // A server that has lost its buckets in one of the last cuts is damped for all earlier ones.
+    let damping_ends = |farm: &Farm| {
+        let both = |status: &farm_lab::Status| status.shared(WEB_MODULE, &PAIR);
+        farm.await_status(ONE, "the damping ends", DAMPING_MAX + LIMIT, both).map(drop)
+    };
     let what = ("the link between the servers flaps", "one or both; both once the link is stable");
-    two.run(what, Expected::Everybody, &[], &flap, &nothing)
+    two.run(what, Expected::Everybody, &[], &flap, &damping_ends)
 }
 
 #[test]
