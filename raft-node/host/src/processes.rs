@@ -70,6 +70,8 @@ pub enum Verdict {
     Up,
     /// Too few or too many; in words.
     Down(Fact),
+    /// systemd has not responded yet. That says nothing about the unit, because a busy machine delays it.
+    Unknown(Fact),
 }
 
 /// Watches the processes of one [`Spec`].
@@ -175,7 +177,10 @@ impl Watch {
                 self.unit.take_if(|unit| !unit.has_processes());
                 // The processes that are known still run, although systemd, which is being replaced, cannot name others.
                 if self.count() == 0 {
-                    return Verdict::Down(error.to_string().into());
+                    let is_first = matches!(self.told, None | Some(Verdict::Unknown(_)));
+                    let is_late = is_first && error.kind() == io::ErrorKind::TimedOut;
+                    let why = error.to_string().into();
+                    return if is_late { Verdict::Unknown(why) } else { Verdict::Down(why) };
                 }
             }
         }
@@ -385,14 +390,16 @@ impl Group {
 async fn look_at(systemctl: &Path, unit: &str) -> io::Result<Unit> {
     let mut systemctl = tokio::process::Command::new(systemctl);
     systemctl.args(SHOW).arg(unit).stdin(Stdio::null()).kill_on_drop(true);
-    let failed = |why: &str| {
-        io::Error::other(
-            fact!("unit_state_unknown", "systemd does not report the state of {unit}: {why}", unit, why).text,
-        )
+    let fact = |why: &str| {
+        fact!("unit_state_unknown", "systemd does not report the state of {unit}: {why}", unit, why)
     };
+    let failed = |why: &str| io::Error::other(fact(why).text);
     let output = match timeout(SYSTEMD_LIMIT, systemctl.output()).await {
         Ok(output) => output.map_err(|error| failed(&format!("systemctl: {error}")))?,
-        Err(_) => return Err(failed(&fact!("no_response", "it does not respond"))),
+        Err(_) => {
+            let why = fact!("no_response", "it does not respond");
+            return Err(io::Error::new(io::ErrorKind::TimedOut, fact(&why).text));
+        }
     };
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
@@ -513,8 +520,8 @@ mod tests {
     }
 
     impl Units {
-        fn new() -> Self {
-            let name = format!("farm-test-unit-{}", std::process::id());
+        fn new(test: &str) -> Self {
+            let name = format!("farm-test-{test}-{}", std::process::id());
             let units =
                 Self { directory: tempfile::tempdir().unwrap(), group: Cgroup::open(&name).unwrap(), name };
             // Written by another process: one that a test forks meanwhile would keep the file busy.
@@ -550,7 +557,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_unit_without_a_main_process_runs_as_long_as_any_of_its_processes() {
-        let units = Units::new();
+        let units = Units::new("unit");
         let mut workers = [Sleep::new(), Sleep::new()];
         for worker in &workers {
             fs::write(units.group.path().join("cgroup.procs"), worker.0.id().to_string()).unwrap();
@@ -570,6 +577,19 @@ mod tests {
         assert_eq!(watch.changed().await, Verdict::Up);
         units.say("inactive", "dead");
         assert_eq!(watch.changed().await, Verdict::Down("no process of web.service runs".into()));
+    }
+
+    #[tokio::test]
+    async fn a_unit_is_not_down_because_systemd_is_slow() {
+        let units = Units::new("slow");
+        // `cat` waits for a writer.
+        let said = units.directory.path().join("said");
+        assert!(std::process::Command::new("mkfifo").arg(&said).status().unwrap().success());
+        let mut watch = units.watch();
+        assert!(matches!(watch.changed().await, Verdict::Unknown(_)));
+        fs::remove_file(said).unwrap();
+        units.say("active", "exited");
+        assert_eq!(watch.changed().await, Verdict::Up);
     }
 
     /// Each step is looked at while the watch waits for the next.

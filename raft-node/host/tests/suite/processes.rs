@@ -104,7 +104,7 @@ async fn a_unit_where_there_is_no_systemd_says_so() {
         Spec { what: What::Unit("nginx.service".into()), scope: Scope::Host, at_least: 1, at_most: None };
     match Watch::new(spec).changed().await {
         Verdict::Down(why) => assert!(why.contains("nginx.service"), "{why}"),
-        Verdict::Up => panic!("nothing runs"),
+        other => panic!("nothing runs, but it is {other:?}"),
     }
 }
 

@@ -77,6 +77,7 @@ async fn watch_process(new_watch: &(dyn Fn() -> Watch + Sync), context: &WatchCo
         let result = match verdict {
             processes::Verdict::Up => Verdict::Good,
             processes::Verdict::Down(why) => Verdict::Bad(why),
+            processes::Verdict::Unknown(why) => Verdict::Unknown(why),
         };
         if reporter.report(result, false).await.is_none() {
             return;
