@@ -11,7 +11,7 @@ use super::client::{Connect, Ledger, Mariadb, Postgres};
 /// The directory of the template `mirror`, and so of the ledger.
 pub(super) const DATA: &str = "/var/lib/application";
 
-const LEDGER: &str = r"mkdir -p /var/lib/application
+const LEDGER: &str = r"mkdir -p /var/lib/application; touch /var/lib/application/ledger
 printf '[Service]\nExecStart=farm-mirror-lab ledger /var/lib/application\n[Install]\nWantedBy=multi-user.target\n' \
     >/etc/systemd/system/application.service";
 
