@@ -10,6 +10,7 @@ pub mod datagram;
 pub mod orders;
 pub mod paths;
 mod peer_watch;
+mod queue;
 pub mod socket;
 mod thread;
 

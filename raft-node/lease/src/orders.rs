@@ -8,7 +8,6 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{SyncSender, TrySendError};
 use std::sync::{Arc, Mutex, OnceLock, mpsc};
 
 use farm_auth::LeaseKeys;
@@ -26,9 +25,9 @@ use farm_dataplane::sink::TableSink;
 use farm_telemetry::histogram::SharedHistogram;
 use tokio::sync::{mpsc as tokio_mpsc, oneshot};
 
-use crate::PeerWatch;
 use crate::datagram::RenewalExtras;
 use crate::paths::Paths;
+use crate::{PeerWatch, queue};
 
 /// Orders that may wait: a burst of appended Moves plus a few tables. Senders block beyond it.
 pub const ORDERS_MAX: usize = 256;
@@ -216,7 +215,7 @@ impl Licence {
 /// A handle to the lease thread. Clones share it.
 #[derive(Clone)]
 pub struct LeaseHandle {
-    orders: SyncSender<Order>,
+    orders: queue::Sender<Order>,
     wake: Arc<UnixStream>,
     /// The thread's status and counters.
     pub readings: Arc<LeaseReadings>,
@@ -228,7 +227,7 @@ pub struct LeaseHandle {
 
 /// The thread's end of the queues.
 pub(crate) struct ThreadEnd {
-    pub orders: mpsc::Receiver<Order>,
+    pub orders: queue::Receiver<Order>,
     pub wake: UnixStream,
     pub readings: Arc<LeaseReadings>,
     pub store: Arc<OnceLock<StoreMark>>,
@@ -238,7 +237,7 @@ pub(crate) struct ThreadEnd {
 
 /// Makes the queues.
 pub(crate) fn queues() -> std::io::Result<(LeaseHandle, ThreadEnd, tokio_mpsc::Receiver<Observation>)> {
-    let (orders, receiver) = mpsc::sync_channel(ORDERS_MAX);
+    let (orders, receiver) = queue::bounded(ORDERS_MAX);
     let (observations, observed) = tokio_mpsc::channel(OBSERVATIONS_MAX);
     let (wake, woken) = UnixStream::pair()?;
     wake.set_nonblocking(true)?;
@@ -260,17 +259,8 @@ pub(crate) fn queues() -> std::io::Result<(LeaseHandle, ThreadEnd, tokio_mpsc::R
 impl LeaseHandle {
     /// Sends an order. Blocks while the queue is full; the thread empties it within microseconds.
     pub fn give(&self, order: Order) {
-        let full = match self.orders.try_send(order) {
-            Ok(()) => None,
-            Err(TrySendError::Full(order)) => Some(order),
-            // The thread has ended: the daemon is going down and the lease with it.
-            Err(TrySendError::Disconnected(_)) => return,
-        };
+        self.orders.send(order);
         self.wake();
-        if let Some(order) = full {
-            let _ = self.orders.send(order);
-            self.wake();
-        }
     }
 
     /// Installs the fences of a durable entry; returns when they hold.

@@ -1,0 +1,93 @@
+//! A bounded queue whose receiver never waits for a sender.
+//!
+//! The channels of `std` do not fit: their `try_recv` spins until a sender has finished its write. A real-time thread that has
+//! preempted that sender on the same processor spins for ever.
+
+use std::collections::VecDeque;
+use std::sync::mpsc::TryRecvError;
+use std::sync::{Arc, Condvar, Mutex};
+
+const NOT_POISONED: &str = "no thread panics with this lock";
+
+struct Shared<T> {
+    /// `None` when the receiver is gone.
+    items: Mutex<Option<VecDeque<T>>>,
+    capacity: usize,
+    room: Condvar,
+}
+
+pub(crate) struct Sender<T>(Arc<Shared<T>>);
+
+pub(crate) struct Receiver<T>(Arc<Shared<T>>);
+
+pub(crate) fn bounded<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
+    let items = Mutex::new(Some(VecDeque::with_capacity(capacity)));
+    let shared = Arc::new(Shared { items, capacity, room: Condvar::new() });
+    (Sender(shared.clone()), Receiver(shared))
+}
+
+impl<T> Sender<T> {
+    /// Blocks while the queue is full. Drops `item` if the receiver is gone.
+    pub fn send(&self, item: T) {
+        let Shared { items, capacity, room } = &*self.0;
+        let is_full =
+            |items: &mut Option<VecDeque<T>>| items.as_ref().is_some_and(|items| items.len() == *capacity);
+        let mut items = room.wait_while(items.lock().expect(NOT_POISONED), is_full).expect(NOT_POISONED);
+        if let Some(items) = &mut *items {
+            items.push_back(item);
+        }
+    }
+}
+
+impl<T> Clone for Sender<T> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<T> Receiver<T> {
+    /// The queue also counts as empty while a sender uses it, so each sender must wake the receiver afterwards.
+    pub fn try_recv(&self) -> Result<T, TryRecvError> {
+        // Read first, because the last sender may add an item before it goes.
+        let has_senders = Arc::strong_count(&self.0) > 1;
+        let mut items = self.0.items.try_lock().map_err(|_| TryRecvError::Empty)?;
+        let items = items.as_mut().expect("the receiver exists");
+        if items.len() == self.0.capacity {
+            self.0.room.notify_all();
+        }
+        items.pop_front().ok_or(if has_senders { TryRecvError::Empty } else { TryRecvError::Disconnected })
+    }
+}
+
+impl<T> Drop for Receiver<T> {
+    fn drop(&mut self) {
+        *self.0.items.lock().expect(NOT_POISONED) = None;
+        self.0.room.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_receiver_does_not_wait_for_a_preempted_sender() {
+        let (sender, receiver) = bounded(2);
+        sender.send(1);
+        let preempted = sender.0.items.lock().unwrap();
+        assert_eq!(receiver.try_recv(), Err(TryRecvError::Empty));
+        drop(preempted);
+        drop(sender);
+        assert_eq!([receiver.try_recv(), receiver.try_recv()], [Ok(1), Err(TryRecvError::Disconnected)]);
+    }
+
+    #[test]
+    fn a_sender_waits_for_room_until_the_receiver_is_gone() {
+        let (sender, receiver) = bounded(2);
+        let sending = std::thread::spawn(move || (0..200).for_each(|number| sender.send(number)));
+        let received = std::iter::repeat_with(|| receiver.try_recv()).filter_map(Result::ok);
+        assert!(received.take(100).eq(0..100));
+        drop(receiver);
+        sending.join().unwrap();
+    }
+}
