@@ -202,3 +202,16 @@ fn set_immutable(path: &Path, immutable: bool) -> io::Result<()> {
     ioctl_setflags(&directory, flags ^ IFlags::IMMUTABLE)?;
     directory.sync_all()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manifest_of_the_first_version_opens() {
+        let stored = r#"[{"path": "/srv", "original": "/srv.before-farm", "outgoing": "/srv.from-farm"}]"#;
+        let [directory]: [Directory; 1] = serde_json::from_str(stored).unwrap();
+        assert_eq!(directory.original, Path::new("/srv.before-farm"));
+        assert_eq!(directory.within(Path::new("/mount")), Path::new("/mount/srv"));
+    }
+}

@@ -220,3 +220,20 @@ pub(crate) fn remove_tree(path: &Path) -> Result<()> {
         removed => removed.at(path),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_of_the_first_version_opens() {
+        let home = tempfile::tempdir().unwrap();
+        let directory = home.path().join("volume");
+        fs::create_dir(&directory).unwrap();
+        fs::write(directory.join("id"), "00c0ffee00c0ffee\n").unwrap();
+        fs::write(directory.join("ahead"), "1\n").unwrap();
+        File::create(directory.join("data.img")).unwrap().set_len(69 * MIB).unwrap();
+        let volume = Volume::open(home.path(), 64 * MIB).unwrap();
+        assert_eq!((volume.id, volume.is_ahead()), (VolumeId(0x00c0_ffee_00c0_ffee), true));
+    }
+}

@@ -154,6 +154,14 @@ mod tests {
     }
 
     #[test]
+    fn a_ledger_of_the_first_version_opens() {
+        let text = format!("{:480}", r#"{"generations":[2,1],"shared":1,"complete":true}"#);
+        let sector = [blake3::hash(text.as_bytes()).as_bytes(), text.as_bytes()].concat();
+        let (generations, shared) = (vec![Generation(2), Generation(1)], Some(Generation(1)));
+        assert_eq!(Ledger::decode(&sector).unwrap(), Ledger { generations, shared, complete: true });
+    }
+
+    #[test]
     fn a_damaged_ledger_is_not_taken_for_an_empty_one() {
         let mut sector = after(&Ledger::default(), [1]).encode().unwrap();
         sector[60] ^= 1;

@@ -203,3 +203,17 @@ fn undefined(name: &ModuleName) -> Problem {
     let fact = fact!("definition_missing", "{name} has no definition", name);
     Problem::new("module_unusable", fact, format!("farmctl module show {name}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_layout_of_the_first_version_opens() {
+        let stored = r#"{"slot":3,"position":1,"directories":["/srv"],"size":1024,"engine":"md","removal":{"fresh":true}}"#;
+        let (directories, removal) = (vec!["/srv".into()], Some(Removal { fresh: true }));
+        let layout =
+            Layout { slot: 3, position: 1, directories, size: 1024, engine: EngineKind::Md, removal };
+        assert!(serde_json::from_str::<Layout>(stored).unwrap() == layout);
+    }
+}
