@@ -5,7 +5,7 @@ use crate::program_support;
 use std::io::Read;
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use farm_common::verdict::{Mode, Phase, Reason};
 use nix::sys::socket::{
@@ -171,6 +171,18 @@ fn connected(family: Family, bound: IpAddr) -> (u16, [UdpSocket; 3]) {
     (port, [near, server, connected])
 }
 
+/// Closes the last datagram sockets of the namespace. A child that another test is starting keeps them open until its `exec`.
+fn close(sockets: [UdpSocket; 3]) {
+    drop(sockets);
+    let began = Instant::now();
+    for table in ["/proc/thread-self/net/udp", "/proc/thread-self/net/udp6"] {
+        while std::fs::read_to_string(table).unwrap().lines().count() > 1 {
+            assert!(began.elapsed() < Duration::from_secs(10), "{table} still has a socket");
+            std::thread::yield_now();
+        }
+    }
+}
+
 #[test]
 fn a_connected_datagram_socket_keeps_its_client_and_the_errors_about_it() {
     in_both(|family| {
@@ -190,7 +202,7 @@ fn a_connected_datagram_socket_keeps_its_client_and_the_errors_about_it() {
             assert!(kernel.counters().contains(&(Reason::AcceptSocket, 2)));
             // Another port: the server's socket is not connected.
             assert_eq!(taken(port ^ 1), ["tx"; 2]);
-            drop(sockets);
+            close(sockets);
             assert_eq!(taken(port), ["tx"; 2], "nobody holds it any more");
         }
     });
@@ -226,7 +238,7 @@ fn a_closed_connection_keeps_its_segments_but_not_a_new_syn() {
         // Who closes first keeps TIME_WAIT.
         server.shutdown(Shutdown::Write).unwrap();
         assert_eq!(near.read(&mut [0; 1]).unwrap(), 0);
-        drop(near);
+        near.shutdown(Shutdown::Write).unwrap();
         drop(server);
         assert_eq!(action(&kernel, family, port, ACK), "pass");
         assert_eq!(action(&kernel, family, port, SYN), "tx", "a new connection, not this node's");
