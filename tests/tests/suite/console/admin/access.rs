@@ -101,9 +101,11 @@ fn move_the_console(farm: &Farm, browser: &Browser) -> Result<()> {
     browser.click("Change the address or the certificate")?;
     browser.fill("Addresses", &Place::Client.address().to_string())?;
     browser.fill("New certificate (optional)", &fs::read_to_string(&certificate)?)?;
-    browser.fill("Its private key", &fs::read_to_string(key)?)?;
+    browser.fill("Its private key", &fs::read_to_string(&key)?)?;
     browser.click("Try these settings")?;
     browser.await_text("is not an address of this machine")?;
+    ensure!(browser.value("Its private key")?.is_empty(), "the key was sent back");
+    browser.fill("Its private key", &fs::read_to_string(&key)?)?;
     browser.fill("Addresses", &format!("127.0.0.1; {}", NEW.address()))?;
     browser.click("Try these settings")?;
     browser.await_text("To confirm, open the console")?;
