@@ -149,6 +149,8 @@ fn removes_mac(before: &Image, after: &Image, link: u8) -> bool {
 
 /// Hosts that this node answers now and did not before, or that may not know the MAC address; the last to ask come first.
 fn recipients(mut askers: Vec<(Asker, Asked)>, before: &Image, after: &Image) -> Vec<Recipient> {
+    // The sender of an ARP probe has no address, and does not cache the answer.
+    askers.retain(|(asker, _)| !ip(asker.address).is_unspecified());
     askers.retain(|(asker, _)| {
         is_mine(after, asker) && (!is_mine(before, asker) || removes_mac(before, after, asker.link))
     });
@@ -207,6 +209,15 @@ mod tests {
         let hosts = recipients(vec![asker(7, 10), asker(8, 20)], &stable, &gained);
         assert_eq!(hosts.iter().map(|host| host.mac[0]).collect::<Vec<_>>(), [8, 7]);
         assert_eq!(ip(hosts[0].asker.address), IpAddr::V4(Ipv4Addr::new(10, 0, 0, 8)));
+    }
+
+    #[test]
+    fn the_sender_of_a_probe_is_not_notified() {
+        let (stable, gained) =
+            (table(Mode::Directed, Phase::Stable, 0, 2), table(Mode::Directed, Phase::Activate, 2, 1));
+        let (host, asked) = asker(7, 10);
+        let probe = Asker { address: Address::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED)).bytes(), ..host };
+        assert!(recipients(vec![(probe, asked)], &stable, &gained).is_empty());
     }
 
     #[test]
