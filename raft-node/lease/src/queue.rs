@@ -5,15 +5,19 @@
 
 use std::collections::VecDeque;
 use std::sync::mpsc::TryRecvError;
-use std::sync::{Arc, Condvar, Mutex};
-
-const NOT_POISONED: &str = "no thread panics with this lock";
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 struct Shared<T> {
     /// `None` when the receiver is gone.
     items: Mutex<Option<VecDeque<T>>>,
     capacity: usize,
     room: Condvar,
+}
+
+impl<T> Shared<T> {
+    fn lock(&self) -> MutexGuard<'_, Option<VecDeque<T>>> {
+        self.items.lock().expect("no thread panics with this lock")
+    }
 }
 
 pub(crate) struct Sender<T>(Arc<Shared<T>>);
@@ -29,10 +33,9 @@ pub(crate) fn bounded<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
 impl<T> Sender<T> {
     /// Blocks while the queue is full. Drops `item` if the receiver is gone.
     pub fn send(&self, item: T) {
-        let Shared { items, capacity, room } = &*self.0;
         let is_full =
-            |items: &mut Option<VecDeque<T>>| items.as_ref().is_some_and(|items| items.len() == *capacity);
-        let mut items = room.wait_while(items.lock().expect(NOT_POISONED), is_full).expect(NOT_POISONED);
+            |items: &mut Option<VecDeque<T>>| items.as_ref().map(VecDeque::len) == Some(self.0.capacity);
+        let mut items = self.0.room.wait_while(self.0.lock(), is_full).expect("as in `lock`");
         if let Some(items) = &mut *items {
             items.push_back(item);
         }
@@ -61,7 +64,7 @@ impl<T> Receiver<T> {
 
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
-        *self.0.items.lock().expect(NOT_POISONED) = None;
+        *self.0.lock() = None;
         self.0.room.notify_all();
     }
 }
@@ -74,7 +77,7 @@ mod tests {
     fn the_receiver_does_not_wait_for_a_preempted_sender() {
         let (sender, receiver) = bounded(2);
         sender.send(1);
-        let preempted = sender.0.items.lock().unwrap();
+        let preempted = sender.0.lock();
         assert_eq!(receiver.try_recv(), Err(TryRecvError::Empty));
         drop(preempted);
         drop(sender);
