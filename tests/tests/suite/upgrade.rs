@@ -14,6 +14,7 @@ const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 const ONE: Place = ALL[0];
 const WITNESS: Place = Place::Node(4);
 const PASSWORD: &str = "planted-in-the-release";
+const LEVEL: u32 = farm_core::apply::LEVEL.0;
 
 /// Installs another build on `node` and lets its daemon become it.
 fn upgrade(farm: &Farm, node: Place, build: &Path) -> Result<()> {
@@ -48,7 +49,7 @@ fn members_of_an_earlier_release_are_upgraded_one_after_the_other_and_back_until
     load.await_answers_of(&ALL)?;
 
     upgrade(&farm, ALL[1], &present)?;
-    farm.await_status(ONE, "the second is newer", LIMIT, |s| levels(s) == [1, 3, 1])?;
+    farm.await_status(ONE, "the second is newer", LIMIT, |s| levels(s) == [1, LEVEL, 1])?;
     // Not all know it.
     farm.refuses(ALL[1], &["cluster", "rename", "airport"], "level_not_final")?;
     farm.refuses(ALL[1], &["cluster", "finalize"], "bad_level")?;
@@ -62,7 +63,7 @@ fn members_of_an_earlier_release_are_upgraded_one_after_the_other_and_back_until
         farm.farmctl(node, &["module", "set", "web", "--drain", "20s"])?;
         farm.farmctl(farm.others(node)[0], &["module", "set", "web", "--drain", "30s"])?;
     }
-    farm.await_status(ONE, "all are newer", LIMIT, |s| levels(s) == [3, 3, 3])?;
+    farm.await_status(ONE, "all are newer", LIMIT, |s| levels(s) == [LEVEL; 3])?;
     private_files_need_the_final_level(&farm)?;
     farm.farmctl(ONE, &["cluster", "finalize"])?;
     farm.farmctl(ALL[2], &["cluster", "rename", "airport"])?;
