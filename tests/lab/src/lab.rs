@@ -20,7 +20,7 @@ use crate::names::{LabName, NODES_MAX, Place};
 use crate::netns::NetNs;
 use crate::process::Process;
 use crate::record::{self, Directory, Record};
-use crate::{shell, topology};
+use crate::{disk, shell, topology};
 
 /// Killed processes are gone when the kernel has freed what they had.
 const GONE_LIMIT: Duration = Duration::from_secs(20);
@@ -348,6 +348,7 @@ fn tear_down(record: &Record) -> Result<()> {
         std::fs::remove_dir_all(pins).with_context(|| pins.display().to_string())?;
     }
     remove_cgroups(&record.spec.name)?;
+    disk::unmount_all(&record.spec)?;
     namespaces.iter().try_for_each(NetNs::delete)
 }
 

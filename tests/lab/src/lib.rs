@@ -8,6 +8,7 @@ pub mod app;
 pub mod bench;
 pub mod binaries;
 pub mod demo;
+mod disk;
 pub mod echo;
 mod farmctl;
 mod fault;

@@ -159,6 +159,9 @@ impl Lab {
         let mut path = self.directory(node)?.join("bin:").into_os_string();
         path.push(binaries::search_path());
         command.env("PATH", path);
+        // Like systemd's EnvironmentFile: an optional file with lines of NAME=VALUE.
+        let environment = std::fs::read_to_string(self.directory(node)?.join("environment"));
+        command.envs(environment.unwrap_or_default().lines().filter_map(|line| line.split_once('=')));
         // Logs are read as text by errors and by people.
         command.arg("--config").arg(config).env("NO_COLOR", "1");
         self.spawn(node, Role::Farmd, &mut command, &self.log(node)?)
