@@ -149,7 +149,7 @@ impl<'a> Load<'a> {
             }
             missing.borrow().is_empty()
         };
-        self.witness.await_sighting("an answer to every client", LIMIT, served).map(drop)
+        self.witness.await_new_sighting("an answer to every client", LIMIT, served).map(drop)
     }
 
     /// Waits until enough SYNs have arrived at `node` since then, whatever it does with them.
@@ -217,6 +217,16 @@ impl<'a> Load<'a> {
     /// The stream or a tap had failed, or too little was seen of a closed node.
     pub fn stop(self, teller: Place) -> Result<Seen> {
         let epochs = self.farm.epochs(teller)?;
+        let mut seen = self.stop_without_epochs()?;
+        seen.case.epochs = Some((Criterion::SourcePort, epochs));
+        Ok(seen)
+    }
+
+    /// Ends the load without asking any daemon. The order of a bucket's owners is then not judged.
+    ///
+    /// # Errors
+    /// As [`Load::stop`].
+    pub fn stop_without_epochs(self) -> Result<Seen> {
         let vip = self.service.ip();
         let virtual_mac = self.farm.virtual_mac(vip)?;
         let sent = self.syns.stop()?;
@@ -229,10 +239,9 @@ impl<'a> Load<'a> {
                 closed.node
             );
         }
-        let epochs = Some((Criterion::SourcePort, epochs));
         let Self { changes, closed, unfiltered, .. } = self;
         let vips = vec![vip];
-        let case = Case { vips, changes, closed, unfiltered, epochs, virtual_mac, ..Case::default() };
+        let case = Case { vips, changes, closed, unfiltered, virtual_mac, ..Case::default() };
         Ok(Seen { testimony, sent, case })
     }
 

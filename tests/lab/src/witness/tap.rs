@@ -129,7 +129,30 @@ impl Witness {
         limit: Duration,
         wanted: impl Fn(&Sighting) -> bool,
     ) -> Result<Sighting> {
-        let mut checked = 0;
+        self.await_after(0, what, limit, wanted)
+    }
+
+    /// The same among the sightings that are recorded from now on. Its cost does not grow with the capture.
+    ///
+    /// # Errors
+    /// None does within `limit`.
+    pub fn await_new_sighting(
+        &self,
+        what: &str,
+        limit: Duration,
+        wanted: impl Fn(&Sighting) -> bool,
+    ) -> Result<Sighting> {
+        let recorded = lock(&self.seen).len();
+        self.await_after(recorded, what, limit, wanted)
+    }
+
+    fn await_after(
+        &self,
+        mut checked: usize,
+        what: &str,
+        limit: Duration,
+        wanted: impl Fn(&Sighting) -> bool,
+    ) -> Result<Sighting> {
         shell::await_value(what, limit, || {
             // Copy them, so that the capture thread does not wait while they are checked.
             let new = lock(&self.seen)[checked..].to_vec();
