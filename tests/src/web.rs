@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Lines};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::{Lab, Place, shell};
@@ -79,6 +79,7 @@ pub struct Caller<'a> {
     base: String,
     authority: PathBuf,
     headers: Vec<String>,
+    timeout: Duration,
 }
 
 impl<'a> Caller<'a> {
@@ -88,7 +89,7 @@ impl<'a> Caller<'a> {
     /// The node gets no certificate from the farm's authority.
     pub fn new(lab: &'a Lab, node: Place) -> Result<Self> {
         let base = format!("https://{}:{HTTP_PORT}", node.address());
-        let caller = Self { lab, base, authority: lab.authority(node)?, headers: Vec::new() };
+        let caller = Self { lab, base, authority: lab.authority(node)?, headers: Vec::new(), timeout: LIMIT };
         shell::await_value("the node has its certificate", LIMIT, || {
             Ok(caller.send("GET", "/healthz", b"").ok())
         })?;
@@ -99,6 +100,12 @@ impl<'a> Caller<'a> {
     #[must_use]
     pub fn plain(&self) -> Self {
         Self { base: self.base.replace("https:", "http:"), ..self.clone() }
+    }
+
+    /// The same caller, which gives up on a request after `timeout`.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
     }
 
     /// The same caller with one more header.
@@ -189,9 +196,21 @@ impl<'a> Caller<'a> {
         Ok(Followed { curl, lines })
     }
 
+    /// Requests every path of a curl glob such as `/{a,b}` over one connection, `rate` a second. Returns the status codes;
+    /// 0 stands for no answer.
+    ///
+    /// # Errors
+    /// curl cannot be started.
+    pub fn browse(&self, glob: &str, rate: u32) -> Result<Vec<u16>> {
+        let mut curl = self.curl(glob)?;
+        curl.args(["--no-globoff", "--no-show-error", "--fail-early", "--rate", &format!("{rate}/s")]);
+        let output = curl.args(["-w", "%{stderr}%{http_code}\n"]).stdout(Stdio::null()).output()?;
+        String::from_utf8(output.stderr)?.lines().map(|code| code.parse().context(code.to_owned())).collect()
+    }
+
     fn curl(&self, path: &str) -> Result<Command> {
         let mut curl = self.lab.command(Place::Client, "curl")?;
-        curl.args(["-sSg", "-m", &LIMIT.as_secs().to_string(), "--cacert"]).arg(&self.authority);
+        curl.args(["-sSg", "-m", &self.timeout.as_secs_f64().to_string(), "--cacert"]).arg(&self.authority);
         curl.args(self.headers.iter().flat_map(|header| ["-H", header])).arg(format!("{}{path}", self.base));
         Ok(curl)
     }
