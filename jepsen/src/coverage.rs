@@ -1,4 +1,4 @@
-//! Records the situations that a simulation has reached, so that untested ones are visible.
+//! Records the situations that a run has reached, so that untested ones are visible.
 
 use core::fmt;
 use std::collections::BTreeMap;
@@ -47,11 +47,25 @@ pub enum Situation {
     RestartedUnderLongerLease,
     /// A leader handed over.
     Transferred,
+    /// Connection attempts reached a node whose lease had expired.
+    ClosedUnderLoad,
+    /// The leader was paused, killed or isolated until after its lease expired.
+    LeaderFailed,
+    /// The packet observer saw a client change its node while a fault was active.
+    FailedOver,
+    /// A connection stayed intact across a fault of another node.
+    ConnectionSurvived,
+    /// A change was acknowledged while a fault was active.
+    ChangedDuringFault,
+    /// A change was refused because another client was faster.
+    ChangeConflicted,
+    /// A client did not learn the outcome of its change.
+    OutcomeUnknown,
 }
 
 impl Situation {
-    /// All of them.
-    pub const ALL: [Self; 20] = [
+    /// What the simulation must reach.
+    pub const SIMULATED: [Self; 20] = [
         Self::OwnerPausedPastLease,
         Self::LeaderChangeWithLease,
         Self::TwoEpochsInFlight,
@@ -73,6 +87,19 @@ impl Situation {
         Self::RestartedUnderLongerLease,
         Self::Transferred,
     ];
+
+    /// What runs on real farms must reach. All of these are visible from outside the daemon.
+    pub const REAL: [Self; 9] = [
+        Self::OwnerPausedPastLease,
+        Self::Rebooted,
+        Self::ClosedUnderLoad,
+        Self::LeaderFailed,
+        Self::FailedOver,
+        Self::ConnectionSurvived,
+        Self::ChangedDuringFault,
+        Self::ChangeConflicted,
+        Self::OutcomeUnknown,
+    ];
 }
 
 /// How often each was met.
@@ -91,10 +118,10 @@ impl Coverage {
         self.0.get(&situation).copied().unwrap_or(0)
     }
 
-    /// What was never met.
+    /// Those of `required` that were never met.
     #[must_use]
-    pub fn missing(&self) -> Vec<Situation> {
-        Situation::ALL.into_iter().filter(|s| self.count(*s) == 0).collect()
+    pub fn missing(&self, required: &[Situation]) -> Vec<Situation> {
+        required.iter().copied().filter(|s| self.count(*s) == 0).collect()
     }
 }
 
@@ -108,6 +135,6 @@ impl AddAssign<&Coverage> for Coverage {
 
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Situation::ALL.iter().try_for_each(|s| writeln!(f, "{:>12}  {s:?}", self.count(*s)))
+        self.0.iter().try_for_each(|(situation, count)| writeln!(f, "{count:>12}  {situation:?}"))
     }
 }

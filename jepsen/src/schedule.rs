@@ -95,6 +95,13 @@ impl Schedule {
         self.faults.push((RealTime::millis(ms), fault));
         self
     }
+
+    /// The same schedule with only the faults at these positions.
+    #[must_use]
+    pub fn only(&self, positions: &[usize]) -> Self {
+        let faults = positions.iter().filter_map(|at| self.faults.get(*at).cloned()).collect();
+        Self { faults, ..self.clone() }
+    }
 }
 
 impl fmt::Display for Schedule {

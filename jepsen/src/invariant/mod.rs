@@ -23,6 +23,10 @@ use crate::world::sim::clock::RealTime;
 pub enum Property {
     /// P1: at most one node accepts new flows of a bucket.
     Exclusive,
+    /// P2: a node without a lease accepts nothing.
+    Closed,
+    /// P3: changes are linearizable, and an acknowledged change is never lost.
+    Durable,
     /// P3: the epoch of a filter only grows, and is reported only when the filter works with it.
     Epochs,
     /// P3: the same entry and the same state at the same index, everywhere.
@@ -31,6 +35,8 @@ pub enum Property {
     Bound,
     /// P4: no bucket moves without a reason.
     Minimal,
+    /// P4: a connection to a healthy node is neither reset nor stalled, and its data is intact.
+    Undisturbed,
     /// P5: every bucket has an owner again.
     Live,
 }

@@ -122,6 +122,54 @@ pub enum Fault {
     Leave(Target),
     /// A spare machine joins.
     Join(usize),
+    /// A fault that needs a real kernel, disk or program. The simulation ignores it.
+    Real(Target, RealFault),
+}
+
+/// A fault of one real machine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RealFault {
+    /// The daemon runs for only a small part of the time.
+    Starve(Span),
+    /// The cable is unplugged.
+    Unplug(Span),
+    /// The carrier comes and goes.
+    Flap(Span),
+    /// The disk with the data directory has no free space.
+    FullDisk(Span),
+    /// Every sync of the log fails.
+    FailDisk(Span),
+    /// The daemon's wall clock is off by this many seconds.
+    JumpClock(i32, Span),
+    /// The daemon's wall clock runs this many times as fast.
+    RaceClock(u8, Span),
+    /// The filter is detached from its interface.
+    DetachFilter,
+    /// The pins of the filter are deleted.
+    DeletePins,
+    /// All nftables rules are flushed, including the guard.
+    FlushRules,
+    /// The application of a module is killed.
+    KillApplication,
+    /// Pages of the console and routes of the API are requested at a steady rate.
+    Browse(Span),
+    /// An operator procedure.
+    Operate(Procedure),
+}
+
+/// What an operator does to one node of a healthy farm.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Procedure {
+    /// Stops the daemon with SIGTERM, and starts it again.
+    Stop,
+    /// Runs `farmctl node restart`, in which the filter keeps serving under a longer lease.
+    Restart,
+    /// Lets the node leave, and invites it again.
+    Rejoin,
+    /// Shuts the node out, which changes the farm's keys, then wipes it and invites it again.
+    Replace,
+    /// Starts the daemon from an older copy of its data directory.
+    Revert,
 }
 
 impl Fault {
@@ -137,6 +185,7 @@ impl Fault {
                 | Self::Leave(_)
                 | Self::Join(_)
                 | Self::Snapshot(_)
+                | Self::Real(_, RealFault::Browse(_))
         )
     }
 }
@@ -177,6 +226,7 @@ impl fmt::Display for Fault {
             Self::Touch => f.write_str("a service comes or goes"),
             Self::Leave(t) => write!(f, "{t} is told to leave"),
             Self::Join(m) => write!(f, "m{m} joins"),
+            Self::Real(t, fault) => write!(f, "{fault:?} on {t}"),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use farm_chaos::campaign::{campaign, explain};
+use farm_chaos::coverage::Situation;
 use farm_chaos::schedule::{FAULTS_MIN, LIFE, Schedule};
 use farm_chaos::world::sim::run;
 
@@ -39,7 +40,7 @@ fn no_schedule_breaks_a_promise() {
     assert_eq!(summary.passed, seeds);
     assert!(summary.lived.0 >= seeds * LIFE.0, "every run lasts a minute");
     assert!(summary.faults_min >= FAULTS_MIN, "every run has its faults");
-    let missing = summary.coverage.missing();
+    let missing = summary.coverage.missing(&Situation::SIMULATED);
     assert!(missing.is_empty(), "never met: {missing:?}");
 }
 

@@ -63,6 +63,7 @@ impl World {
             Fault::Touch => self.touch(),
             Fault::Leave(target) => self.on(target, World::leave),
             Fault::Join(m) => self.command(Body::NodeJoin(member(m))),
+            Fault::Real(..) => {}
         }
         self.judge_filters();
     }
