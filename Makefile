@@ -19,8 +19,13 @@ SHARE = $(DESTDIR)$(PREFIX)/share
 PROFILE ?= release
 # Where `make bench` writes.
 BENCH_OUT ?= bench.json
+# Length of `make soak` and of `make sim`. SEED is the first seed of these and of `make chaos`.
+HOURS ?= 2
+SEEDS ?= 500
+CHAOS = target/debug/farm-chaos
+FIRST_SEED = $(if $(SEED),--seed $(SEED))
 
-.PHONY: help build install packages release build-lab filter test test-all test-kernel test-mirrors mirror-campaign mirror-bench fuzz bench crash splits verify advisories fix demo demo-table figures pages lab-up lab-down lab-status
+.PHONY: help build install packages release build-lab build-chaos filter test test-all test-kernel test-mirrors mirror-campaign mirror-bench chaos soak sim planted leaks fuzz bench crash splits verify advisories fix demo demo-table figures pages lab-up lab-down lab-status
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -67,6 +72,9 @@ release: setup-release ## packages, programs, checksums and a software bill of m
 build-lab: setup-demo
 	$(CARGO) build --locked $(BINARIES)
 
+build-chaos: setup-chaos
+	$(CARGO) build --locked $(BINARIES) -p farm-harness
+
 test: setup-test ## the tests of every change
 	@scripts/test.sh
 
@@ -85,6 +93,21 @@ mirror-campaign: setup-mirrors ## FAULTS faults in a row, which is 200, for each
 
 mirror-bench: setup-mirrors ## failover, swap and throughput of PostgreSQL on a mirror, in QEMU
 	@scripts/test-mirrors.sh bench
+
+chaos: build-chaos ## random faults on real farms for 15 minutes; reports in target/chaos
+	$(CHAOS) run --minutes 15 $(FIRST_SEED)
+
+soak: build-chaos ## the same for HOURS hours, which is 2
+	$(CHAOS) run --minutes $$((60 * $(HOURS))) $(FIRST_SEED)
+
+sim: setup-build ## SEEDS random schedules in the simulation, which is 500
+	$(CARGO) run --locked -p farm-harness -- sim --seeds $(SEEDS) $(FIRST_SEED)
+
+planted: build-chaos ## plants each bug in turn, and measures how long it takes to catch it
+	$(CHAOS) planted
+
+leaks: build-chaos ## restarts a daemon 100 times, and looks for leaks
+	$(CHAOS) leaks
 
 bench: setup-bench ## the figures, into BENCH_OUT, which is bench.json (BENCH_ARGS="--runs 5" for a shorter look)
 	$(CARGO) build --locked --profile $(PROFILE) $(BINARIES)

@@ -2,7 +2,7 @@
 # Brings a bare Debian 12 machine with Rust to the point where a command of the Makefile works.
 # Idempotent: does nothing, in well under a second, when nothing is missing.
 #
-#   setup.sh build|packages|release|verify|demo|test|test-all|mirrors|bench|filter
+#   setup.sh build|packages|release|verify|demo|test|test-all|mirrors|chaos|bench|filter
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -17,6 +17,8 @@ TEST=("${DEMO[@]}" g++ ethtool e2fsprogs curl openssl iputils-ping bpftool busyb
 MIRRORS=("${TEST[@]}" debootstrap zstd)
 # Applications in containers and in Java, a load balancer in front of a farm, a server with systemd.
 TEST_ALL=("${TEST[@]}" media-types podman runc haproxy tomcat10 debootstrap openssh-client rpm xz-utils zip)
+# Small disks, the API, a supervised application; faults of filters, disks and clocks.
+CHAOS=("${DEMO[@]}" ethtool e2fsprogs curl busybox-static bpftool strace libfaketime)
 # What Farm is compared with.
 BENCH=("${DEMO[@]}" ethtool bpftool iptables keepalived haproxy wrk)
 # A Rust compiler whose `core` can be built for BPF, and the LLVM that bpf-linker links.
@@ -115,9 +117,10 @@ demo) packages=("${DEMO[@]}") ;;
 test) packages=("${TEST[@]}") ;;
 test-all) packages=("${TEST_ALL[@]}") ;;
 mirrors) packages=("${MIRRORS[@]}") ;;
+chaos) packages=("${CHAOS[@]}") ;;
 bench) packages=("${BENCH[@]}") ;;
 filter) packages=("${FILTER[@]}") ;;
-*) die "say what for: build, packages, release, verify, demo, test, test-all, mirrors, bench or filter" ;;
+*) die "say what for: build, packages, release, verify, demo, test, test-all, mirrors, chaos, bench or filter" ;;
 esac
 install_packages "${packages[@]}"
 case $1 in

@@ -1,0 +1,110 @@
+//! `farm-chaos`: injects faults into simulated and real farms, and judges them. `docs/chaos.md` describes it.
+#![forbid(unsafe_code)]
+
+mod campaign;
+mod judge;
+mod leaks;
+mod planted;
+mod real;
+mod report;
+mod shrink;
+mod sim;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use anyhow::Result;
+use clap::{Args, Parser, Subcommand};
+
+use judge::Verdict;
+use real::plan::Plan;
+
+/// Injects faults into simulated and real farms, and judges them.
+///
+/// The exit code is 0 if the run passed, 1 if a promise was broken, and 2 if the result is unknown.
+#[derive(Parser)]
+#[command(name = "farm-chaos")]
+struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+    /// Each run on real farms creates a folder with its reports here
+    #[arg(long, global = true, default_value = "target/chaos")]
+    out: PathBuf,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Run seeds in the simulation
+    Sim {
+        /// The first seed
+        #[arg(long, default_value_t = 0)]
+        seed: u64,
+        /// The number of seeds
+        #[arg(long, default_value_t = 500)]
+        seeds: u64,
+    },
+    /// Run real farms, one seed after another; needs root
+    Run {
+        /// The first seed [default: from the time]
+        #[arg(long)]
+        seed: Option<u64>,
+        /// Start no further farm after this time
+        #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u32).range(1..))]
+        minutes: u32,
+    },
+    /// Run the real farm of one seed again
+    Repeat(Selection),
+    /// Look for the fewest faults with which the real farm of a seed fails
+    Shrink(Selection),
+    /// Plant each bug in turn, and measure how long it takes to catch it
+    Planted,
+    /// Restart a daemon many times, and look for leaks
+    Leaks {
+        /// The number of restarts
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(leaks::RESTARTS_MIN..))]
+        restarts: u32,
+    },
+}
+
+#[derive(Args)]
+struct Selection {
+    seed: u64,
+    /// Inject only the faults with these numbers in schedule.txt
+    #[arg(long, value_delimiter = ',', num_args = 0..)]
+    only: Option<Vec<usize>>,
+}
+
+impl Selection {
+    fn plan(self) -> Plan {
+        let plan = Plan::random(self.seed);
+        self.only.map_or(plan.clone(), |positions| plan.only(&positions))
+    }
+}
+
+fn main() -> ExitCode {
+    let verdict = run(Arguments::parse()).unwrap_or_else(|error| {
+        eprintln!("farm-chaos: {error:#}");
+        Verdict::Unknown
+    });
+    println!("{verdict}");
+    verdict.into()
+}
+
+fn run(Arguments { command, out }: Arguments) -> Result<Verdict> {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
+    let folder = out.join(now.to_string());
+    match command {
+        Command::Sim { seed, seeds } => Ok(sim::run(seed, seeds)),
+        Command::Run { seed, minutes } => {
+            let plans = (seed.unwrap_or(now)..).map(Plan::random);
+            campaign::run(plans, Duration::from_secs(60) * minutes, &folder)
+        }
+        Command::Repeat(selection) => Ok(campaign::repeat(&selection.plan(), &folder)),
+        Command::Shrink(selection) => Ok(campaign::shorten(&selection.plan(), &folder)),
+        Command::Planted => Ok(planted::run(&folder)),
+        Command::Leaks { restarts } => leaks::run(restarts),
+    }
+}

@@ -1,0 +1,4 @@
+//! The clients of a real farm. They record what they see, and judge nothing.
+
+pub mod list;
+pub mod talker;

@@ -1,0 +1,78 @@
+//! Faults of the disk with a node's data directory: slow, failing, full.
+
+use std::fs::{self, File};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use farm_core::time::Span;
+use farm_lab::process::Process;
+use farm_lab::shell::LIMIT;
+use farm_lab::{Lab, Place};
+use nix::errno::Errno;
+use nix::fcntl::{FallocateFlags, fallocate};
+
+use super::wait;
+use crate::real::duration;
+use crate::real::history::Impact;
+use crate::real::recovery::eventually;
+
+/// The thread that writes the log.
+const WRITER: &str = "store-writer";
+/// More than the disk of a node has.
+const TOO_MUCH: i64 = 1 << 30;
+
+pub fn slow(lab: &Lab, node: Place, by: Span, lasts: Span) -> Result<Impact> {
+    tamper_with_syncs(daemon(lab, node)?, &format!("delay_enter={}ms", by.as_millis()), lasts)?;
+    Ok(Impact::on(node))
+}
+
+/// A daemon must end after a failed sync. It is then started again, as systemd would do.
+pub fn fail(lab: &Lab, node: Place, lasts: Span) -> Result<Impact> {
+    let daemon = daemon(lab, node)?;
+    if tamper_with_syncs(daemon, "error=EIO", lasts)?.contains("(INJECTED)") {
+        daemon.await_end(LIMIT).context("the daemon survived a failed sync")?;
+        lab.start_farmd(node)?;
+    }
+    Ok(Impact::on(node))
+}
+
+pub fn fill(lab: &Lab, node: Place, lasts: Span) -> Result<Impact> {
+    let filler = lab.data(node)?.join("filler");
+    // ext4 keeps the blocks that it has allocated when it runs out of space.
+    let filled = fallocate(File::create(&filler)?, FallocateFlags::empty(), 0, TOO_MUCH);
+    ensure!(filled == Err(Errno::ENOSPC), "the disk of {node} is not full: {filled:?}");
+    wait(lasts);
+    fs::remove_file(filler)?;
+    Ok(Impact::on(node))
+}
+
+fn daemon(lab: &Lab, node: Place) -> Result<Process> {
+    lab.farmd(node)?.with_context(|| format!("farmd does not run on {node}"))
+}
+
+/// Lets strace tamper with the syncs of the log, and returns its trace.
+fn tamper_with_syncs(daemon: Process, tampering: &str, lasts: Span) -> Result<String> {
+    // A daemon that has just started may not have opened its store yet.
+    let thread = eventually(|| writer(daemon))?;
+    let mut strace = Command::new("timeout");
+    strace.arg(duration(lasts).as_secs_f64().to_string()).args(["strace", "--attach", &thread]);
+    strace.arg("--trace=fsync,fdatasync").arg(format!("--inject=fsync,fdatasync:{tampering}"));
+    let output = strace.output()?;
+    let trace = String::from_utf8_lossy(&output.stderr).into_owned();
+    /// The exit code of `timeout` when the time is up.
+    const TIMED_OUT: i32 = 124;
+    ensure!(matches!(output.status.code(), Some(0 | TIMED_OUT)), "strace failed: {trace}");
+    Ok(trace)
+}
+
+/// The id of the thread [`WRITER`].
+fn writer(daemon: Process) -> Result<String> {
+    let mut threads = fs::read_dir(format!("/proc/{}/task", daemon.pid))?.flatten();
+    let named =
+        threads.find(|t| fs::read_to_string(t.path().join("comm")).is_ok_and(|name| name.trim() == WRITER));
+    Ok(named
+        .context("the daemon has no thread that writes the log")?
+        .file_name()
+        .to_string_lossy()
+        .into_owned())
+}

@@ -1,0 +1,133 @@
+//! Runs a [`Plan`] on real daemons in network namespaces, and records its [`History`].
+
+pub mod clients;
+pub mod defect;
+mod faults;
+pub mod history;
+pub mod plan;
+pub mod recovery;
+pub mod stage;
+mod wire;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{ScopedJoinHandle, scope, sleep};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use farm_chaos::nemesis::Fault;
+use farm_chaos::world::sim::clock::RealTime;
+use farm_core::time::Span;
+use farm_lab::witness::{BootTime, RunningSyns, SynStream, acceptances, outcomes};
+use farm_lab::{Family, Mode, Place};
+use farm_tests::farm::{Farm, WEB};
+use farm_tests::load::Load;
+
+use clients::list::List;
+use clients::talker;
+use defect::Defect;
+use faults::Nemesis;
+use history::{Episode, History, Injected, Period};
+use plan::{EPISODE, Plan};
+use recovery::{await_lists, await_recovery};
+use stage::Stage;
+
+/// Clients with checked connections: with five nodes, most nodes hold one at any time.
+const TALKERS: usize = 10;
+/// Clients that change the configuration: the fewest that can conflict.
+const EDITORS: usize = 2;
+/// Connection attempts per second through the router, which sends them to the latest victim.
+const AIMED_RATE: u32 = 100;
+
+pub fn duration(span: Span) -> Duration {
+    Duration::from_nanos(span.0)
+}
+
+/// Starts the farm and its clients, and injects the faults. An error means that the harness failed, not the farm.
+pub fn run(stage: &Stage, plan: &Plan) -> Result<History> {
+    stage.start().context("starting the farm")?;
+    let (farm, began) = (&stage.farm, BootTime::now());
+    let (list, load) = (List::create(farm)?, Load::start(farm, Place::Client)?);
+    let leader = await_recovery(stage, &list, &load).context("before the first fault")?;
+    let aimed = keep_sending(farm)?;
+    let stop = AtomicBool::new(false);
+    let (played, connections) = scope(|scope| {
+        let (list, stop, mut rng) = (&list, &stop, fastrand::Rng::with_seed(plan.schedule.seed));
+        for rng in std::iter::repeat_with(|| rng.fork()).take(EDITORS) {
+            scope.spawn(move || list.edit(rng, stop));
+        }
+        let talkers = Place::Client.crowd(Family::V4).take(TALKERS).map(|address| (address, rng.fork()));
+        let talkers =
+            talkers.map(|(address, rng)| scope.spawn(move || talker::talk(farm, address, rng, stop)));
+        let talkers: Vec<_> = talkers.collect();
+        let played = play(stage, plan, leader, || await_recovery(stage, list, &load));
+        stop.store(true, Ordering::Relaxed);
+        (played, talkers.into_iter().flat_map(join).collect())
+    });
+    aimed.map(RunningSyns::stop).transpose()?;
+    let (period, packets) = (Period::since(began), load.stop_without_epochs()?);
+    let (episodes, recovered) = played?;
+    let lists = recovered.and_then(|()| await_lists(farm, &list));
+    Ok(History {
+        period,
+        nodes: farm.nodes().collect(),
+        episodes,
+        stuck: lists.as_ref().err().map(|error| format!("{error:#}")),
+        attempts: outcomes(&packets.sent, &acceptances(&packets.testimony.sightings, &packets.case.vips)),
+        packets,
+        connections,
+        changes: list.changes(),
+        lists: lists.unwrap_or_default(),
+        epochs: farm.epochs(leader).unwrap_or_default(),
+    })
+}
+
+/// Keeps connection attempts arriving at nodes that have lost their lease, and no longer answer ARP.
+fn keep_sending(farm: &Farm) -> Result<Option<RunningSyns>> {
+    if farm.spec().mode == Mode::Flood {
+        return farm.keep_learnt_mac().map(|()| None);
+    }
+    let sources = SynStream::clients(Place::Remote, Family::V4, AIMED_RATE as usize);
+    SynStream { from: Place::Remote, sources, service: WEB, rate: AIMED_RATE }.start(farm).map(Some)
+}
+
+/// Plays the episodes until the farm does not recover from one. Returns them, and the result of the last recovery.
+fn play(
+    stage: &Stage,
+    plan: &Plan,
+    mut leader: Place,
+    recover: impl Fn() -> Result<Place>,
+) -> Result<(Vec<Episode>, Result<()>)> {
+    let mut episodes = Vec::new();
+    for faults in plan.episodes() {
+        let began = BootTime::now();
+        let faults = inject(&Nemesis { stage, leader }, faults, plan.defect)?;
+        let recovered = recover();
+        episodes.push(Episode { period: Period::since(began), faults });
+        match recovered {
+            Ok(next) => leader = next,
+            Err(error) => return Ok((episodes, Err(error))),
+        }
+    }
+    Ok((episodes, Ok(())))
+}
+
+/// Injects each fault at its offset, and returns when all have ended.
+fn inject(
+    nemesis: &Nemesis<'_>,
+    faults: &[(RealTime, Fault)],
+    defect: Option<Defect>,
+) -> Result<Vec<Injected>> {
+    let delayed = |(at, fault): &(RealTime, Fault)| {
+        sleep(Duration::from_nanos(at.0 % EPISODE.0));
+        nemesis.inject(fault).with_context(|| format!("injecting: {fault}"))
+    };
+    scope(|scope| {
+        let threads: Vec<_> = faults.iter().map(|fault| scope.spawn(move || delayed(fault))).collect();
+        defect.map(|defect| defect.plant(nemesis.stage)).transpose()?;
+        threads.into_iter().map(join).collect()
+    })
+}
+
+fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}

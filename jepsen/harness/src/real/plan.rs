@@ -1,0 +1,211 @@
+//! The schedule of one real farm, generated from a seed.
+
+use std::fmt;
+
+use farm_chaos::nemesis::{Fault, Procedure, RealFault, Target, Threads, Traffic};
+use farm_chaos::schedule::Schedule;
+use farm_chaos::world::sim::clock::RealTime;
+use farm_core::model::Profile;
+use farm_core::time::Span;
+use farm_lab::Mode;
+
+use super::defect::Defect;
+
+/// The part of a schedule that one episode takes. On a real farm the next episode begins as soon as the farm has
+/// recovered, so only the offsets within an episode are real time.
+pub const EPISODE: Span = Span::seconds(20);
+/// Episodes of one farm: about a minute and a half.
+const EPISODES: u64 = 12;
+
+/// What one farm consists of, and what happens to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    pub mode: Mode,
+    pub schedule: Schedule,
+    pub defect: Option<Defect>,
+    /// If only some faults of the seed are injected, their positions in its schedule.
+    only: Option<Vec<usize>>,
+}
+
+impl Plan {
+    /// A farm without faults, for schedules that are written by hand.
+    pub fn quiet(nodes: usize, mode: Mode) -> Self {
+        let schedule = Schedule::quiet(0, nodes, Span(EPISODE.0 * EPISODES));
+        Self { mode, schedule: Schedule { profile: Profile::Standard, ..schedule }, defect: None, only: None }
+    }
+
+    /// Adds a fault that begins `ms` milliseconds into `episode`.
+    pub fn at(self, episode: u64, ms: u64, fault: Fault) -> Self {
+        Self { schedule: self.schedule.at(episode * EPISODE.as_millis() + ms, fault), ..self }
+    }
+
+    pub fn with(self, defect: Defect) -> Self {
+        Self { defect: Some(defect), ..self }
+    }
+
+    pub fn random(seed: u64) -> Self {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let nodes = if rng.u8(0..4) == 0 { 5 } else { 3 };
+        let mut plan = Self::quiet(nodes, if rng.bool() { Mode::Flood } else { Mode::Directed });
+        plan.schedule.seed = seed;
+        let mut draw = Draw { rng, nodes };
+        for episode in 0..EPISODES {
+            plan = draw.episode().into_iter().fold(plan, |plan, (ms, fault)| plan.at(episode, ms, fault));
+        }
+        plan
+    }
+
+    /// The plan of the same seed, with only the faults at these positions.
+    pub fn only(&self, positions: &[usize]) -> Self {
+        let schedule = Self::random(self.schedule.seed).schedule.only(positions);
+        Self { schedule, only: Some(positions.into()), ..self.clone() }
+    }
+
+    /// The positions of its faults in the schedule of its seed.
+    pub fn positions(&self) -> Vec<usize> {
+        self.only.clone().unwrap_or_else(|| (0..self.schedule.faults.len()).collect())
+    }
+
+    /// The command that runs a generated plan again.
+    pub fn command(&self) -> String {
+        let only = self.only.iter().flatten().map(usize::to_string).collect::<Vec<_>>().join(",");
+        let only = if self.only.is_some() { format!(" --only {only}") } else { String::new() };
+        format!("farm-chaos repeat {}{only}", self.schedule.seed)
+    }
+
+    /// The faults, grouped by episode.
+    pub fn episodes(&self) -> impl Iterator<Item = &[(RealTime, Fault)]> {
+        self.schedule.faults.chunk_by(|(a, _), (b, _)| a.0 / EPISODE.0 == b.0 / EPISODE.0)
+    }
+
+    /// Whether any fault of a real machine satisfies `wanted`.
+    pub fn has(&self, wanted: impl Fn(RealFault) -> bool) -> bool {
+        self.schedule.faults.iter().any(|(_, fault)| matches!(fault, Fault::Real(_, real) if wanted(*real)))
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Schedule { seed, nodes, faults, .. } = &self.schedule;
+        writeln!(f, "seed {seed}: {nodes} nodes, {} mode; m0 is node1", self.mode.name())?;
+        self.positions().iter().zip(faults).try_for_each(|(position, (at, fault))| {
+            let (episode, ms) = (at.0 / EPISODE.0, Span(at.0 % EPISODE.0).as_millis());
+            writeln!(f, "{position:>3}  episode {episode:>2} + {ms:>4} ms  {fault}")
+        })
+    }
+}
+
+struct Draw {
+    rng: fastrand::Rng,
+    nodes: usize,
+}
+
+impl Draw {
+    /// One procedure, or up to five faults that overlap. The numbers are offsets in milliseconds.
+    fn episode(&mut self) -> Vec<(u64, Fault)> {
+        if self.rng.u8(0..6) == 0 {
+            return vec![(0, Fault::Real(self.target(), RealFault::Operate(self.procedure())))];
+        }
+        let mut faults = vec![(0, self.fault())];
+        for _ in 0..self.rng.u8(0..5) {
+            faults.push((self.rng.u64(0..2_000), self.fault()));
+        }
+        if self.rng.bool() {
+            faults.push((self.rng.u64(0..1_000), self.load()));
+        }
+        faults.sort_by_key(|(ms, _)| *ms);
+        faults
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.rng.usize(0..choices.len())]
+    }
+
+    fn machine(&mut self) -> Target {
+        Target::Machine(self.rng.usize(0..self.nodes))
+    }
+
+    fn target(&mut self) -> Target {
+        if self.rng.u8(0..3) == 0 { Target::Leader } else { self.machine() }
+    }
+
+    /// Some end within a lease of 500 ms, most outlast it, and a few outlast the 10 s after which a voter is removed.
+    fn span(&mut self) -> Span {
+        Span::millis(match self.rng.u8(0..40) {
+            0..=9 => self.rng.u64(50..600),
+            10..=38 => self.rng.u64(600..3_000),
+            _ => self.rng.u64(10_000..13_000),
+        })
+    }
+
+    fn fault(&mut self) -> Fault {
+        match self.rng.u8(0..20) {
+            0..=2 => Fault::Pause(self.target(), Threads::All, self.span()),
+            3..=4 => Fault::Restart(self.target(), self.span()),
+            5 => Fault::Reboot(self.target(), self.span()),
+            6 => Fault::SlowDisk(self.target(), Span::millis(self.rng.u64(20..1_000)), self.span()),
+            7..=13 => self.network_fault(),
+            _ => Fault::Real(self.target(), self.real_fault()),
+        }
+    }
+
+    fn network_fault(&mut self) -> Fault {
+        let from = self.rng.usize(0..self.nodes);
+        let to = Target::Machine((from + self.rng.usize(1..self.nodes)) % self.nodes);
+        let traffic = self.pick(&[Traffic::ALL, Traffic::LEASES, Traffic::TCP]);
+        let (from, lasts) = (Target::Machine(from), self.span());
+        match self.rng.u8(0..7) {
+            0..=1 => Fault::Cut { from, to, traffic, lasts },
+            2..=3 => Fault::Isolate(self.target(), lasts),
+            4 => Fault::Split(self.rng.u32(1..(1 << self.nodes) - 1), lasts),
+            5 => Fault::Slow { from, to, traffic, extra: Span::millis(self.rng.u64(20..700)), lasts },
+            _ => {
+                let jitter = Span::millis(self.rng.u64(0..200));
+                Fault::Noise { loss: self.rng.u8(0..40), twice: self.rng.u8(0..30), jitter, lasts }
+            }
+        }
+    }
+
+    fn real_fault(&mut self) -> RealFault {
+        match self.rng.u8(0..11) {
+            0 => RealFault::Starve(self.span()),
+            1 => RealFault::Unplug(self.span()),
+            2 => RealFault::Flap(self.span()),
+            3 => RealFault::FullDisk(self.span()),
+            4 => RealFault::FailDisk(self.span()),
+            5 => RealFault::JumpClock(self.pick(&[-86_400, -300, -2, 2, 300, 86_400]), self.span()),
+            6 => RealFault::RaceClock(self.rng.u8(2..=10), self.span()),
+            7 => RealFault::DetachFilter,
+            8 => RealFault::DeletePins,
+            9 => RealFault::FlushRules,
+            _ => RealFault::KillApplication,
+        }
+    }
+
+    fn load(&mut self) -> Fault {
+        match self.rng.u8(0..4) {
+            0..=1 => Fault::Weight(self.machine(), self.pick(&[30, 100, 250])),
+            2 => Fault::Touch,
+            _ => Fault::Real(self.target(), RealFault::Browse(Span::seconds(2))),
+        }
+    }
+
+    fn procedure(&mut self) -> Procedure {
+        use Procedure::{Rejoin, Replace, Restart, Revert, Stop};
+        self.pick(&[Stop, Restart, Rejoin, Replace, Revert])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_procedure_has_its_episode_to_itself() {
+        let is_procedure = |(_, fault): &(_, Fault)| matches!(fault, Fault::Real(_, RealFault::Operate(_)));
+        let plans: Vec<Plan> = (0..50).map(Plan::random).collect();
+        let episodes = plans.iter().flat_map(Plan::episodes);
+        let lengths: Vec<usize> = episodes.filter(|e| e.iter().any(is_procedure)).map(<[_]>::len).collect();
+        assert!(!lengths.is_empty() && lengths.iter().all(|length| *length == 1), "{lengths:?}");
+    }
+}

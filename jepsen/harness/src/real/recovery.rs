@@ -1,0 +1,72 @@
+//! Waits until a farm has recovered from its faults, without any help from an operator.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use farm_lab::shell::LIMIT;
+use farm_lab::{Lab, Place, Status};
+use farm_tests::load::Load;
+
+use super::clients::list::List;
+use super::stage::Stage;
+
+/// Between two attempts: each starts a process.
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// Repeats `attempt` until it succeeds. Returns its last error after [`LIMIT`].
+pub fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let end = Instant::now() + LIMIT;
+    loop {
+        match attempt() {
+            Err(_) if Instant::now() < end => sleep(PAUSE),
+            result => return result.with_context(|| format!("after {} s", LIMIT.as_secs())),
+        }
+    }
+}
+
+/// Waits until a change reaches every node, every node is a full member, and every client is served. Returns the leader.
+pub fn await_recovery(stage: &Stage, list: &List<'_>, load: &Load<'_>) -> Result<Place> {
+    await_lists(&stage.farm, list)?;
+    let leader = await_members(stage)?;
+    load.await_everybody()?;
+    Ok(leader)
+}
+
+/// Appends a number, and returns the list of each node once it has that number.
+pub fn await_lists(lab: &Lab, list: &List<'_>) -> Result<Vec<(Place, Vec<u32>)>> {
+    // The farm gets a new certificate authority when a node is removed.
+    let trust = |node| lab.status(node).and_then(|_| lab.authority(node));
+    let first = Place::Node(1);
+    let number = eventually(|| list.append(first).or_else(|error| trust(first).and(Err(error))))?;
+    let current = |node| {
+        let numbers = list.read(node).or_else(|error| trust(node).and(Err(error)))?;
+        ensure!(numbers.contains(&number), "{node} does not have the acknowledged change {number}");
+        Ok((node, numbers))
+    };
+    lab.nodes().map(|node| eventually(|| current(node))).collect()
+}
+
+/// Waits until every node reports that it is a full member. Returns the leader.
+pub fn await_members(stage: &Stage) -> Result<Place> {
+    let leader = |node| {
+        let status = stage.farm.status(node)?;
+        let whole = is_whole(stage, &status).then(|| status.leader()).flatten();
+        whole.with_context(|| format!("{node} has not recovered: {status:?}"))
+    };
+    eventually(|| stage.farm.nodes().map(leader).collect::<Result<Vec<_>>>()).map(|leaders| leaders[0])
+}
+
+/// Whether all nodes grant leases and run the application, and the answering node has a filter and an ordinary lease.
+fn is_whole(stage: &Stage, status: &Status) -> bool {
+    let spec = stage.farm.spec();
+    let count = usize::from(spec.nodes);
+    // The longer lease of a planned restart must be over before a judge may expect the node to close.
+    let ordinary = 1..=spec.profile.lease().as_millis() as u64;
+    let own = status.nodes.iter().find(|node| node.node.id == status.answered_by);
+    let serves = own.is_some_and(|own| own.filter_ok == Some(true) && ordinary.contains(&own.lease_left_ms));
+    let members = status.nodes.iter().filter(|node| node.node.phase == "member" && !node.restarting);
+    let lives = status.module(&stage.app.name).into_iter().flat_map(|module| &module.lives);
+    let ready = lives.filter(|life| life.place == "up" && life.status == "ready");
+    serves && [status.electors.len(), members.count(), ready.count()] == [count; 3]
+}

@@ -1,0 +1,93 @@
+//! A real farm that is ready for faults.
+
+use std::sync::{Mutex, MutexGuard};
+
+use anyhow::{Context, Result};
+use farm_lab::app::App;
+use farm_lab::topology::mac_text;
+use farm_lab::{FIRST_VIP, Mode, Network, Place, Spec, WEB_MODULE};
+use farm_tests::farm::{Farm, Service};
+use farm_tests::talk::Servers;
+
+use super::clients::talker;
+use super::faults::clock;
+use super::plan::Plan;
+use super::wire::Wire;
+
+/// The name and the password of the user who browses the console.
+pub const USER: (&str, &str) = ("chaos", "a password for a farm in a lab");
+
+/// Longer than any client's connection. A server keeps the socket of a connection whose end it has missed in a fault,
+/// and that socket delays a drain until this timeout.
+const DRAIN: &str = "10s";
+
+/// The farm, its network and its applications. The fields are dropped in this order.
+pub struct Stage {
+    _echo: Servers,
+    pub wire: Wire,
+    /// A module whose application Farm supervises.
+    pub app: App,
+    machines: Vec<Mutex<()>>,
+    pub farm: Farm,
+}
+
+impl Stage {
+    /// Builds the machines of `plan`. No daemon runs yet.
+    pub fn build(plan: &Plan) -> Result<Self> {
+        let nodes = u8::try_from(plan.schedule.nodes)?;
+        let farm = Farm::unborn_of("chaos", |spec| Spec { nodes, ..spec.mode(plan.mode) })?;
+        for node in farm.nodes() {
+            farm.mount_disk(node)?;
+            clock::prepare(&farm, node, plan)?;
+        }
+        Ok(Self {
+            _echo: Servers::echo_tcp(&farm, talker::SERVICE)?,
+            wire: Wire::start(&farm, plan.schedule.seed)?,
+            app: App::small(1)?,
+            machines: farm.nodes().map(|_| Mutex::default()).collect(),
+            farm,
+        })
+    }
+
+    /// Founds the cluster and starts its services.
+    pub fn start(&self) -> Result<()> {
+        self.farm.run_farm()?;
+        self.farm.add_service(Service::tcp(FIRST_VIP, talker::SERVICE.port()), "source-port")?;
+        self.farm.farmctl(Place::Node(1), &["module", "set", WEB_MODULE, "--drain", DRAIN])?;
+        self.farm.add_user(Place::Node(1), USER.0, "monitor", USER.1)?;
+        self.app.run(&self.farm)
+    }
+
+    /// Waits until no other fault works on the machine of `node`, because a daemon cannot be both dead and paused.
+    pub fn claim(&self, node: Place) -> MutexGuard<'_, ()> {
+        self.machines[machine(node)].lock().expect("no thread panics with the lock")
+    }
+
+    /// Makes the router send to `node` whatever the farm announces, so that a node without a lease still gets packets.
+    /// In flood mode it gets them anyway.
+    pub fn aim_at(&self, node: Place) -> Result<()> {
+        if self.farm.spec().mode == Mode::Flood {
+            return Ok(());
+        }
+        let mac = mac_text(node.mac(Network::Lan).context("nodes are on the link")?);
+        let entry = format!("neigh replace {FIRST_VIP} dev eth0 lladdr {mac} nud permanent\n");
+        self.farm.namespace(Place::Router).ip(&entry)
+    }
+}
+
+impl Drop for Stage {
+    fn drop(&mut self) {
+        clock::clean_up(&self.farm);
+    }
+}
+
+/// The node of a machine of a schedule. Machines count from 0, nodes from 1.
+pub fn node(machine: usize) -> Place {
+    Place::Node(machine as u8 + 1)
+}
+
+/// The inverse of [`node`].
+pub fn machine(node: Place) -> usize {
+    let Place::Node(number) = node else { unreachable!("faults are for nodes, not for {node}") };
+    usize::from(number) - 1
+}
