@@ -99,11 +99,14 @@ struct Totals {
     figures: Figures,
     coverage: Coverage,
     verdicts: Vec<Verdict>,
+    /// Whether the farms had two versions, and therefore no clients of the API.
+    mixed: bool,
     rounds: Vec<serde_json::Value>,
 }
 
 impl Totals {
     fn add(&mut self, plan: &Plan, Round { judgement, figures }: &Round) {
+        self.mixed = plan.released.is_some();
         self.figures += figures;
         self.coverage += &judgement.coverage;
         self.verdicts.push(judgement.verdict());
@@ -119,7 +122,10 @@ impl Totals {
     }
 
     fn missing(&self) -> Vec<Situation> {
-        self.coverage.missing(&Situation::REAL)
+        let of_api = [Situation::ChangedDuringFault, Situation::ChangeConflicted, Situation::OutcomeUnknown];
+        let mut missing = self.coverage.missing(&Situation::REAL);
+        missing.retain(|situation| !(self.mixed && of_api.contains(situation)));
+        missing
     }
 
     fn verdict(&self) -> Verdict {

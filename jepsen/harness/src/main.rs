@@ -33,6 +33,9 @@ struct Arguments {
     /// Each run on real farms creates a folder with its reports here
     #[arg(long, global = true, default_value = "target/chaos")]
     out: PathBuf,
+    /// The farmd of an earlier release: the farms of a seed then have two versions
+    #[arg(long, global = true, value_name = "PROGRAM")]
+    released: Option<PathBuf>,
 }
 
 #[derive(Subcommand)]
@@ -78,8 +81,8 @@ struct Selection {
 }
 
 impl Selection {
-    fn plan(self) -> Plan {
-        let plan = Plan::random(self.seed);
+    fn plan(self, of_seed: impl Fn(u64) -> Plan) -> Plan {
+        let plan = of_seed(self.seed);
         self.only.map_or(plan.clone(), |positions| plan.only(&positions))
     }
 }
@@ -93,17 +96,21 @@ fn main() -> ExitCode {
     verdict.into()
 }
 
-fn run(Arguments { command, out }: Arguments) -> Result<Verdict> {
+fn run(Arguments { command, out, released }: Arguments) -> Result<Verdict> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     let folder = out.join(now.to_string());
+    let of_seed = |seed| match &released {
+        Some(program) => Plan::random(seed).mixed_with(program),
+        None => Plan::random(seed),
+    };
     match command {
         Command::Sim { seed, seeds } => Ok(sim::run(seed, seeds)),
         Command::Run { seed, minutes } => {
-            let plans = (seed.unwrap_or(now)..).map(Plan::random);
+            let plans = (seed.unwrap_or(now)..).map(of_seed);
             campaign::run(plans, Duration::from_secs(60) * minutes, &folder)
         }
-        Command::Repeat(selection) => Ok(campaign::repeat(&selection.plan(), &folder)),
-        Command::Shrink(selection) => Ok(campaign::shorten(&selection.plan(), &folder)),
+        Command::Repeat(selection) => Ok(campaign::repeat(&selection.plan(of_seed), &folder)),
+        Command::Shrink(selection) => Ok(campaign::shorten(&selection.plan(of_seed), &folder)),
         Command::Planted => Ok(planted::run(&folder)),
         Command::Leaks { restarts } => leaks::run(restarts),
     }

@@ -164,6 +164,8 @@ pub enum Procedure {
     Stop,
     /// Runs `farmctl node restart`, in which the filter keeps serving under a longer lease.
     Restart,
+    /// Installs the other of two versions, and restarts into it.
+    SwitchVersion,
     /// Lets the node leave, and invites it again.
     Rejoin,
     /// Shuts the node out, which changes the farm's keys, then wipes it and invites it again.

@@ -46,13 +46,14 @@ pub fn duration(span: Span) -> Duration {
 pub fn run(stage: &Stage, plan: &Plan) -> Result<History> {
     stage.start().context("starting the farm")?;
     let (farm, began) = (&stage.farm, BootTime::now());
-    let (list, load) = (List::create(farm)?, Load::start(farm, Place::Client)?);
-    let leader = await_recovery(stage, &list, &load).context("before the first fault")?;
+    let list = plan.released.is_none().then(|| List::create(farm)).transpose()?;
+    let (list, load) = (list.as_ref(), Load::start(farm, Place::Client)?);
+    let leader = await_recovery(stage, list, &load).context("before the first fault")?;
     let aimed = keep_sending(farm)?;
     let stop = AtomicBool::new(false);
     let (played, connections) = scope(|scope| {
-        let (list, stop, mut rng) = (&list, &stop, fastrand::Rng::with_seed(plan.schedule.seed));
-        for rng in std::iter::repeat_with(|| rng.fork()).take(EDITORS) {
+        let (stop, mut rng) = (&stop, fastrand::Rng::with_seed(plan.schedule.seed));
+        for (list, rng) in list.into_iter().cycle().take(EDITORS).map(|list| (list, rng.fork())) {
             scope.spawn(move || list.edit(rng, stop));
         }
         let talkers = Place::Client.crowd(Family::V4).take(TALKERS).map(|address| (address, rng.fork()));
@@ -66,7 +67,7 @@ pub fn run(stage: &Stage, plan: &Plan) -> Result<History> {
     aimed.map(RunningSyns::stop).transpose()?;
     let (period, packets) = (Period::since(began), load.stop_without_epochs()?);
     let (episodes, recovered) = played?;
-    let lists = recovered.and_then(|()| await_lists(farm, &list));
+    let lists = recovered.and_then(|()| list.map_or(Ok(Vec::new()), |list| await_lists(farm, list)));
     Ok(History {
         period,
         nodes: farm.nodes().collect(),
@@ -75,7 +76,7 @@ pub fn run(stage: &Stage, plan: &Plan) -> Result<History> {
         attempts: outcomes(&packets.sent, &acceptances(&packets.testimony.sightings, &packets.case.vips)),
         packets,
         connections,
-        changes: list.changes(),
+        changes: list.map(List::changes).unwrap_or_default(),
         lists: lists.unwrap_or_default(),
         epochs: farm.epochs(leader).unwrap_or_default(),
     })

@@ -1,6 +1,7 @@
 //! The schedule of one real farm, generated from a seed.
 
 use std::fmt;
+use std::path::{Path, PathBuf};
 
 use farm_chaos::nemesis::{Fault, Procedure, RealFault, Target, Threads, Traffic};
 use farm_chaos::schedule::Schedule;
@@ -23,6 +24,8 @@ pub struct Plan {
     pub mode: Mode,
     pub schedule: Schedule,
     pub defect: Option<Defect>,
+    /// The `farmd` of an earlier release, if the farm has two versions.
+    pub released: Option<PathBuf>,
     /// If only some faults of the seed are injected, their positions in its schedule.
     only: Option<Vec<usize>>,
 }
@@ -31,7 +34,13 @@ impl Plan {
     /// A farm without faults, for schedules that are written by hand.
     pub fn quiet(nodes: usize, mode: Mode) -> Self {
         let schedule = Schedule::quiet(0, nodes, Span(EPISODE.0 * EPISODES));
-        Self { mode, schedule: Schedule { profile: Profile::Standard, ..schedule }, defect: None, only: None }
+        Self {
+            mode,
+            schedule: Schedule { profile: Profile::Standard, ..schedule },
+            defect: None,
+            released: None,
+            only: None,
+        }
     }
 
     /// Adds a fault that begins `ms` milliseconds into `episode`.
@@ -55,10 +64,24 @@ impl Plan {
         plan
     }
 
-    /// The plan of the same seed, with only the faults at these positions.
-    pub fn only(&self, positions: &[usize]) -> Self {
-        let schedule = Self::random(self.schedule.seed).schedule.only(positions);
-        Self { schedule, only: Some(positions.into()), ..self.clone() }
+    /// The same faults on a farm that also runs `released`. Every procedure becomes an upgrade or a downgrade. Such a
+    /// farm has neither users nor the HTTPS API.
+    pub fn mixed_with(mut self, released: &Path) -> Self {
+        for (_, fault) in &mut self.schedule.faults {
+            match fault {
+                Fault::Real(_, RealFault::Operate(procedure)) => *procedure = Procedure::SwitchVersion,
+                Fault::Real(_, RealFault::Browse(_)) => *fault = Fault::Touch,
+                _ => {}
+            }
+        }
+        Self { released: Some(released.into()), ..self }
+    }
+
+    /// The same plan with only the faults at these positions in the schedule of its seed.
+    pub fn only(&self, wanted: &[usize]) -> Self {
+        let kept = self.positions().into_iter().enumerate().filter(|(_, position)| wanted.contains(position));
+        let (indices, positions): (Vec<usize>, Vec<usize>) = kept.unzip();
+        Self { schedule: self.schedule.only(&indices), only: Some(positions), ..self.clone() }
     }
 
     /// The positions of its faults in the schedule of its seed.
@@ -70,7 +93,8 @@ impl Plan {
     pub fn command(&self) -> String {
         let only = self.only.iter().flatten().map(usize::to_string).collect::<Vec<_>>().join(",");
         let only = if self.only.is_some() { format!(" --only {only}") } else { String::new() };
-        format!("farm-chaos repeat {}{only}", self.schedule.seed)
+        let released = self.released.as_ref().map(|program| format!(" --released {}", program.display()));
+        format!("farm-chaos repeat {}{}{only}", self.schedule.seed, released.unwrap_or_default())
     }
 
     /// The faults, grouped by episode.

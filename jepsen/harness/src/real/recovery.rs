@@ -26,8 +26,8 @@ pub fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
 }
 
 /// Waits until a change reaches every node, every node is a full member, and every client is served. Returns the leader.
-pub fn await_recovery(stage: &Stage, list: &List<'_>, load: &Load<'_>) -> Result<Place> {
-    await_lists(&stage.farm, list)?;
+pub fn await_recovery(stage: &Stage, list: Option<&List<'_>>, load: &Load<'_>) -> Result<Place> {
+    list.map(|list| await_lists(&stage.farm, list)).transpose()?;
     let leader = await_members(stage)?;
     load.await_everybody()?;
     Ok(leader)

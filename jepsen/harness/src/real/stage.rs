@@ -1,11 +1,12 @@
 //! A real farm that is ready for faults.
 
+use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 
 use anyhow::{Context, Result};
 use farm_lab::app::App;
 use farm_lab::topology::mac_text;
-use farm_lab::{FIRST_VIP, Mode, Network, Place, Spec, WEB_MODULE};
+use farm_lab::{FIRST_VIP, Mode, Network, Place, Spec, WEB_MODULE, binaries};
 use farm_tests::farm::{Farm, Service};
 use farm_tests::talk::Servers;
 
@@ -27,6 +28,8 @@ pub struct Stage {
     pub wire: Wire,
     /// A module whose application Farm supervises.
     pub app: App,
+    /// See [`Plan::released`].
+    pub released: Option<PathBuf>,
     machines: Vec<Mutex<()>>,
     pub farm: Farm,
 }
@@ -40,10 +43,17 @@ impl Stage {
             farm.mount_disk(node)?;
             clock::prepare(&farm, node, plan)?;
         }
+        if let Some(released) = &plan.released {
+            // Every other node, including the founder: a cluster keeps the feature level with which it was founded.
+            farm.nodes().step_by(2).try_for_each(|node| farm.install_farmd(node, released))?;
+            let present = binaries::find("farmd")?;
+            farm.nodes().skip(1).step_by(2).try_for_each(|node| farm.install_farmd(node, &present))?;
+        }
         Ok(Self {
             _echo: Servers::echo_tcp(&farm, talker::SERVICE)?,
             wire: Wire::start(&farm, plan.schedule.seed)?,
             app: App::small(1)?,
+            released: plan.released.clone(),
             machines: farm.nodes().map(|_| Mutex::default()).collect(),
             farm,
         })
@@ -54,7 +64,9 @@ impl Stage {
         self.farm.run_farm()?;
         self.farm.add_service(Service::tcp(FIRST_VIP, talker::SERVICE.port()), "source-port")?;
         self.farm.farmctl(Place::Node(1), &["module", "set", WEB_MODULE, "--drain", DRAIN])?;
-        self.farm.add_user(Place::Node(1), USER.0, "monitor", USER.1)?;
+        if self.released.is_none() {
+            self.farm.add_user(Place::Node(1), USER.0, "monitor", USER.1)?;
+        }
         self.app.run(&self.farm)
     }
 

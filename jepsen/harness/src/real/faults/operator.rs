@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use farm_chaos::nemesis::Procedure;
 use farm_core::time::Span;
-use farm_lab::{FIRST_VIP, Lab, Place, WEB_MODULE};
+use farm_lab::{FIRST_VIP, Lab, Place, WEB_MODULE, binaries};
 use farm_tests::farm::{Farm, Service, copy};
 use farm_tests::web::{self, Caller};
 
@@ -53,6 +53,7 @@ pub fn operate(stage: &Stage, node: Place, procedure: Procedure) -> Result<Impac
     match procedure {
         Procedure::Stop => stop(&stage.farm, node).map(|()| drained),
         Procedure::Restart => restart(&stage.farm, node).map(|()| Impact::default()),
+        Procedure::SwitchVersion => switch_version(stage, node).map(|()| Impact::default()),
         Procedure::Rejoin => rejoin(stage, node).map(|()| drained),
         Procedure::Replace => replace(stage, node).map(|()| Impact::without_filter(node)),
         Procedure::Revert => revert(&stage.farm, node).map(|()| Impact::without_filter(node)),
@@ -66,6 +67,13 @@ fn stop(lab: &Lab, node: Place) -> Result<()> {
 
 fn restart(lab: &Lab, node: Place) -> Result<()> {
     lab.farmctl(node, &["node", "restart"]).map(drop)
+}
+
+fn switch_version(stage: &Stage, node: Place) -> Result<()> {
+    let released = stage.released.clone().context("the farm has only one version")?;
+    let runs_release = fs::read(stage.farm.directory(node)?.join("farmd"))? == fs::read(&released)?;
+    stage.farm.install_farmd(node, &if runs_release { binaries::find("farmd")? } else { released })?;
+    restart(&stage.farm, node)
 }
 
 fn rejoin(stage: &Stage, node: Place) -> Result<()> {
