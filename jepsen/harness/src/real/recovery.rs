@@ -52,7 +52,7 @@ pub fn await_members(stage: &Stage) -> Result<Place> {
     let leader = |node| {
         let status = stage.farm.status(node)?;
         let whole = is_whole(stage, &status).then(|| status.leader()).flatten();
-        whole.with_context(|| format!("{node} has not recovered: {status:?}"))
+        whole.with_context(|| format!("the status of {node} is not whole: {:?}", status.conditions))
     };
     eventually(|| stage.farm.nodes().map(leader).collect::<Result<Vec<_>>>()).map(|leaders| leaders[0])
 }

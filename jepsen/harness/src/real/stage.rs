@@ -52,7 +52,7 @@ impl Stage {
         Ok(Self {
             _echo: Servers::echo_tcp(&farm, talker::SERVICE)?,
             wire: Wire::start(&farm, plan.schedule.seed)?,
-            app: App::small(1)?,
+            app: application()?,
             released: plan.released.clone(),
             machines: farm.nodes().map(|_| Mutex::default()).collect(),
             farm,
@@ -91,6 +91,14 @@ impl Drop for Stage {
     fn drop(&mut self) {
         clock::clean_up(&self.farm);
     }
+}
+
+/// An application without a restart limit. All nodes share the kernel's boot id, so the daemon counts each reboot of a lab
+/// as a failure of the application.
+fn application() -> Result<App> {
+    let app = App::small(1)?;
+    app.edit("module.toml", |text| format!("loop_interval = \"0s\"\n{text}"))?;
+    Ok(app)
 }
 
 /// The node of a machine of a schedule. Machines count from 0, nodes from 1.
