@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::os::fd::{AsFd, AsRawFd};
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,7 @@ use farm_lab::{Lab, Place, shell};
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{LinkAddr, MsgFlags, sendto, setsockopt, sockopt};
+use nix::unistd::gettid;
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::duration;
@@ -56,7 +58,13 @@ impl Wire {
         let relay = Relay { socket, ports, network: network.clone(), rng, queue: BTreeMap::new() };
         let mut wire = Self { network, stop: stop.clone(), thread: None };
         wire.network().weather = CLEAR;
-        wire.thread = Some(std::thread::spawn(move || relay.run(&stop)));
+        let (tell, told) = mpsc::channel();
+        wire.thread = Some(std::thread::spawn(move || {
+            let _ = tell.send(gettid());
+            relay.run(&stop);
+        }));
+        // A switch does not wait for a processor. With normal priority, a busy machine delays renewals beyond a lease.
+        shell::run(Command::new("chrt").args(["--rr", "--pid", "1", &told.recv()?.to_string()]))?;
         Ok(wire)
     }
 
