@@ -9,6 +9,7 @@ use farm_lab::{FIRST_VIP, Lab, Place, WEB_MODULE, binaries};
 use farm_tests::farm::{Farm, Service, copy};
 use farm_tests::web::{self, Caller};
 
+use super::daemon::power_off;
 use super::wait;
 use crate::real::history::Impact;
 use crate::real::recovery::eventually;
@@ -85,7 +86,7 @@ fn rejoin(stage: &Stage, node: Place) -> Result<()> {
 
 fn replace(stage: &Stage, node: Place) -> Result<()> {
     let farm = &stage.farm;
-    farm.power_off(node)?;
+    power_off(farm, node)?;
     eventually(|| farm.farmctl(farm.others(node)[0], &["node", "leave", &node.to_string(), "--now"]))?;
     farm.mount_disk(node)?;
     farm.power_on(node)?;
@@ -111,7 +112,7 @@ fn revert(lab: &Lab, node: Place) -> Result<()> {
     copy(&data, snapshot)?;
     lab.thaw(node)?;
     wait(COPY_AGE);
-    lab.power_off(node)?;
+    power_off(lab, node)?;
     lab.mount_disk(node)?;
     copy(snapshot, &data)?;
     fs::remove_dir_all(snapshot)?;
