@@ -1,6 +1,6 @@
 //! Restores the state of a module after a daemon restart or a reboot.
 
-use farm_core::life::{By, Cause, Duty, Input, Life, Limit, Loops, Request};
+use farm_core::life::{By, Duty, Input, Life, Limit, Loops, Request};
 use farm_core::model::ModuleKind;
 use farm_core::time::UnixTime;
 use farm_core::{Fact, fact};
@@ -40,13 +40,7 @@ impl ActiveKeeper {
         let shown = (life.state(), life.cause());
         // A start at boot counts as requested, because the definition asks for it.
         let asked = memory.asked || life.is_wanted();
-        let why = match (memory.failure(), life.cause()) {
-            (Some(failed), _) => failed,
-            (None, Some(Cause::Asked(_, By::Automatism) | Cause::TooOften)) => {
-                fact!("not_up_at_start", "it was not up when farmd started")
-            }
-            (None, _) => Fact::default(),
-        };
+        let why = first_reason(&memory, &life);
         let mut kept = Self {
             keeper,
             life,
@@ -78,6 +72,14 @@ impl ActiveKeeper {
         kept.mirror = kept.start_driver();
         (kept, verdicts)
     }
+}
+
+/// The reason for the state in which the daemon has found the module.
+fn first_reason(memory: &Memory, life: &Life) -> Fact {
+    // A restart is still pending here, so it is not yet the cause of `life`.
+    let restarts = memory.wanted && life.is_asked();
+    let not_up = || fact!("not_up_at_start", "it was not up when farmd started");
+    memory.failure().or_else(|| restarts.then(not_up)).unwrap_or_default()
 }
 
 fn asked(mut life: Life, request: Request, by: By) -> Life {
@@ -166,6 +168,18 @@ mod tests {
         let waiting = resumed(ModuleKind::Farm, &Memory { up: false, waits: true, ..up }, limit, false);
         assert_eq!(waiting.loops().noted().1, 0, "what only waited has not failed");
         assert!(waiting.is_wanted() && waiting.step().is_some());
+    }
+
+    #[test]
+    fn a_restart_of_an_application_that_died_with_the_daemon_has_a_reason() {
+        let up = Memory { wanted: true, up: true, busy: true, ..Memory::default() };
+        let at_limit = Memory { loops: 3, loops_since: Some(now_ms()), ..up.clone() };
+        for memory in [up, at_limit] {
+            let life = |runs| resumed(ModuleKind::Farm, &memory, Limit::default(), runs);
+            assert_eq!(life(false).cause(), None, "the restart has not begun");
+            assert_eq!(first_reason(&memory, &life(false)).text, "it was not up when farmd started");
+            assert!(first_reason(&memory, &life(true)).is_empty());
+        }
     }
 
     #[test]
