@@ -66,7 +66,11 @@ pub fn run(stage: &Stage, plan: &Plan) -> Result<History> {
     });
     aimed.map(RunningSyns::stop).transpose()?;
     let (period, packets) = (Period::since(began), load.stop_without_epochs()?);
-    let (episodes, recovered) = played?;
+    let (mut episodes, recovered) = played?;
+    if let Some(last) = episodes.last_mut().filter(|_| recovered.is_err()) {
+        // Without a recovery, its effects last until the end.
+        last.period.until = period.until;
+    }
     let lists = recovered.and_then(|()| list.map_or(Ok(Vec::new()), |list| await_lists(farm, list)));
     Ok(History {
         period,

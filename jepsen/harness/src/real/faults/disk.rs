@@ -43,6 +43,10 @@ pub fn fill(lab: &Lab, node: Place, lasts: Span) -> Result<Impact> {
     ensure!(filled == Err(Errno::ENOSPC), "the disk of {node} is not full: {filled:?}");
     wait(lasts);
     fs::remove_file(filler)?;
+    // A daemon ends if the disk fills up while it opens its store. systemd would start it again.
+    if lab.farmd(node)?.is_none() {
+        lab.start_farmd(node)?;
+    }
     Ok(Impact::on(node))
 }
 
