@@ -45,9 +45,12 @@ where
     (port, server)
 }
 
-async fn free_port() -> u16 {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    listener.local_addr().unwrap().port()
+/// The socket never listens, because a child that another test is starting would keep it open until its `exec`.
+fn free_port() -> u16 {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.set_reuse_address(true).unwrap();
+    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).unwrap();
+    socket.local_addr().unwrap().as_socket().unwrap().port()
 }
 
 /// A server that greets first, as mail servers do: with its greeting unread, the end would come as a RST.
@@ -70,7 +73,7 @@ fn a_connection_is_opened_and_closed_in_order() {
 fn a_port_that_is_closed_refuses_at_once() {
     let _lab = Lab::new();
     run(async {
-        let port = free_port().await;
+        let port = free_port();
         let refused = bad(format!("127.0.0.1:{port} refused the connection"));
         assert_eq!(tcp("127.0.0.1", port, LONG).await, refused);
         assert_eq!(tcp("::1", port, LONG).await, bad(format!("[::1]:{port} refused the connection")));
@@ -113,7 +116,7 @@ fn all_addresses_of_a_name_are_tried() {
     run(async {
         let (port, _server) = serve(async |client| drop(client)).await;
         assert_eq!(tcp("localhost", port, LONG).await, Finding::Good);
-        let port = free_port().await;
+        let port = free_port();
         match tcp("localhost", port, LONG).await {
             Finding::Bad(why) => {
                 assert!(why.starts_with(&format!("localhost:{port}: ")), "{why}");
