@@ -224,6 +224,8 @@ fn frames_of_a_cut_node_are_not_seen() -> Result<()> {
     bench.serve(ONE)?;
     let witness = bench.witness()?;
     bench.lab.cut(ONE)?;
+    // Until then, the node's kernel may have sent frames of its own.
+    let cut = BootTime::now();
     let syns = bench.syns(50, 500)?;
     let limit = Duration::from_secs(10);
     let to_vip = |s: &Sighting| s.place == Place::Client && s.heading == Heading::Leaving;
@@ -231,7 +233,7 @@ fn frames_of_a_cut_node_are_not_seen() -> Result<()> {
     syns.stop()?;
     let testimony = witness.stop()?;
     let own = Network::Lan.port(ONE);
-    assert!(!testimony.sightings.iter().any(|s| s.place == ONE), "something passed {own}");
+    assert!(!testimony.sightings.iter().any(|s| s.place == ONE && s.at > cut), "something passed {own}");
     assert!(matches!(judge(&testimony, &bench.case()), Verdict::Void(_)));
     Ok(())
 }
