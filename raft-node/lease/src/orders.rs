@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, mpsc};
+use std::time::Duration;
 
 use farm_auth::LeaseKeys;
 use farm_common::image::Image;
@@ -258,8 +259,12 @@ pub(crate) fn queues() -> std::io::Result<(LeaseHandle, ThreadEnd, tokio_mpsc::R
 
 impl LeaseHandle {
     /// Sends an order. Blocks while the queue is full; the thread empties it within microseconds.
-    pub fn give(&self, order: Order) {
-        self.orders.send(order);
+    pub fn give(&self, mut order: Order) {
+        while let Err(refused) = self.orders.try_send(order) {
+            order = refused;
+            self.wake();
+            std::thread::sleep(Duration::from_millis(1));
+        }
         self.wake();
     }
 

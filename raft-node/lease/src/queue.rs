@@ -5,13 +5,12 @@
 
 use std::collections::VecDeque;
 use std::sync::mpsc::TryRecvError;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 struct Shared<T> {
     /// `None` when the receiver is gone.
     items: Mutex<Option<VecDeque<T>>>,
     capacity: usize,
-    room: Condvar,
 }
 
 impl<T> Shared<T> {
@@ -26,19 +25,19 @@ pub(crate) struct Receiver<T>(Arc<Shared<T>>);
 
 pub(crate) fn bounded<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
     let items = Mutex::new(Some(VecDeque::with_capacity(capacity)));
-    let shared = Arc::new(Shared { items, capacity, room: Condvar::new() });
+    let shared = Arc::new(Shared { items, capacity });
     (Sender(shared.clone()), Receiver(shared))
 }
 
 impl<T> Sender<T> {
-    /// Blocks while the queue is full. Drops `item` if the receiver is gone.
-    pub fn send(&self, item: T) {
-        let is_full =
-            |items: &mut Option<VecDeque<T>>| items.as_ref().map(VecDeque::len) == Some(self.0.capacity);
-        let mut items = self.0.room.wait_while(self.0.lock(), is_full).expect("as in `lock`");
-        if let Some(items) = &mut *items {
-            items.push_back(item);
+    /// Gives `item` back if the queue is full. Drops it if the receiver is gone.
+    pub fn try_send(&self, item: T) -> Result<(), T> {
+        match &mut *self.0.lock() {
+            Some(items) if items.len() == self.0.capacity => return Err(item),
+            Some(items) => items.push_back(item),
+            None => {}
         }
+        Ok(())
     }
 }
 
@@ -55,9 +54,6 @@ impl<T> Receiver<T> {
         let has_senders = Arc::strong_count(&self.0) > 1;
         let mut items = self.0.items.try_lock().map_err(|_| TryRecvError::Empty)?;
         let items = items.as_mut().expect("the receiver exists");
-        if items.len() == self.0.capacity {
-            self.0.room.notify_all();
-        }
         items.pop_front().ok_or(if has_senders { TryRecvError::Empty } else { TryRecvError::Disconnected })
     }
 }
@@ -65,7 +61,6 @@ impl<T> Receiver<T> {
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
         *self.0.lock() = None;
-        self.0.room.notify_all();
     }
 }
 
@@ -76,7 +71,7 @@ mod tests {
     #[test]
     fn the_receiver_does_not_wait_for_a_preempted_sender() {
         let (sender, receiver) = bounded(2);
-        sender.send(1);
+        sender.try_send(1).unwrap();
         let preempted = sender.0.lock();
         assert_eq!(receiver.try_recv(), Err(TryRecvError::Empty));
         drop(preempted);
@@ -85,12 +80,12 @@ mod tests {
     }
 
     #[test]
-    fn a_sender_waits_for_room_until_the_receiver_is_gone() {
+    fn a_full_queue_refuses_items_until_the_receiver_is_gone() {
         let (sender, receiver) = bounded(2);
-        let sending = std::thread::spawn(move || (0..200).for_each(|number| sender.send(number)));
-        let received = std::iter::repeat_with(|| receiver.try_recv()).filter_map(Result::ok);
-        assert!(received.take(100).eq(0..100));
+        assert_eq!([1, 2, 3].map(|item| sender.try_send(item)), [Ok(()), Ok(()), Err(3)]);
+        assert_eq!(receiver.try_recv(), Ok(1));
+        assert_eq!([3, 4].map(|item| sender.try_send(item)), [Ok(()), Err(4)]);
         drop(receiver);
-        sending.join().unwrap();
+        assert_eq!(sender.try_send(4), Ok(()));
     }
 }
