@@ -174,13 +174,14 @@ impl Watch {
             Ok(listed) => self.take(listed),
             Err(error) => {
                 self.found.retain(|found| !found.has_ended());
-                self.unit.take_if(|unit| !unit.has_processes());
+                let timed_out = error.kind() == io::ErrorKind::TimedOut;
+                // Only systemd knows the state of a unit without processes.
+                self.unit.take_if(|unit| !(unit.has_processes() || (timed_out && unit.0.is_none())));
                 // The processes that are known still run, although systemd, which is being replaced, cannot name others.
                 if self.count() == 0 {
                     let is_first = matches!(self.told, None | Some(Verdict::Unknown(_)));
-                    let is_late = is_first && error.kind() == io::ErrorKind::TimedOut;
                     let why = error.to_string().into();
-                    return if is_late { Verdict::Unknown(why) } else { Verdict::Down(why) };
+                    return if is_first && timed_out { Verdict::Unknown(why) } else { Verdict::Down(why) };
                 }
             }
         }
@@ -584,12 +585,16 @@ mod tests {
         let units = Units::new("slow");
         // `cat` waits for a writer.
         let said = units.directory.path().join("said");
-        assert!(std::process::Command::new("mkfifo").arg(&said).status().unwrap().success());
+        let hang = || assert!(std::process::Command::new("mkfifo").arg(&said).status().unwrap().success());
+        hang();
         let mut watch = units.watch();
         assert!(matches!(watch.changed().await, Verdict::Unknown(_)));
-        fs::remove_file(said).unwrap();
+        fs::remove_file(&said).unwrap();
         units.say("active", "exited");
         assert_eq!(watch.changed().await, Verdict::Up);
+        fs::remove_file(&said).unwrap();
+        hang();
+        assert_eq!(watch.look().await, Verdict::Up);
     }
 
     /// Each step is looked at while the watch waits for the next.
