@@ -107,7 +107,10 @@ async fn propose_files(
 ) -> Result<v1::ModuleApplyResponse, Status> {
     let snapshot = handles.cluster.snapshot();
     if let Err(conflict) = check_revision(&snapshot.state, &name, expected) {
-        return stored_after(handles, &name, expected, &files).filter(|_| !dry_run).ok_or(conflict);
+        // A later revision is a real conflict: the client would believe that its files are in use.
+        let newest = revisions(&snapshot.state, &name).ok().and_then(|all| all.last()).map(|r| r.number);
+        let repeated = stored_after(handles, &name, expected, &files);
+        return repeated.filter(|stored| !dry_run && Some(stored.revision) == newest).ok_or(conflict);
     }
     let definition = match Definition::parse(&name.0, files) {
         Ok(definition) => definition,

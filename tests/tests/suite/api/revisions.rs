@@ -26,7 +26,9 @@ fn a_repeated_update_is_no_conflict() -> Result<()> {
     let stored = admin.get("/modules/shop/versions")?["revisions"].take();
     ensure!(stored.as_array().map(Vec::len) == Some(2), "{stored}");
     ensure!(revisions.iter().all(|revision| *revision == stored[1]["number"]), "{revisions:?}, {stored}");
-    editor.api("PUT", SHOP, &upload("echo third"))?.problem(412, "revision_conflict")
+    editor.api("PUT", SHOP, &upload("echo third"))?.problem(412, "revision_conflict")?;
+    admin.with_header("If-Match", "*").api("PUT", SHOP, &upload("echo third"))?.json(200)?;
+    editor.api("PUT", SHOP, &upload("echo second"))?.problem(412, "revision_conflict")
 }
 
 #[test]
