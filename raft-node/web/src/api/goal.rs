@@ -132,7 +132,7 @@ impl Goal {
 
     fn step(&self, status: &v1::StatusResponse, name: &str, now_ms: u64) -> Step {
         if !status.member || status.commit_index < self.index {
-            return running("the answering node does not have the current state; ask another server");
+            return running("not known to the answering node yet; ask again, or ask another server");
         }
         let Some(node) = member(status, name) else {
             let state = if self.action == LongAction::Remove { Progress::Done } else { Progress::Failed };

@@ -78,10 +78,11 @@ pub(super) async fn restart_daemon(
     call: Call,
     request: v1::NodeRestartRequest,
 ) -> Result<Accepted<v1::Done>> {
-    let mark = member(&before(&call).await, &request.node).map_or(0, run_of);
+    let status = before(&call).await;
+    let mark = member(&status, &request.node).map_or(0, run_of);
     let done = rpc!(call.client, node_restart, request.clone())?;
     let goal = Goal { index: done.index, mark, ..Goal::on(LongAction::RestartDaemon, "", &request.node) };
-    Ok(Accepted::new(&call, done, (!call.client.dry_run).then_some(goal)).await)
+    Ok(Accepted::with_status(&call, done, (!call.client.dry_run).then_some(goal), &status).await)
 }
 
 pub(super) async fn remove(call: Call, request: v1::LeaveRequest) -> Result<Accepted<Changed>> {

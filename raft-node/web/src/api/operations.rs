@@ -21,13 +21,13 @@ use super::streams::{Lines, wants_events};
 use crate::client::{Client, Streamed, rpc};
 use crate::problem::{Problem, Result};
 
-/// Limit on `Prefer: wait`. It is the timeout of `farmctl module start --wait`.
-const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
+/// Limit on `Prefer: wait`. A wait writes nothing, so it keeps its stream permit even if the client has gone.
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub(super) const PREFER: Field = Field::new(
     "Prefer",
     Shape::Text,
-    "`wait=N`: answer when the operation has ended, or after N seconds (at most 600).",
+    "`wait=N`: answer when the operation has ended, or after N seconds (at most 60).",
 );
 
 /// What [`Accepted`] adds to a response.
@@ -54,10 +54,20 @@ pub(super) struct Accepted<T> {
 impl<T> Accepted<T> {
     /// Without a goal, the action was a dry run. This cannot fail, because the action has already begun.
     pub(super) async fn new(call: &Call, body: T, goal: Option<Goal>) -> Self {
+        let status = if goal.is_some() { call.client.status().await.ok() } else { None };
+        Self::with_status(call, body, goal, &status.unwrap_or_default()).await
+    }
+
+    /// The same without a call of `Status`, for an action that soon ends this daemon.
+    pub(super) async fn with_status(
+        call: &Call,
+        body: T,
+        goal: Option<Goal>,
+        status: &v1::StatusResponse,
+    ) -> Self {
         let Some(mut goal) = goal else { return Self { body, operation: None, location: None } };
-        let status = call.client.status().await.unwrap_or_default();
         goal.index = goal.index.max(status.commit_index);
-        let mut operation = goal.compare(&status, now_ms());
+        let mut operation = goal.compare(status, now_ms());
         // If the wait fails, the client gets the last known state and can ask again.
         let _ = wait(call, &goal, &mut operation).await;
         Self {
@@ -172,6 +182,6 @@ mod tests {
             preferred_wait(&headers).as_secs()
         };
         let lines = ["wait=5", "respond-async, Wait = \"7\"; x=1", "wait=86400", "wait=-1", "other=3"];
-        assert_eq!(lines.map(seconds), [5, 7, 600, 0, 0]);
+        assert_eq!(lines.map(seconds), [5, 7, 60, 0, 0]);
     }
 }
