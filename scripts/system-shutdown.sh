@@ -70,8 +70,9 @@ module() {
     farmctl module new shop --template service
     sed -i "s/192.0.2.10/$VIP/" shop/module.toml
     sed -i '/^set -eu/a [ "$FARM_NODE" = node1 ] || exit 0' shop/bin/*
-    sed -i 's/^exec systemctl stop.*/[ "${1:-}" = force ] || \/tell "stop_both begins: docker is $(systemctl is-active docker)"\nsystemctl stop "$UNIT"\n[ "${1:-}" = force ] || \/tell "stop_both has ended"/' shop/bin/stop_both
-    sed -i '/^exec/i sleep 100000 &' shop/bin/start_both
+    sed -i '/^stop /i [ "${1:-}" = force ] || /tell "stop_both begins: docker is $(systemctl is-active docker)"' shop/bin/stop_both
+    echo '[ "${1:-}" = force ] || /tell "stop_both has ended"' >>shop/bin/stop_both
+    echo 'sleep 100000 &' >>shop/bin/start_both
     farmctl module apply shop
     farmctl module start shop --wait
 }
