@@ -7,6 +7,8 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use farm_core::{Problem, fact};
+
 use super::superblock::LABEL;
 use crate::error::{At, Result};
 use crate::preflight::load_module;
@@ -18,8 +20,21 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Loads the drivers, and prepares udev. This must precede the first loop device.
 pub(crate) fn check() -> Result<()> {
-    ["raid1", "nbd"].into_iter().try_for_each(load_module)?;
+    ["raid1", "nbd"].into_iter().try_for_each(load_driver)?;
     if Path::new("/run/udev/control").exists() { hide_legs_from_mdadm() } else { Ok(()) }
+}
+
+/// Every supported distribution has both drivers in the package of its kernel.
+fn load_driver(driver: &str) -> Result<()> {
+    load_module(driver).map_err(|cause| {
+        let fact = fact!(
+            "md_driver_missing",
+            "the kernel cannot load the driver {driver}; install the standard kernel of the distribution with all its modules, and reboot ({cause})",
+            driver,
+            cause = cause.observed()
+        );
+        Problem::new("mirror_no_engine", fact, format!("modprobe {driver}"))
+    })
 }
 
 /// The udev rules of mdadm would start an array from every leg, also on the secondary. This rule runs just before them.
