@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use nix::fcntl::Flock;
+use nix::fcntl::{Flock, FlockArg, PosixFadviseAdvice, posix_fadvise};
 
 use crate::OpenOptions;
 use crate::head::{Head, SnapshotRef};
@@ -36,6 +36,8 @@ pub(crate) struct StoredEntry {
 impl Engine {
     /// Opens or creates the database files in `dir`. May panic or never return on damaged files.
     pub(crate) fn open(dir: &Path, options: &OpenOptions) -> Result<Self, sled::Error> {
+        wait_for_release(&dir.join("db"))?;
+        forget_cached(dir)?;
         // The background flush is of no use: `sync` is what makes a write durable.
         let config = sled::Config::new().path(dir).cache_capacity(options.cache).flush_every_ms(None);
         let db = config.open()?;
@@ -192,6 +194,33 @@ pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
     format!("panic: {}", text.unwrap_or("without a text"))
+}
+
+/// An earlier database of this process may still be closing, also one that failed to open: sled cuts its file on a thread
+/// of its own. No other process can have it open, or it would have the store's lock.
+fn wait_for_release(db: &Path) -> io::Result<()> {
+    let file = match File::open(db) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        file => file?,
+    };
+    Flock::lock(file, FlockArg::LockExclusive).map(drop).map_err(|(_, errno)| errno.into())
+}
+
+/// Reads from now on come from the disk. After a sync that failed the kernel keeps the pages that it could not write,
+/// and calls them clean: a store that was opened from them would vouch for batches that a power cut takes away.
+fn forget_cached(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        if name == "db" || name.starts_with("snap.") {
+            let file = File::open(entry.path())?;
+            // Dirty pages cannot be forgotten, and those of a daemon that was only killed are whole.
+            file.sync_all()?;
+            posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+        }
+    }
+    Ok(())
 }
 
 /// A damaged record as an I/O error.

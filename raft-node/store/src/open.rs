@@ -17,7 +17,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use farm_files::{LINK_REFUSED, PRIVATE_DIRECTORY};
-use nix::fcntl::{Flock, FlockArg, PosixFadviseAdvice, posix_fadvise};
+use nix::fcntl::{Flock, FlockArg};
 use nix::sys::statfs::{self, FsType, statfs};
 
 use crate::check::{Content, check};
@@ -185,29 +185,10 @@ fn sync_new(dir: &Path) -> io::Result<()> {
     dir.parent().map_or(Ok(()), sync_dir)
 }
 
-/// Reads from now on come from the disk. After a sync that failed the kernel keeps the pages that it could not write,
-/// and calls them clean: a store that was opened from them would vouch for batches that a power cut takes away.
-fn forget_cached(dir: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        if name == "db" || name.starts_with("snap.") {
-            let file = File::open(entry.path())?;
-            // Dirty pages cannot be forgotten, and those of a daemon that was only killed are whole.
-            file.sync_all()?;
-            posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
-        }
-    }
-    Ok(())
-}
-
 fn open_engine(site: Site, options: &OpenOptions) -> io::Result<(Engine, bool)> {
     let Site { dir, lock } = site;
     // A crash while sled opened leaves these, and it takes them for whole ones.
     remove_files(&dir, |name| name.starts_with("snap.") && name.ends_with(".generating"))?;
-    wait_for_release(&dir.join("db"))?;
-    forget_cached(&dir)?;
     let open = || guarded(|| Engine::open(&dir, options).map_err(to_io));
     let (engine, rebuilt) = match open() {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -221,16 +202,6 @@ fn open_engine(site: Site, options: &OpenOptions) -> io::Result<(Engine, bool)> 
         return Err(io::Error::new(io::ErrorKind::InvalidData, "sled keeps records outside its database"));
     }
     Ok((engine.locked(lock), rebuilt))
-}
-
-/// An earlier store of this process may still be closing: sled cuts its file on a thread of its own. No other process
-/// can have it open, or it would have our lock.
-fn wait_for_release(db: &Path) -> io::Result<()> {
-    let file = match File::open(db) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        file => file?,
-    };
-    Flock::lock(file, FlockArg::LockExclusive).map(drop).map_err(|(_, errno)| errno.into())
 }
 
 fn remove_files(dir: &Path, unwanted: impl Fn(&str) -> bool) -> io::Result<()> {
