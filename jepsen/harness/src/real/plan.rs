@@ -125,11 +125,25 @@ struct Draw {
 }
 
 impl Draw {
-    /// One procedure, or up to five faults that overlap. The numbers are offsets in milliseconds.
+    /// The numbers are offsets in milliseconds.
     fn episode(&mut self) -> Vec<(u64, Fault)> {
-        if self.rng.u8(0..6) == 0 {
-            return vec![(0, Fault::Real(self.target(), RealFault::Operate(self.procedure())))];
-        }
+        let mut faults =
+            if self.rng.u8(0..6) == 0 { self.busy_procedure() } else { self.overlapping_faults() };
+        faults.sort_by_key(|(ms, _)| *ms);
+        faults
+    }
+
+    /// A procedure, while an application fails and the configuration changes. No other node fails, because a procedure may
+    /// then refuse to continue.
+    fn busy_procedure(&mut self) -> Vec<(u64, Fault)> {
+        vec![
+            (0, Fault::Real(self.target(), RealFault::Operate(self.procedure()))),
+            (self.rng.u64(0..2_000), Fault::Real(self.machine(), RealFault::KillApplication)),
+            (self.rng.u64(0..2_000), self.change()),
+        ]
+    }
+
+    fn overlapping_faults(&mut self) -> Vec<(u64, Fault)> {
         let mut faults = vec![(0, self.fault())];
         for _ in 0..self.rng.u8(0..5) {
             faults.push((self.rng.u64(0..2_000), self.fault()));
@@ -137,7 +151,6 @@ impl Draw {
         if self.rng.bool() {
             faults.push((self.rng.u64(0..1_000), self.load()));
         }
-        faults.sort_by_key(|(ms, _)| *ms);
         faults
     }
 
@@ -208,9 +221,15 @@ impl Draw {
 
     fn load(&mut self) -> Fault {
         match self.rng.u8(0..4) {
-            0..=1 => Fault::Weight(self.machine(), self.pick(&[30, 100, 250])),
-            2 => Fault::Touch,
-            _ => Fault::Real(self.target(), RealFault::Browse(Span::seconds(2))),
+            0 => Fault::Real(self.target(), RealFault::Browse(Span::seconds(2))),
+            _ => self.change(),
+        }
+    }
+
+    fn change(&mut self) -> Fault {
+        match self.rng.u8(0..3) {
+            0 => Fault::Touch,
+            _ => Fault::Weight(self.machine(), self.pick(&[30, 100, 250])),
         }
     }
 
@@ -225,11 +244,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_procedure_has_its_episode_to_itself() {
-        let is_procedure = |(_, fault): &(_, Fault)| matches!(fault, Fault::Real(_, RealFault::Operate(_)));
+    fn no_node_fails_during_a_procedure() {
+        let is_procedure = |fault: &Fault| matches!(fault, Fault::Real(_, RealFault::Operate(_)));
+        let is_harmless = |fault: &Fault| {
+            matches!(fault, Fault::Real(_, RealFault::KillApplication) | Fault::Weight(..) | Fault::Touch)
+        };
         let plans: Vec<Plan> = (0..50).map(Plan::random).collect();
-        let episodes = plans.iter().flat_map(Plan::episodes);
-        let lengths: Vec<usize> = episodes.filter(|e| e.iter().any(is_procedure)).map(<[_]>::len).collect();
-        assert!(!lengths.is_empty() && lengths.iter().all(|length| *length == 1), "{lengths:?}");
+        let busy = plans.iter().flat_map(Plan::episodes).filter(|episode| is_procedure(&episode[0].1));
+        let beside: Vec<&Fault> = busy.flat_map(|episode| &episode[1..]).map(|(_, fault)| fault).collect();
+        assert!(!beside.is_empty() && beside.iter().copied().all(is_harmless), "{beside:?}");
     }
 }
