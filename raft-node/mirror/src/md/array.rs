@@ -61,6 +61,7 @@ impl Array {
         while_busy(|| self.set("new_dev", &device_number(&self.local)?))?;
         self.set("fail_last_dev", "0")?;
         self.set("array_state", "active")?;
+        self.make_writable()?;
         // Otherwise each write after 200 ms of rest would first update both superblocks. The bitmap has the same information.
         self.set("safe_mode_delay", "0")?;
         // A page that changed while it was written would differ between the legs.
@@ -68,10 +69,17 @@ impl Array {
     }
 
     pub fn stop(&self) -> io::Result<()> {
+        self.make_writable()?;
         while_busy(|| match self.get("array_state").as_str() {
             "" | "clear" => Ok(()),
             _ => self.set("array_state", "clear"),
         })
+    }
+
+    /// With Debian's package of mdadm, an array is read-only until its first write. It would not resynchronize. Linux 6.12
+    /// would also stop it while udev reads from it, and then panic.
+    fn make_writable(&self) -> io::Result<()> {
+        if self.get("array_state") == "read-auto" { self.set("array_state", "active") } else { Ok(()) }
     }
 
     /// Fails if the array is mounted, in any namespace.

@@ -78,7 +78,11 @@ impl Mirror {
     }
 
     fn serve(&mut self) -> Result<()> {
-        self.primary.run("disconnect promote mount connect")?;
+        self.primary.run("disconnect promote")?;
+        self.primary
+            .ask("sh ! grep auto-read-only /proc/mdstat")
+            .context("such an array can be stopped in use")?;
+        self.primary.run("mount connect")?;
         self.writers.push(Writer::start(&self.primary, format!("records-{}", self.writers.len()))?);
         self.writer().wait_for_progress()
     }

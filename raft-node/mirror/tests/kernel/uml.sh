@@ -53,6 +53,8 @@ init() {
     mount -t tmpfs tmpfs /run
     mkdir /run/lock
     modprobe -a loop dm-mod
+    # As Debian's package of mdadm sets it.
+    modprobe md-mod start_ro=1
     # Through the device mapper, so that a test can make it fail.
     dmsetup create disk --noudevsync --table "0 $(</sys/block/ubda/size) linear /dev/ubda 0"
     mount -t ext4 -o noinit_itable /dev/dm-0 /srv
