@@ -7,7 +7,7 @@ use farm_core::command::Command;
 use farm_core::controller::{DrainState, Effect, Input, Notice};
 use farm_core::id::{Leadership, NodeId};
 use farm_core::lease::{Ask, Expiry};
-use farm_core::model::ModuleName;
+use farm_core::model::{ModuleName, Node, Role};
 use farm_lease::LeaseHandle;
 use farm_telemetry::journal::Journal;
 use tokio::sync::mpsc;
@@ -94,8 +94,7 @@ impl EffectContext {
                     return self.send_feedback(leadership, Input::ProposalFailed).await;
                 }
                 if takes_over {
-                    // If the queue is full, an announcement is already pending.
-                    let _ = self.announce.try_send(());
+                    self.announce_self();
                 }
                 self.send_feedback(leadership, Input::ProposalDone).await;
             }
@@ -104,6 +103,12 @@ impl EffectContext {
                 self.send_feedback(leadership, Input::ProposalFailed).await;
             }
         }
+    }
+
+    /// Makes the hosts on the links send to this node, which forwards what it does not own.
+    fn announce_self(&self) {
+        // If the queue is full, an announcement is already pending.
+        let _ = self.announce.try_send(());
     }
 
     async fn ask_expiry(&self, leadership: Leadership, elector: NodeId, ask: Ask) {
@@ -122,7 +127,13 @@ impl EffectContext {
     }
 
     fn notice(&self, notice: Notice) {
-        let name = self.raft.state().borrow().state.name_of(notice.node());
+        let snapshot = self.raft.state().borrow().clone();
+        // Hosts may send to a server that loses no bucket, because it has forwarded their packets until now.
+        let is_peer = |node: &Node| node.id != self.me && node.role == Role::Server;
+        if notice.is_failure() && snapshot.state.nodes.get(&notice.node()).is_some_and(is_peer) {
+            self.announce_self();
+        }
+        let name = snapshot.state.name_of(notice.node());
         self.journal.note_about(notice.code(), &name, notice.text(&name), "");
     }
 

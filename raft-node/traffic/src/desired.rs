@@ -81,6 +81,14 @@ pub fn stand_in(state: &ClusterState) -> Option<NodeId> {
     state.nodes.values().find(stays).map(|n| n.id)
 }
 
+/// The virtual IPs of the modules in which `node` owns every bucket, as the primary of a mirror does.
+#[must_use]
+pub fn owned_alone(state: &ClusterState, node: NodeId) -> BTreeSet<VirtualIp> {
+    let is_alone =
+        |m: &&Module| !m.assignment.is_empty() && m.assignment.iter().all(|b| b.current == Some(node));
+    state.modules.values().filter(is_alone).flat_map(|module| module.vips.keys().copied()).collect()
+}
+
 fn owners(state: &ClusterState) -> BTreeSet<NodeId> {
     state.modules.values().flat_map(|m| &m.assignment).filter_map(|b| b.current).collect()
 }

@@ -84,6 +84,8 @@ pub struct Follower {
     last_error: Option<String>,
     /// Departing nodes that no longer own a bucket.
     gone: BTreeSet<NodeId>,
+    /// The virtual IPs of which this node is the only owner.
+    owned_alone: BTreeSet<VirtualIp>,
     /// The ID of the `filter_lost` event, while the node accepts no clients for lack of the guard or the filter.
     shut: Option<String>,
     /// The ID of the `no_filter` event, while no filter can be attached.
@@ -109,6 +111,7 @@ impl Follower {
             inherited: None,
             resumed: false,
             gone: BTreeSet::new(),
+            owned_alone: BTreeSet::new(),
             last_error: None,
             shut: None,
             refused: None,
@@ -153,7 +156,7 @@ impl Follower {
                     self.on_alarm(alarm).await;
                 }
                 done = self.guarding.done() => self.on_guard_job(done).await,
-                Some(()) = announce.recv() => self.announce(),
+                Some(()) = announce.recv() => self.announce(|_| true),
             }
         }
         self.lease.give(Order::Shut(true));
@@ -233,6 +236,7 @@ impl Follower {
         self.host.apply_addresses(&self.carried, &wanted).await?;
         self.carried = wanted;
         self.stand_in(state);
+        self.announce_as_only_owner(state);
         Ok(())
     }
 
@@ -264,9 +268,18 @@ impl Follower {
     fn stand_in(&mut self, state: &ClusterState) {
         let gone = handed_over(state);
         if !gone.is_subset(&self.gone) && stand_in(state) == Some(self.me) {
-            self.announce();
+            self.announce(|_| true);
         }
         self.gone = gone;
+    }
+
+    /// A broadcast also reaches the hosts that asked before this node booted. Without a lease, the state may be outdated.
+    fn announce_as_only_owner(&mut self, state: &ClusterState) {
+        let before = std::mem::replace(&mut self.owned_alone, desired::owned_alone(state, self.me));
+        let new = &self.owned_alone - &before;
+        if !new.is_empty() && self.lease.is_valid() {
+            self.announce(|vip| new.contains(vip));
+        }
     }
 
     /// Publishes the table for `state`. If rendering fails, the old table stays active and the new epoch is not reported, so
@@ -379,8 +392,10 @@ impl Follower {
         self.journal.note_about("filter_restored", "filter", text, &cause);
     }
 
-    fn announce(&mut self) {
-        let frames = self.host.announcements(&self.carried);
+    fn announce(&mut self, wanted: impl Fn(&VirtualIp) -> bool) {
+        let mut vips = self.carried.clone();
+        vips.retain(|vip, _| wanted(vip));
+        let frames = self.host.announcements(&vips);
         if frames.is_empty() {
             return;
         }

@@ -47,6 +47,33 @@ fn the_death_of_the_leader_is_told_to_who_has_asked_by_ipv6() -> Result<()> {
     told("told-dead-6", FIRST_VIP6, Farm::leader, dead)
 }
 
+#[test]
+fn a_host_that_sends_to_a_server_without_buckets_learns_of_its_death() -> Result<()> {
+    let farm = Farm::on("told-idle", Mode::Directed, FIRST_VIP)?;
+    let idle = farm.others(farm.leader()?)[0];
+    drained(&farm, idle)?;
+    farm.await_shared_by(&farm.others(idle))?;
+    remember(&farm, FIRST_VIP, idle)?;
+    farm.power_off(idle)?;
+    shell::await_value("the client knows another node", LIMIT, || {
+        Ok((!knows(&farm, FIRST_VIP, idle)?).then_some(()))
+    })
+}
+
+/// As when a mirror is swapped to a server that has just booted.
+#[test]
+fn the_only_owner_tells_a_host_that_has_never_asked_it() -> Result<()> {
+    let [one, two, three] = [1, 2, 3].map(Place::Node);
+    let farm = Farm::on("told-only", Mode::Directed, FIRST_VIP)?;
+    drained(&farm, one)?;
+    farm.await_shared_by(&[two, three])?;
+    remember(&farm, FIRST_VIP, two)?;
+    drained(&farm, two)?;
+    shell::await_value("the client knows the owner", LIMIT, || {
+        Ok(knows(&farm, FIRST_VIP, three)?.then_some(()))
+    })
+}
+
 fn drained(farm: &Farm, node: Place) -> Result<()> {
     farm.farmctl(node, &["module", "weight", WEB_MODULE, &node.to_string(), "0"]).map(drop)
 }
@@ -157,6 +184,12 @@ fn knows(farm: &Farm, vip: IpAddr, node: Place) -> Result<bool> {
     let vip = vip.to_string();
     let shown = shell::run(farm.command(Place::Client, "ip")?.args(["neigh", "show", &vip, "dev", "eth0"]))?;
     Ok(shown.contains(&mac_text(mac(node)?.0)))
+}
+
+/// Gives the client an entry for which no filter has seen a request.
+fn remember(farm: &Farm, vip: IpAddr, node: Place) -> Result<()> {
+    let mac = mac_text(mac(node)?.0);
+    farm.namespace(Place::Client).ip(&format!("neigh replace {vip} dev eth0 lladdr {mac} nud stale\n"))
 }
 
 fn forget(farm: &Farm, vip: IpAddr) -> Result<()> {

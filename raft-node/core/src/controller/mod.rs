@@ -199,6 +199,15 @@ impl Notice {
         }
     }
 
+    /// Whether the node has stopped serving clients.
+    #[must_use]
+    pub const fn is_failure(&self) -> bool {
+        match self {
+            Self::NodeSilent { .. } | Self::NodeIdle { .. } | Self::NodeUnreached { .. } => true,
+            Self::NodeHeard { .. } | Self::NodeLeased { .. } | Self::NodeReached { .. } => false,
+        }
+    }
+
     /// The node it is about.
     #[must_use]
     pub const fn node(&self) -> NodeId {
