@@ -135,7 +135,7 @@ impl<'a> Runner<'a> {
                 self.mirror.take().map_or(Ok(()), |mirror| mirror.module.remove())
             }
             Operation::Router => servers.replace_witness_by_router(),
-            Operation::Install => servers.install(),
+            Operation::Install => servers.install().and_then(|()| servers.await_tolerance()),
             Operation::Repair => servers.guests.iter().try_for_each(|guest| {
                 guest.disk.fail(Vec::new());
                 servers.lab.heal(guest.place)?;

@@ -22,14 +22,14 @@ echo 'host all postgres 10.0.0.0/8 trust' >>pg_hba.conf
 echo 'CREATE TABLE IF NOT EXISTS ledger (entry text)' |
     setpriv --reuid postgres --regid postgres --init-groups /usr/lib/postgresql/*/bin/postgres --single -D "$PWD" postgres"#;
 
-const MARIADB: &str = r"systemctl disable --now mariadb.socket mariadb-extra.socket
+const MARIADB: &str = r"systemctl disable --now mariadb mariadb.socket mariadb-extra.socket
 cd /etc/mysql
 printf '%s\n' '[mysqld]' 'bind-address = *' skip-name-resolve 'init-file = /etc/mysql/lab.sql' >mariadb.conf.d/99-lab.cnf
 printf '%s;\n' 'CREATE DATABASE IF NOT EXISTS lab' 'CREATE TABLE IF NOT EXISTS lab.ledger (entry text)' \
     'CREATE USER IF NOT EXISTS lab' 'GRANT ALL ON lab.* TO lab' >lab.sql";
 
 /// `sync always`, because smbclient never asks for a flush.
-const SAMBA: &str = r"mkdir -p /srv/share
+const SAMBA: &str = r"systemctl disable --now smbd nmbd; mkdir -p /srv/share
 printf '%s\n' '[global]' 'netbios name = FILES' 'load printers = no' '[share]' 'path = /srv/share' 'read only = no' \
     'sync always = yes' >/etc/samba/smb.conf";
 

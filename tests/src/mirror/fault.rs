@@ -70,12 +70,15 @@ impl Fault {
         mirror.await_recovery().context("after the repair").map(drop)
     }
 
-    /// Injects `count` faults, in an order that depends only on `seed`.
+    /// Injects `count` faults, in an order that depends only on `seed`. Each fault comes once before any comes again. Those
+    /// without a boot come four times as often, because they take a quarter of the time.
     ///
     /// # Errors
     /// As [`Fault::inject`].
     pub fn campaign(mirror: &Mirror, count: usize, seed: u64) -> Result<()> {
-        let mut faults: Vec<Self> = Self::value_variants().iter().copied().cycle().take(count).collect();
+        let all = Self::value_variants().iter().copied();
+        let quick: Vec<Self> = all.clone().filter(|fault| !fault.needs_boot()).collect();
+        let mut faults: Vec<Self> = all.chain(quick.repeat(3)).cycle().take(count).collect();
         fastrand::Rng::with_seed(seed).shuffle(&mut faults);
         for (number, fault) in (1..).zip(faults) {
             let (began, name) = (Instant::now(), format!("fault {number} of {count}, {}", name_of(&fault)));
@@ -83,6 +86,20 @@ impl Fault {
             println!("    {name} ({:.0?})", began.elapsed());
         }
         Ok(())
+    }
+
+    fn needs_boot(self) -> bool {
+        matches!(
+            self,
+            Self::KillPrimary
+                | Self::KillSecondary
+                | Self::ShutDownPrimary
+                | Self::KillResyncTarget
+                | Self::KillResyncSource
+                | Self::BlackoutPrimaryFirst
+                | Self::BlackoutSecondaryFirst
+                | Self::BlackoutOutdatedFirst
+        )
     }
 
     pub(super) fn cause_and_repair(self, mirror: &Mirror, roles: Roles) -> Result<()> {
@@ -211,12 +228,14 @@ fn fill_disks(mirror: &Mirror, Roles { primary, .. }: Roles) -> Result<()> {
     servers.on_both(|guest| guest.run("rm /filler; sync"))
 }
 
-/// The space is free again when the ledger has failed for lack of it.
+/// The space is free again when the ledger has failed for lack of it. Empty lines use up the rest of its last block.
 fn fill_volume(primary: &Guest) -> Result<()> {
     let script = format!(
         "ledger=$(systemctl show --property=MainPID --value application)
         exec 3>{DATA}/filler; rm {DATA}/filler; fallocate -l 1G /dev/fd/3 || true
-        while kill -0 $ledger; do cat /dev/zero >>/dev/fd/3 || sleep 0.2; done"
+        while kill -0 $ledger; do
+            cat /dev/zero >>/dev/fd/3 || yes '' | head -c 4096 >>{DATA}/ledger || sleep 0.2
+        done"
     );
     primary.run(&script).map(drop)
 }

@@ -102,7 +102,10 @@ let config = format!("name = '{name}'\n[[address]]\nnetwork = 'lan'\nip = '{ip}'
     }
 
     /// Waits until both servers say that the service would survive the loss of any node.
-    pub(super) fn await_tolerance(&self) -> Result<()> {
+    ///
+    /// # Errors
+    /// One of them does not.
+    pub fn await_tolerance(&self) -> Result<()> {
         self.on_both(|guest| {
             eventually("the cluster tolerates a failure", || self.farmctl(guest.place, "cluster check"))
         })

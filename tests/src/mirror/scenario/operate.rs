@@ -39,7 +39,8 @@ impl Operator<'_> {
         self.farmctl_says("status", "up, mirrored")?;
         self.farmctl_says("firewall check --module ledger", "saddr 10.77.0.12 tcp dport { 7700, 7701 }")?;
         self.farmctl_says("preview stop ledger --node node1", "100.0% of the clients would move")?;
-        self.farmctl_says("preview restart ledger --node node1", "no longer be served")?;
+        let restart = self.module.servers.farmctl(ONE, "preview restart ledger --node node1");
+        expect_error(restart, &["no longer be served"])?;
         contains(&self.user.api("POST", "/examinations", &Value::Null)?.text(), "node2 could take over")?;
         contains(&self.page("/metrics")?, "farm_mirror_copies{module=\"ledger\"} 2")?;
         self.submit("verify", "", 303)?;

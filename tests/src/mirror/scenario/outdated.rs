@@ -33,7 +33,7 @@ pub(super) fn force(servers: &Servers, engine: Engine) -> Result<()> {
     let kept = life["replica"]["kept"].as_array().context("no copy was kept")?;
     let kept = kept.iter().filter_map(|path| path.as_str()).collect::<Vec<_>>().join(" ");
     let rescue = format!(
-        "for copy in {kept}; do mount -o loop $copy /mnt; grep -rh {lost} /mnt || true; umount /mnt; done"
+        "for copy in {kept}; do mount -t ext4 -o loop $copy /mnt; grep -rh {lost} /mnt || true; umount /mnt; done"
     );
     ensure!(primary.run(&rescue)?.contains(&lost), "no kept copy has the lost write: {life}");
 
