@@ -46,6 +46,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 const FIREWALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Exceeds the sum of the timeouts with which a node examines its machine and every peer.
 const EXAMINE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The node looks at every file of the replicated directories. Keepalives end the call earlier if it dies.
+const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The result of a proposal.
 #[derive(Clone, Debug)]
@@ -319,7 +321,7 @@ impl Peers {
         request: v1::PreflightRequest,
     ) -> Result<v1::PreflightResponse, Problem> {
         self.ensure_alive(node)?;
-        ask!(self, node, preflight(request), Purpose::Probe, EXAMINE_TIMEOUT)
+        ask!(self, node, preflight(request), Purpose::Probe, PREFLIGHT_TIMEOUT)
     }
 
     /// Reports or opens the firewall of `node`, even if it seems dead: only its lease port may be blocked.
