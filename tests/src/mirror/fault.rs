@@ -70,8 +70,8 @@ impl Fault {
         mirror.await_recovery().context("after the repair").map(drop)
     }
 
-    /// Injects `count` faults, in an order that depends only on `seed`. Each fault comes once before any comes again. Those
-    /// without a boot come four times as often, because they take a quarter of the time.
+    /// Injects `count` faults, in an order that depends only on `seed`. The smallest complete campaign has each fault
+    /// once. In a long one, those without a boot come four times as often, because they take a quarter of the time.
     ///
     /// # Errors
     /// As [`Fault::inject`].

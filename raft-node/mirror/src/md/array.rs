@@ -76,8 +76,8 @@ impl Array {
         })
     }
 
-    /// With Debian's package of mdadm, an array is read-only until its first write. It would not resynchronize. Linux 6.12
-    /// would also stop it while udev reads from it, and then panic.
+    /// With Debian's package of mdadm, an array is read-only until its first write. Linux 6.12 would stop such an array
+    /// while udev reads from it, and then panic.
     fn make_writable(&self) -> io::Result<()> {
         if self.get("array_state") == "read-auto" { self.set("array_state", "active") } else { Ok(()) }
     }
