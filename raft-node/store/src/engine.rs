@@ -1,4 +1,5 @@
-//! sled, reduced to what is known to be sound: small values, one writer, `flush` and then `fdatasync`.
+//! sled, reduced to what is known to be sound: small values, one writer, and `flush` with `fdatasync` after every batch
+//! and every segment.
 
 use std::any::Any;
 use std::fs::{self, File};
@@ -8,6 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 #[cfg(feature = "planted")]
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use nix::fcntl::{Flock, FlockArg, PosixFadviseAdvice, posix_fadvise};
@@ -21,6 +23,8 @@ use crate::record::{self, Damage, EntryStart, Key};
 pub(crate) struct Engine {
     db: sled::Db,
     file: File,
+    /// The segment in which sled's log ended at the last sync.
+    synced_segment: AtomicI64,
     /// Given back after the database is closed.
     lock: Option<Flock<File>>,
     #[cfg(feature = "planted")]
@@ -47,6 +51,7 @@ impl Engine {
         Ok(Engine {
             db,
             file,
+            synced_segment: AtomicI64::new(-1),
             lock: None,
             #[cfg(feature = "planted")]
             faults,
@@ -68,6 +73,7 @@ impl Engine {
     pub(crate) fn put(&self, key: Key, body: &[u8]) -> io::Result<()> {
         let key = key.encode();
         let value = record::seal(&key, body);
+        self.sync_full_segment()?;
         self.db.insert(key, value).map_err(to_io)?;
         Ok(())
     }
@@ -136,14 +142,19 @@ impl Engine {
     pub(crate) fn remove_some(&self, keys: Range<Key>, limit: usize) -> io::Result<bool> {
         let mut found = self.db.range(keys.start.encode()..keys.end.encode()).keys();
         for key in found.by_ref().take(limit) {
-            self.db.remove(key.map_err(to_io)?).map_err(to_io)?;
+            self.remove_record(&key.map_err(to_io)?)?;
         }
         Ok(found.next().is_none())
     }
 
     /// Removes one record.
     pub(crate) fn remove_key(&self, key: Key) -> io::Result<()> {
-        self.db.remove(key.encode()).map(|_| ()).map_err(to_io)
+        self.remove_record(&key.encode())
+    }
+
+    fn remove_record(&self, key: &[u8]) -> io::Result<()> {
+        self.sync_full_segment()?;
+        self.db.remove(key).map(drop).map_err(to_io)
     }
 
     /// Every key, in order, its record's checksum proven.
@@ -158,7 +169,26 @@ impl Engine {
     /// Makes everything written so far durable. sled's own `flush` hands the data to the kernel only.
     pub(crate) fn sync(&self) -> io::Result<()> {
         self.db.flush().map_err(to_io)?;
-        self.sync_file()
+        let flushed = self.db.context.pagecache.log.stable_offset();
+        self.sync_file()?;
+        self.synced_segment.store(self.segment_of(flushed), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Syncs if sled has begun a new segment since the last sync.
+    ///
+    /// sled writes full segments by itself and takes them for durable. It says so in the headers of later segments, and
+    /// reuses the space of the pages that they replace. After a power cut, its recovery would skip a hole in such a segment.
+    fn sync_full_segment(&self) -> io::Result<()> {
+        // Only a reservation tells where the log ends in memory. Aborted, it leaves a few bytes that recovery skips.
+        let log = &self.db.context.pagecache.log;
+        let reservation = log.reserve(sled::LogKind::Free, sled::PageId::MAX, &(), &sled::pin());
+        let (end, _) = reservation.and_then(|reservation| reservation.abort()).map_err(to_io)?;
+        if self.segment_of(end) > self.synced_segment.load(Ordering::Relaxed) { self.sync() } else { Ok(()) }
+    }
+
+    fn segment_of(&self, position: sled::Lsn) -> i64 {
+        position / i64::try_from(self.db.context.segment_size).expect("a segment has 512 KiB")
     }
 
     #[cfg(feature = "planted")]
