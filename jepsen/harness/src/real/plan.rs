@@ -145,7 +145,7 @@ impl Draw {
 
     fn overlapping_faults(&mut self) -> Vec<(u64, Fault)> {
         let mut faults = vec![(0, self.fault())];
-        for _ in 0..self.rng.u8(0..5) {
+        for _ in 0..self.rng.u8(1..6) {
             faults.push((self.rng.u64(0..2_000), self.fault()));
         }
         if self.rng.bool() {
