@@ -67,7 +67,9 @@ pub(super) async fn run(
     let answer = daemon.call(ORDINARY, async |mut c| c.module_control(request).await).await?;
     let failed = answer.nodes.iter().any(|node| !node.failed.is_empty());
     if wait {
-        let nodes: Vec<u64> = answer.nodes.iter().filter(|n| n.failed.is_empty()).map(|n| n.node).collect();
+        // By name, because a node that rejoins meanwhile gets a new id.
+        let nodes: Vec<String> =
+            answer.nodes.iter().filter(|n| n.failed.is_empty()).map(|n| n.name.clone()).collect();
         let arrived = |status: &_| Ok(has_arrived(status, &module, &nodes, action)?.then_some(()));
         wait_for(&daemon, global.timeout.or(Some(WAIT)), arrived).await?;
     }
@@ -101,7 +103,7 @@ pub(super) async fn wait_for<T>(
 fn has_arrived(
     status: &v1::StatusResponse,
     module: &str,
-    nodes: &[u64],
+    nodes: &[String],
     action: ModuleAction,
 ) -> Result<bool, Problem> {
     let lives = lives(status, module, nodes);
@@ -120,9 +122,9 @@ fn has_arrived(
     Ok(action == ModuleAction::Stop || MirrorView::named(status, module).is_none_or(has_primary))
 }
 
-fn lives<'a>(status: &'a v1::StatusResponse, module: &str, nodes: &[u64]) -> Vec<&'a v1::ModuleLife> {
-    let lives = status.modules.iter().flat_map(|m| &m.lives);
-    lives.filter(|life| life.module == module && nodes.contains(&life.node)).collect()
+fn lives<'a>(status: &'a v1::StatusResponse, module: &str, nodes: &[String]) -> Vec<&'a v1::ModuleLife> {
+    let (names, lives) = (render::Names::of(status), status.modules.iter().flat_map(|m| &m.lives));
+    lives.filter(|life| life.module == module && nodes.contains(&names.name(life.node))).collect()
 }
 
 pub(super) fn elsewhere(module: &str, life: &v1::ModuleLife, status: &v1::StatusResponse) -> Problem {

@@ -111,6 +111,14 @@ async fn a_start_does_not_wait_for_the_resynchronization() {
 }
 
 #[tokio::test]
+async fn a_start_follows_a_node_that_rejoins_with_a_new_id() {
+    let mut rejoined = resynchronizing();
+    rejoined.nodes[0].node.as_mut().unwrap().id = 9;
+    rejoined.modules[0].lives[0].node = 9;
+    assert_eq!(outcome("module start web --wait", &[rejoined]).await, "1");
+}
+
+#[tokio::test]
 async fn a_drain_waits_for_the_swap_unless_no_server_can_take_over() {
     let alone = mirror(1, [(Alone, Ready), (Stop, NotReady)]);
     for (mut state, expected) in
