@@ -252,7 +252,9 @@ fn extents(guest: &Guest, file: &str) -> Result<Vec<Range<u64>>> {
     Ok(extents)
 }
 
+/// In the order that the module's status asks for.
 fn repair_disk(mirror: &Mirror, guest: &Guest) -> Result<()> {
+    mirror.module.command(guest, &format!("stop --node {} --wait", guest.place))?;
     guest.disk.fail(Vec::new());
     mirror.module.command(guest, "start").map(drop)
 }
