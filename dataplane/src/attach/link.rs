@@ -100,7 +100,8 @@ pub(super) fn put_all(
 fn replace(program: &mut Xdp, link: PinnedLink, interface: &Interface) -> Result<(), AttachError> {
     let refused = |error| failed(interface, "its pinned", error);
     let link = XdpLink::try_from(FdLink::from(link)).map_err(|error| refused(unusable(error)))?;
-    program.attach_to_link(link).map(drop).map_err(refused)
+    // Only the pin may hold the link. With a descriptor, the filter would outlive a deleted pin, and nobody would pin it again.
+    program.attach_to_link(link).and_then(|id| program.take_link(id)).map(drop).map_err(refused)
 }
 
 fn attach(pins: &PinDir, program: &mut Xdp, interface: &Interface, mode: XdpMode) -> Result<(), AttachError> {

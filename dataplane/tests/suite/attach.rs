@@ -248,6 +248,20 @@ fn a_detached_link_is_found_and_the_guard_still_drops() {
 }
 
 #[test]
+fn a_deleted_pin_is_found_also_after_a_restart() {
+    let wire = Wire::new();
+    drop(wire.take_up(1));
+    let (filter, _) = wire.take_up(1);
+    fs::remove_file(wire.link_pin()).unwrap();
+    // The kernel releases the link some time after its pin.
+    let end = boot_now() + MINUTE;
+    while !matches!(filter.verify()[..], [Finding::Detached { .. }]) {
+        assert!(boot_now() < end, "the filter is still attached, but would vanish with its daemon");
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
+}
+
+#[test]
 fn an_interface_no_longer_configured_is_detached() {
     let wire = Wire::new();
     wire.serve();
