@@ -190,6 +190,12 @@ impl ClusterState {
         buckets.chain(retired).copied().chain(self.sealed()).collect()
     }
 
+    /// The nodes that own a bucket of any module.
+    #[must_use]
+    pub fn owners(&self) -> BTreeSet<NodeId> {
+        self.modules.values().flat_map(|m| &m.assignment).filter_map(|b| b.current).collect()
+    }
+
     /// What an elector must know of this state; `index` is that of its last entry.
     #[must_use]
     pub fn applied_fences(&self, index: u64) -> AppliedFences {

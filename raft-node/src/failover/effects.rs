@@ -1,13 +1,14 @@
 //! Carries out what the controller asks for. Each effect is its own task; its outcome goes back to the driver.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use farm_consensus::{Endpoint, Handle, Peers};
 use farm_core::command::Command;
 use farm_core::controller::{DrainState, Effect, Input, Notice};
 use farm_core::id::{Leadership, NodeId};
-use farm_core::lease::{Ask, Expiry};
-use farm_core::model::{ModuleName, Node, Role};
+use farm_core::lease::{Ask, Expiry, Timing};
+use farm_core::model::{ModuleName, Role};
 use farm_lease::LeaseHandle;
 use farm_telemetry::journal::Journal;
 use tokio::sync::mpsc;
@@ -75,7 +76,7 @@ impl Effects {
                 Effect::TransferLeader(node) => {
                     log_failure("transfer", inner.raft.transfer(leadership, node).await);
                 }
-                Effect::Notice(notice) => inner.notice(notice),
+                Effect::Notice(notice) => inner.notice(notice).await,
             }
         });
     }
@@ -126,15 +127,20 @@ impl EffectContext {
         self.send_feedback(leadership, input).await;
     }
 
-    fn notice(&self, notice: Notice) {
+    async fn notice(&self, notice: Notice) {
         let snapshot = self.raft.state().borrow().clone();
-        // Hosts may send to a server that loses no bucket, because it has forwarded their packets until now.
-        let is_peer = |node: &Node| node.id != self.me && node.role == Role::Server;
-        if notice.is_failure() && snapshot.state.nodes.get(&notice.node()).is_some_and(is_peer) {
-            self.announce_self();
-        }
-        let name = snapshot.state.name_of(notice.node());
+        let (state, node) = (&snapshot.state, notice.node());
+        let name = state.name_of(node);
         self.journal.note_about(notice.code(), &name, notice.text(&name), "");
+        // No Move follows the failure of a server without buckets, but hosts may have sent their packets through it.
+        let is_peer = node != self.me && state.nodes.get(&node).is_some_and(|node| node.role == Role::Server);
+        if notice.is_failure() && is_peer && !state.owners().contains(&node) {
+            // If this node is the one that is cut off, its lease ends meanwhile.
+            tokio::time::sleep(Duration::from_nanos(Timing::of(state.profile).lease.0)).await;
+            if self.lease.is_valid() {
+                self.announce_self();
+            }
+        }
     }
 
     async fn add_learner(&self, node: NodeId) {

@@ -68,7 +68,7 @@ pub fn is_local(node: &Node, module: &Module) -> bool {
 /// Departing nodes that no longer own a bucket.
 #[must_use]
 pub fn handed_over(state: &ClusterState) -> BTreeSet<NodeId> {
-    let owners = owners(state);
+    let owners = state.owners();
     let goes = |n: &&Node| !state.takes_part(n) && !owners.contains(&n.id);
     state.nodes.values().filter(goes).map(|n| n.id).collect()
 }
@@ -76,7 +76,7 @@ pub fn handed_over(state: &ClusterState) -> BTreeSet<NodeId> {
 /// The node that announces itself in place of a departing node: the first remaining one that owns buckets.
 #[must_use]
 pub fn stand_in(state: &ClusterState) -> Option<NodeId> {
-    let owners = owners(state);
+    let owners = state.owners();
     let stays = |n: &&Node| state.takes_part(n) && owners.contains(&n.id);
     state.nodes.values().find(stays).map(|n| n.id)
 }
@@ -87,10 +87,6 @@ pub fn owned_alone(state: &ClusterState, node: NodeId) -> BTreeSet<VirtualIp> {
     let is_alone =
         |m: &&Module| !m.assignment.is_empty() && m.assignment.iter().all(|b| b.current == Some(node));
     state.modules.values().filter(is_alone).flat_map(|module| module.vips.keys().copied()).collect()
-}
-
-fn owners(state: &ClusterState) -> BTreeSet<NodeId> {
-    state.modules.values().flat_map(|m| &m.assignment).filter_map(|b| b.current).collect()
 }
 
 /// The lease addresses of all members.

@@ -399,10 +399,15 @@ impl Follower {
         if frames.is_empty() {
             return;
         }
+        let lease = self.lease.clone();
         tokio::spawn(async move {
             let start = tokio::time::Instant::now();
             for at in ANNOUNCE_AT {
                 tokio::time::sleep_until(start + at).await;
+                // A node that has lost its lease meanwhile would drop the packets that it draws to itself.
+                if !at.is_zero() && !lease.is_valid() {
+                    continue;
+                }
                 for frame in &frames {
                     if let Err(error) = frame.send() {
                         tracing::warn!(%error, "announcement not sent");

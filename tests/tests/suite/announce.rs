@@ -60,6 +60,27 @@ fn a_host_that_sends_to_a_server_without_buckets_learns_of_its_death() -> Result
     })
 }
 
+#[test]
+fn a_leader_that_is_cut_off_from_its_peers_draws_no_host_to_itself() -> Result<()> {
+    let farm = Farm::on("told-deaf", Mode::Directed, FIRST_VIP)?;
+    let leader = farm.leader()?;
+    let [idle, owner] = farm.others(leader).try_into().ok().context("three nodes")?;
+    drained(&farm, idle)?;
+    farm.await_shared_by(&[leader, owner])?;
+    let witness = Witness::start(&farm, &[FIRST_VIP])?;
+    farm.block(&[(leader, idle), (idle, leader), (leader, owner), (owner, leader)])?;
+    farm.await_shared_by(&[owner])?;
+    let broadcasts = |sightings: &[Sighting], node| {
+        let announces = |s: &&Sighting| neighbour(s, node).is_some_and(|n| n.speech == Speech::Announcement);
+        sightings.iter().filter(|s| s.frame.destination == Mac([0xff; 6])).filter(announces).count()
+    };
+    shell::await_value("the new owner has repeated its announcement", LIMIT, || {
+        Ok((broadcasts(&witness.so_far(), owner) >= TIMES).then_some(()))
+    })?;
+    ensure!(broadcasts(&witness.stop()?.sightings, leader) == 0, "{leader} has announced itself");
+    Ok(())
+}
+
 /// As when a mirror is swapped to a server that has just booted.
 #[test]
 fn the_only_owner_tells_a_host_that_has_never_asked_it() -> Result<()> {
