@@ -152,7 +152,7 @@ fn judge_cables(sightings: &[Sighting], accepted: &[Acceptance], case: &Case) ->
     found.extend(
         case.epochs.iter().flat_map(|(criterion, epochs)| out_of_order(&admitted, *criterion, epochs)),
     );
-    let entries = accepted.iter().filter(|a| a.kind.is_entry() && case.is_closed(a.node, a.at));
+    let entries = admitted.iter().filter(|a| a.kind.is_entry() && case.is_closed(a.node, a.at));
     found.extend(entries.map(|a| Violation::AcceptedWhileClosed(*a)));
     found.extend(sightings.iter().filter_map(|s| wrong_naming(s, case)));
     found.extend(sightings.iter().filter_map(|s| announced_by_another(s, case)));
@@ -299,23 +299,29 @@ fn two_speakers(accepted: &[Acceptance]) -> Vec<Violation> {
     found
 }
 
-/// The acceptances, with a delayed answer dated by when its SYN passed the filter. If a node is cut off between the two, the
-/// first answer on its cable is a retransmission after its return.
+/// The acceptances, with a delayed answer dated by when its question passed the filter. If a node is cut off between the two,
+/// its answer waits for ARP, or the first one on its cable is a retransmission.
 fn by_admission(sightings: &[Sighting], accepted: &[Acceptance], vips: &[IpAddr]) -> Vec<Acceptance> {
-    /// Half of TCP's first retransmission timeout.
-    const DELAYED: Duration = Duration::from_millis(500);
-    let syn = |s: &Sighting| match s.frame.content {
-        Content::Tcp(tcp) if tcp.flags == Segment::SYN => Some(((s.place, tcp.source, tcp.sequence), s.at)),
-        _ => None,
-    };
-    let last_passed: BTreeMap<_, _> = passed(sightings, vips).filter_map(syn).collect();
+    /// Far longer than a kernel takes to answer.
+    const DELAYED: Duration = Duration::from_millis(10);
+    let mut questions = BTreeMap::<_, Vec<BootTime>>::new();
+    for s in passed(sightings, vips) {
+        let (client, kind) = match s.frame.content {
+            Content::Tcp(tcp) if tcp.flags == Segment::SYN => (tcp.source, Kind::Opened(tcp.sequence)),
+            Content::Tcp(tcp) => (tcp.source, Kind::Refused),
+            Content::Udp(source, _) => (source, Kind::Datagram),
+            Content::Icmp(icmp) => (SocketAddr::new(icmp.source, 0), Kind::Icmp),
+            Content::Neighbour(_) | Content::Other => continue,
+        };
+        questions.entry((s.place, client, kind)).or_default().push(s.at);
+    }
     let mut dated = accepted.to_vec();
     for a in &mut dated {
-        if let Kind::Opened(isn) = a.kind
-            && let Some(at) = last_passed.get(&(a.node, a.client, isn))
-            && *at + DELAYED < a.at
+        let times = questions.get(&(a.node, a.client, a.kind)).map(Vec::as_slice).unwrap_or_default();
+        if let Some(asked) = times[..times.partition_point(|at| *at <= a.at)].last()
+            && *asked + DELAYED < a.at
         {
-            a.at = *at;
+            a.at = *asked;
         }
     }
     dated.sort_by_key(|a| a.at);
@@ -647,6 +653,20 @@ mod tests {
         };
         assert_eq!(verdict(run(100), &case), Verdict::Upheld);
         assert!(matches!(violations(run(103), &case)[..], [Violation::OutOfOrder(..)]));
+    }
+
+    #[test]
+    fn an_answer_that_waited_for_arp_does_not_open_a_closed_node() {
+        const MS: u64 = 1_000_000;
+        let closed = Window { node: ONE, from: BootTime(300 * MS), until: BootTime(900 * MS) };
+        let case = Case { closed: vec![closed], ..case() };
+        let request = Icmp { source: CLIENT.ip(), destination: VIP, message: Message::EchoRequest };
+        let run = |passed: u64| {
+            let request = seen(passed * MS, ONE, Heading::Arriving, Content::Icmp(request));
+            vec![Sighting { side: Side::Machine, ..request }, icmp(800 * MS, Message::EchoReply)]
+        };
+        assert_eq!(verdict(run(100), &case), Verdict::Upheld);
+        assert!(violations(run(400), &case).iter().any(|v| matches!(v, Violation::AcceptedWhileClosed(_))));
     }
 
     #[test]
