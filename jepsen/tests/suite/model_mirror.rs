@@ -5,8 +5,8 @@
 
 use farm_chaos::model::mirror::Engine::{Drbd, Md};
 use farm_chaos::model::mirror::Fault::{
-    Cut, DaemonCrash, DiskFailure, Force, Lag, NewDisk, NoQuorum, PowerLoss, Recover, RestartLimit, Restore,
-    Stop, Suspicion, Swap, Timeout,
+    Cut, DaemonCrash, DiskFailure, Force, ForgetFailure, Lag, NewDisk, NoQuorum, PowerLoss, Recover,
+    RestartLimit, Restore, Stop, Suspicion, Swap, Timeout,
 };
 use farm_chaos::model::mirror::{Config, Engine, Fault, search};
 use farm_core::planted::Bug;
@@ -70,13 +70,18 @@ mod deep {
     }
 
     #[test]
+    fn a_forgotten_disk_failure() {
+        holds(false, &[DiskFailure, ForgetFailure, PowerLoss, Lag, RestartLimit], 3);
+    }
+
+    #[test]
     fn lost_logs() {
         holds(false, &[PowerLoss, Restore, Force], 3);
     }
 }
 
 /// Each bug, with an engine and faults that show it.
-const PLANTED: [(Bug, Engine, &[Fault], u8); 22] = [
+const PLANTED: [(Bug, Engine, &[Fault], u8); 23] = [
     (Bug::GoOnUnasked, Drbd, &[Cut], 1),
     (Bug::VoidIsYes, Drbd, &[Lag, Suspicion], 2),
     (Bug::ResumeBeforeDetach, Drbd, &[Suspicion], 1),
@@ -99,6 +104,7 @@ const PLANTED: [(Bug, Engine, &[Fault], u8); 22] = [
     (Bug::PromoteConnected, Md, &[Suspicion], 1),
     (Bug::AloneUnable, Md, &[DiskFailure], 1),
     (Bug::NoMark, Md, &[Recover, PowerLoss], 2),
+    (Bug::TrustRepaired, Drbd, &[DiskFailure, ForgetFailure], 2),
 ];
 
 #[test]

@@ -110,6 +110,8 @@ pub enum Bug {
     AloneUnable,
     /// The mark that a volume is ahead does not survive a power loss. Planted by the shell.
     NoMark,
+    /// A primary stays fresh after its disk has failed.
+    TrustRepaired,
 }
 
 impl Bug {
@@ -138,7 +140,7 @@ impl Bug {
     pub const DECIDER: [Self; 4] = [Self::LateClaim, Self::ClaimAgain, Self::NoHold, Self::GapIgnored];
 
     /// The bugs of [`crate::mirror`] and of the engines that it drives.
-    pub const MIRROR: [Self; 22] = [
+    pub const MIRROR: [Self; 23] = [
         Self::GoOnUnasked,
         Self::VoidIsYes,
         Self::ResumeBeforeDetach,
@@ -161,6 +163,7 @@ impl Bug {
         Self::PromoteConnected,
         Self::AloneUnable,
         Self::NoMark,
+        Self::TrustRepaired,
     ];
 
     /// The takeover bugs, which the model of two voters with a log detects.

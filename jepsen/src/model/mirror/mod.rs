@@ -44,6 +44,8 @@ pub enum Fault {
     RestartLimit,
     /// Its disk returns errors until the next boot.
     DiskFailure,
+    /// The primary boots, and its disk has kept no trace of a failure that the log knows of.
+    ForgetFailure,
     /// It is switched off and gets an empty disk. Not during the first start, when that may erase every trace of the data.
     NewDisk,
     /// It is recovered from its own log, while the peer may continue with the old one.

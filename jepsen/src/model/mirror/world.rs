@@ -211,7 +211,7 @@ impl World {
     }
 
     fn suffer(&mut self, side: Side, fault: Fault, start: &Self) {
-        let has_data = self.has_data_to_lose(side);
+        let (has_data, has_failed) = (self.has_data_to_lose(side), self.is_known_to_have_failed(side));
         let ledger = self.log(side);
         let server = &mut self.servers[side];
         match fault {
@@ -229,6 +229,10 @@ impl World {
                 self.storage.fail_disk(side);
                 self.destroyed = true;
             }
+            Fault::ForgetFailure if has_failed => {
+                self.lose_power(side);
+                self.storage.volumes[side].state.data = Data::Complete;
+            }
             Fault::NewDisk if start.ledger.record.is_some() => {
                 self.lose_power(side);
                 self.storage.replace(side);
@@ -243,10 +247,20 @@ impl World {
             Fault::Lag
             | Fault::NoQuorum
             | Fault::DiskFailure
+            | Fault::ForgetFailure
             | Fault::NewDisk
             | Fault::Recover
             | Fault::Restore => {}
         }
+    }
+
+    /// Whether `side` is a primary that has reported its failed disk, while its peer is fresh.
+    fn is_known_to_have_failed(&self, side: Side) -> bool {
+        let ledger = self.log(side);
+        self.storage.volumes[side].state.data == Data::Failed
+            && ledger.record.is_some_and(|record| record.primary == side)
+            && ledger.reports[side].is_some_and(|report| report.data == Data::Failed)
+            && ledger.is_fresh(side.peer())
     }
 
     /// An operator who forces an incomplete volume has accepted any content.

@@ -340,7 +340,7 @@ impl Case<'_> {
             Some(Wait::DiskFailed)
         } else if self.engine.connection == Connection::Diverged {
             Some(Wait::Diverged)
-        } else if is_named && !record.is_redundant() {
+        } else if is_named && record.fresh[self.seen.side.peer()].is_none() {
             Some(Wait::VolumeLost)
         } else {
             (!record.has(self.seen.side, self.volume) && !self.seen.is_connected()).then_some(Wait::Outdated)

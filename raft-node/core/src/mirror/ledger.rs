@@ -29,7 +29,7 @@ pub struct Record {
     pub primary: Side,
     /// Why it became the primary.
     pub reason: Reason,
-    /// The volumes that have every acknowledged write. The primary's is always among them.
+    /// The volumes that have every acknowledged write. The primary's is among them, unless its disk has failed.
     pub fresh: [Option<VolumeId>; 2],
     /// When the secondary stopped being fresh; `None` if it is fresh, or has not been since the primary was chosen.
     pub alone_since: Option<UnixTime>,
@@ -270,7 +270,19 @@ impl Ledger {
             }
             Entry::Stable => self.record.as_mut().ok_or(Void)?.failbacks = 0,
         }
+        self.drop_failed_primary();
         Ok(())
+    }
+
+    /// A primary whose disk has failed may have written to its peer's alone. That disk cannot be trusted to remember it, and
+    /// may look complete after a repair.
+    fn drop_failed_primary(&mut self) {
+        let Some(primary) = self.trusted().map(|record| record.primary) else { return };
+        let has_failed = self.reports[primary].is_some_and(|report| report.data == Data::Failed);
+        let is_dropped = has_failed && self.is_fresh(primary.peer()) && !planted!(TrustRepaired);
+        if let Some(record) = self.record.as_mut().filter(|_| is_dropped) {
+            record.fresh[primary] = None;
+        }
     }
 
     /// The log may have lost entries, or another line of it may exist.
