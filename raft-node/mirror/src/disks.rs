@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use farm_core::fact;
 use farm_core::mirror::VolumeId;
+use farm_files::PUBLIC_DIRECTORY;
 use farm_module::EngineKind;
 use tokio::sync::Notify;
 
@@ -165,6 +166,10 @@ impl LocalCopy for DiskCopy {
         let directories = directories::seal(&self.plan)?;
         self.stop()?;
         mounts::format(&self.backing.path(), self.volume.size)?;
+        // An operator may have deleted the originals, long before forcing a blank volume.
+        for original in directories.iter().map(|d| &d.original).filter(|original| !original.exists()) {
+            farm_files::create_directory(original, PUBLIC_DIRECTORY).at(original)?;
+        }
         let trees: Vec<_> = directories.iter().map(|d| (d.original.clone(), d.within(&self.root))).collect();
         self.offline(|| copy_trees(&trees))?;
         // This promotion commits the move: until then the engine calls the volume empty, and the next call starts again.

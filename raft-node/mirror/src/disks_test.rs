@@ -344,6 +344,24 @@ fn the_directories_and_the_fallback_outlive_a_deleted_image() {
     assert_eq!(fs::read(&server.open().kept()[0]).unwrap(), b"consistent");
 }
 
+#[test]
+fn a_blank_volume_starts_empty_if_the_originals_were_deleted() {
+    let server = Server::new();
+    for directory in directories::seal(&server.plan).unwrap() {
+        fs::remove_dir_all(directory.original).unwrap();
+    }
+    server.start();
+    fs::create_dir(server.data.join("restored")).unwrap();
+}
+
+#[test]
+fn a_mounted_volume_still_reports_its_owners() {
+    let server = Server::new();
+    let before = preflight::survey(&server.plan).owners;
+    let _mounted = server.start();
+    assert_eq!(preflight::survey(&server.plan).owners, before);
+}
+
 fn refusals(plan: &Plan) -> Vec<String> {
     preflight::survey(plan).problems.iter().map(|problem| problem.observed().code).collect()
 }

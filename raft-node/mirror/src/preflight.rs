@@ -104,11 +104,14 @@ pub(crate) fn survey(plan: &Plan) -> Survey {
 }
 
 fn survey_directories(plan: &Plan, survey: &mut Survey) -> Result<()> {
+    let mut content = Content::default();
     if !directories::recorded(plan)?.is_empty() {
+        // A new peer needs the same owners as the mounted volume.
+        plan.directories.iter().try_for_each(|path| content.add(path))?;
+        survey.owners = content.owners();
         return Ok(());
     }
     let mounts = MountTable::read()?;
-    let mut content = Content::default();
     for path in &plan.directories {
         let checked =
             ensure_apart(path, &plan.home).and_then(|()| directories::ensure_movable(path, &mounts));

@@ -48,7 +48,7 @@ impl Volume {
         let (image, id_file) = (directory.join(IMAGE), directory.join("id"));
         if !image.try_exists().at(&image)? {
             set_fallback_aside(&directory)?;
-            remove_tree(&directory)?;
+            set_rest_aside(&directory)?;
             ensure_space(home, size)?;
             create(&directory, size).at(&image)?;
         }
@@ -152,6 +152,13 @@ pub(crate) fn set_fallback_aside(directory: &Path) -> Result<()> {
         .at(&kept)
 }
 
+/// Renames what is left of a volume without an image, because an operator may have given the image another name there.
+fn set_rest_aside(directory: &Path) -> Result<()> {
+    let Ok(rest) = directory.metadata() else { return Ok(()) };
+    let kept = directory.with_file_name(format!("{KEPT}rest-{}", rest.ino()));
+    farm_files::remove(&directory.join(UNFINISHED)).and_then(|()| rename(directory, &kept)).at(&kept)
+}
+
 /// Adds room for the engine's metadata: twice the bitmap of DRBD, which has a bit for 4 KiB, and a fixed part.
 fn image_size(size: u64) -> u64 {
     size.saturating_add((4 * MIB + size / 16384).next_multiple_of(MIB))
@@ -235,5 +242,15 @@ mod tests {
         File::create(directory.join("data.img")).unwrap().set_len(69 * MIB).unwrap();
         let volume = Volume::open(home.path(), 64 * MIB).unwrap();
         assert_eq!((volume.id, volume.is_ahead()), (VolumeId(0x00c0_ffee_00c0_ffee), true));
+    }
+
+    #[test]
+    fn a_renamed_image_is_kept() {
+        let home = tempfile::tempdir().unwrap();
+        let old = Volume::open(home.path(), MIB).unwrap();
+        fs::rename(old.image(), old.directory.join("data.img.bad")).unwrap();
+        assert_ne!(Volume::open(home.path(), MIB).unwrap().id, old.id);
+        let mut directories = fs::read_dir(home.path()).unwrap().map(|entry| entry.unwrap().path());
+        assert!(directories.any(|directory| directory.join("data.img.bad").exists()));
     }
 }

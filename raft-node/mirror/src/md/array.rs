@@ -61,6 +61,11 @@ impl Array {
         while_busy(|| self.set("new_dev", &device_number(&self.local)?))?;
         self.set("fail_last_dev", "0")?;
         self.set("array_state", "active")?;
+        self.tune()
+    }
+
+    /// The last part of a start, which may be repeated.
+    pub fn tune(&self) -> io::Result<()> {
         self.make_writable()?;
         // Otherwise each write after 200 ms of rest would first update both superblocks. The bitmap has the same information.
         self.set("safe_mode_delay", "0")?;

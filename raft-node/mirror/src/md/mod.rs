@@ -68,8 +68,10 @@ impl Md {
         if !md.array.is_running() {
             return Ok(md);
         }
+        // The last daemon may have died in the middle of the start. With a remote leg it has not, and this could block.
+        let completed = if md.array.remote().exists() { Ok(()) } else { md.array.tune().at(md.device()) };
         // A primary with a failed disk must still be opened, so that it can be aborted.
-        if let Err(problem) = md.attach() {
+        if let Err(problem) = md.attach().and(completed) {
             tracing::warn!(module = md.config.module, %problem, "cannot read the volume");
         } else if let Some(link) = client::saved_link(&md.config).filter(|_| md.array.remote().exists()) {
             md.lead(&link)?;
