@@ -29,6 +29,16 @@ const MACHINE: &str = "-accel tcg -cpu Nehalem,+rdrand -smp 1 -m 768 -display no
     -device virtio-serial-pci -chardev file,id=console,path=console,append=on -device virtconsole,chardev=console \
     -drive file=nbd:unix:disk,format=raw,if=virtio,werror=report -drive file=agent,format=raw,if=virtio,readonly=on";
 
+/// The rate of the host's time stamp counter, which a guest reads too. A guest that measures it on a busy host can be wrong
+/// by a factor of 100, and its clock then runs that much too fast.
+fn counter_khz() -> Result<String> {
+    let processors = std::fs::read_to_string("/proc/cpuinfo")?;
+    // On x86, this figure is twice that rate in MHz.
+    let line = processors.lines().find_map(|line| line.strip_prefix("bogomips")?.split_once(':'));
+    let bogomips: f64 = line.context("/proc/cpuinfo has no bogomips")?.1.trim().parse()?;
+    Ok(format!("{:.0}", bogomips * 500.0))
+}
+
 /// A server of the lab.
 pub struct Guest {
     /// Its name, and its place in the network.
@@ -112,7 +122,8 @@ impl Guest {
         // Huge pages speed up the table in which QEMU looks up translated code.
         qemu.env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1");
         qemu.arg("-kernel").arg(self.image.join("kernel")).arg("-initrd").arg(self.image.join("initrd"));
-        qemu.args(["-append", &format!("{KERNEL_PARAMETERS} {addresses} systemd.hostname={place}")]);
+        let own = format!("tsc_early_khz={} {addresses} systemd.hostname={place}", counter_khz()?);
+        qemu.args(["-append", &format!("{KERNEL_PARAMETERS} {own}")]);
         for (tap, network) in [(place.to_string(), Network::Lan), (format!("{place}-c"), Network::Second)] {
             let mac = mac_text(place.mac(network).context("a guest is a node")?);
             qemu.args(["-netdev", &format!("tap,id={tap},ifname={tap},script=no,downscript=no")]);
