@@ -105,6 +105,7 @@ sim: setup-build ## SEEDS random schedules in the simulation, which is 500
 
 planted: build-chaos ## plants each bug in turn, and measures how long it takes to catch it
 	$(CHAOS) planted
+	@scripts/planted.sh
 
 leaks: build-chaos ## restarts a daemon 100 times, and looks for leaks
 	$(CHAOS) leaks

@@ -104,17 +104,18 @@ fn what_happens_to_a_module_is_told_of_all_nodes_in_the_order_of_the_log() -> Re
     let says = format!("set -eu\n{farmctl} script log \"wakes up\"");
     app.edit("bin/start_both", |text| text.replace("set -eu", &says))?;
     app.run(&farm)?;
-    let follower = Follower::of(&farm, THREE, &["module", "log", "shop", "--last", "1", "--follow"])?;
+    let log = ["module", "log", "shop", "--last", "500", "--json"];
+    let follower = Follower::of(&farm, THREE, &[&log[..], &["--follow"]].concat())?;
+    // From its first line on, it follows.
+    let mut told = follower.until("")?;
     farm.farmctl(ONE, &["module", "stop", "shop", "--wait"])?;
     farm.farmctl(ONE, &["module", "start", "shop", "--wait"])?;
     app.await_served_by(&farm, &ALL)?;
-    let mut told = Vec::new();
-    for _ in ALL {
-        told.extend(follower.until("shop is up on ")?);
-    }
-    for node in ALL {
-        let up = format!("shop is up on {node}");
-        ensure!(told.iter().any(|line| line.contains(&up)), "{node}: {told:#?}");
+    for event in json_lines::<Event>(&farm.farmctl(THREE, &log)?)? {
+        let id = format!("\"{}\"", event.id);
+        if !told.iter().any(|line| line.contains(&id)) {
+            told.extend(follower.until(&id)?);
+        }
     }
     drop(follower);
 

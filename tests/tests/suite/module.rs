@@ -235,6 +235,9 @@ fn the_fourth_death_stops_it_there_and_the_others_carry_on() -> Result<()> {
         app.die(&farm, TWO)?;
         farm.await_event(TWO, "module_opened", known)?;
         await_place(&farm, TWO, "up ready")?;
+        // A new revision does not reset the count.
+        app.edit("module.toml", |text| format!("{text}# changed\n"))?;
+        app.apply(&farm, TWO)?;
     }
     app.die(&farm, TWO)?;
     let status = await_place(&farm, TWO, "stop not-ready")?;

@@ -1,0 +1,37 @@
+#!/usr/bin/env bash
+# Plants the bugs of jepsen/planted in the working tree, one at a time, and runs the test that must catch each.
+# A patch begins with what the bug does, and a line "Test: " with the arguments of `cargo test`.
+#
+#   planted.sh [PATCH...]   these bugs, or all. The output of the tests is in target/planted
+#   planted.sh --check      only checks that every patch still applies
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+if [ "${1:-}" = --check ]; then
+    for patch in jepsen/planted/*.patch; do
+        git apply --check "$patch" || { echo "$patch no longer applies: plant its bug in the new code" >&2 && exit 1; }
+    done
+    exit
+fi
+[ $# -gt 0 ] || set -- jepsen/planted/*.patch
+logs=${CARGO_TARGET_DIR:-target}/planted
+mkdir -p "$logs"
+
+# In a subshell, whose end removes the bug again.
+hunt() (
+    name=$(basename "$1" .patch)
+    read -ra test < <(sed -n 's/^Test: //p' "$1")
+    git apply "$1" || exit
+    trap 'git apply --reverse "$1"' EXIT
+    cargo test --quiet --locked --no-run "${test[@]}" >"$logs/$name" 2>&1 || { echo "| \`$name\` | **does not build** | |" && exit 1; }
+    SECONDS=0
+    cargo test --locked "${test[@]}" >"$logs/$name" 2>&1 || true
+    caught=$(sed -n 's/^test \(.*\) \.\.\. FAILED$/`\1`/p' "$logs/$name" | head -1)
+    echo "| \`$name\` | ${caught:-**not caught**} | $SECONDS s |"
+    [ -n "$caught" ]
+)
+
+printf '| bug | caught by | after |\n|---|---|---|\n'
+status=0
+for patch; do hunt "$patch" || status=1; done
+exit "$status"
