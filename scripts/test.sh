@@ -32,8 +32,8 @@ skipped() {
 # What every failed test said, again: much output lies before it. Without the calls that led there, and cut where it is long.
 say_failures() {
     awk '
-        /^---- .* stdout ----$/ { telling = 1; calls = 0; lines = 0 }
-        /^failures:$/ { telling = 0 }
+        /^---- .* stdout ----$/ || (!telling && /^Error: /) { telling = 1; calls = 0; lines = 0 }
+        /^failures:$/ || /^error: test failed/ { telling = 0 }
         /^[Ss]tack backtrace:$/ { calls = 1 }
         /^(note: .*)?$/ { calls = 0; next }
         telling && !calls && lines++ < 60 { print substr($0, 1, 4000) }
@@ -67,6 +67,7 @@ run() {
         skip+=(--skip=an_earlier_release)
     fi
     step "the XDP program is that of its sources" scripts/filter.sh --check
+    step "the planted bugs fit the sources" scripts/planted.sh --check
     step "build" cargo test "${TESTS[@]}" --no-run || return
     step "stock kernels take the XDP program" scripts/test-kernel.sh load
     if [ "$1" = all ]; then
