@@ -71,7 +71,8 @@ mod deep {
 
     #[test]
     fn a_forgotten_disk_failure() {
-        holds(false, &[DiskFailure, ForgetFailure, PowerLoss, Lag, RestartLimit], 3);
+        holds(false, &[DiskFailure, ForgetFailure, Recover], 3);
+        holds(false, &[DiskFailure, ForgetFailure, Lag, Timeout], 3);
     }
 
     #[test]

@@ -254,12 +254,14 @@ impl World {
         }
     }
 
-    /// Whether `side` is a primary that has reported its failed disk, while its peer is fresh.
+    /// Whether `side` is a primary that has reported its failed disk, while its peer is fresh, to a log that is not given up.
     fn is_known_to_have_failed(&self, side: Side) -> bool {
         let ledger = self.log(side);
-        self.storage.volumes[side].state.data == Data::Failed
+        self.old.is_none()
+            && self.storage.volumes[side].state.data == Data::Failed
             && ledger.record.is_some_and(|record| record.primary == side)
             && ledger.reports[side].is_some_and(|report| report.data == Data::Failed)
+            && ledger.reports[side.peer()].is_some_and(|report| report.data == Data::Complete)
             && ledger.is_fresh(side.peer())
     }
 

@@ -231,7 +231,9 @@ impl Case<'_> {
     }
 
     fn is_primary(&self, record: &Record) -> bool {
-        record.primary == self.seen.side && record.has(self.seen.side, self.volume)
+        // Until its peer takes over, a primary without a disk serves from that of the peer.
+        let is_diskless = self.engine.data == Data::Failed && record.is_failed_primary(self.seen.side);
+        is_diskless || (record.primary == self.seen.side && record.has(self.seen.side, self.volume))
     }
 
     fn should_promote(&self, record: &Record) -> bool {

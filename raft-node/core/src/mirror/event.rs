@@ -35,7 +35,11 @@ impl MirrorEvent {
         let change = match same_primary {
             _ if now.doubt => Change::Doubt,
             None => Change::Primary(now.reason),
-            Some(was) if was.is_redundant() && !now.is_redundant() => Change::Alone,
+            Some(was)
+                if was.fresh[now.primary.peer()].is_some() && now.fresh[now.primary.peer()].is_none() =>
+            {
+                Change::Alone
+            }
             Some(was) if !was.is_redundant() && now.is_redundant() => Change::Fresh,
             Some(was) if was.handover != now.handover => {
                 now.handover.map_or(Change::Withdrawn, Change::Handover)

@@ -144,12 +144,17 @@ impl Record {
         !self.doubt && self.fresh.iter().all(Option::is_some)
     }
 
+    /// Whether `side` is a primary that is not fresh, because its disk has failed.
+    pub(super) fn is_failed_primary(&self, side: Side) -> bool {
+        self.primary == side && self.fresh[side].is_none()
+    }
+
     fn alone(self, side: Side, volume: VolumeId, at: UnixTime) -> Self {
         let takes_over = side != self.primary;
         // An entry may arrive after its handover was withdrawn.
         let reason = if takes_over { self.handover.unwrap_or(Reason::Lost) } else { self.reason };
         Self {
-            alone_since: if self.is_redundant() { Some(at) } else { self.alone_since },
+            alone_since: if self.is_redundant() || takes_over { Some(at) } else { self.alone_since },
             declared: self.declared,
             discarded: self.discarded,
             failbacks: self.failbacks.saturating_add((takes_over && reason == Reason::Preferred).into()),
@@ -209,7 +214,8 @@ impl Ledger {
 
     /// Whether the reports prove that nothing is lost if `side` becomes the primary.
     pub(super) fn has_everything(&self, side: Side) -> bool {
-        self.comparable().is_some_and(|reports| {
+        let has_failed = self.record.is_some_and(|record| record.is_failed_primary(side));
+        self.comparable().filter(|_| !has_failed).is_some_and(|reports| {
             let (own, peer) = (reports[side], reports[side.peer()]);
             match (own.data, peer.data) {
                 (Data::Blank, Data::Blank) => self.record.is_none() && !peer.has_files,
@@ -279,7 +285,10 @@ impl Ledger {
     fn drop_failed_primary(&mut self) {
         let Some(primary) = self.trusted().map(|record| record.primary) else { return };
         let has_failed = self.reports[primary].is_some_and(|report| report.data == Data::Failed);
-        let is_dropped = has_failed && self.is_fresh(primary.peer()) && !planted!(TrustRepaired);
+        let peer_is_complete =
+            self.reports[primary.peer()].is_some_and(|report| report.data == Data::Complete);
+        let is_dropped =
+            has_failed && peer_is_complete && self.is_fresh(primary.peer()) && !planted!(TrustRepaired);
         if let Some(record) = self.record.as_mut().filter(|_| is_dropped) {
             record.fresh[primary] = None;
         }
