@@ -32,6 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const ATTEMPTS: u32 = 3;
 /// A wait is shown as an obstacle after this time, because every start and every swap has short ones.
 const WAIT_GRACE: Duration = Duration::from_secs(5);
+/// The same for the connection to a running primary. On a busy server it takes longer, and an obstacle fails a waiting start.
+const CONNECT_GRACE: Duration = Duration::from_secs(30);
 
 /// What the keeper asks of the driver.
 pub(crate) struct Requests {
@@ -242,14 +244,12 @@ impl Driver {
 
     fn obstacle(&mut self, state: &ClusterState, wait: Option<Wait>) -> Option<Fact> {
         // A primary that is still moving the data in connects when it is done.
-        let peer_starts = self
-            .seat(state)
-            .and_then(|(mirror, side)| mirror.ledger.reports[side.peer()])
-            .is_some_and(|peer| !peer.promoted)
-            && peer_can_serve(&self.context.cluster, &self.name);
-        let wait = wait.filter(|wait| !(peer_starts && *wait == Wait::Outdated));
+        let peer = self.seat(state).and_then(|(mirror, side)| mirror.ledger.reports[side.peer()]);
+        let connects = wait == Some(Wait::Outdated) && peer_can_serve(&self.context.cluster, &self.name);
+        let wait = wait.filter(|_| !(connects && peer.is_some_and(|peer| !peer.promoted)));
+        let grace = if connects { CONNECT_GRACE } else { WAIT_GRACE };
         self.waiting_since = wait.map(|_| self.waiting_since.unwrap_or_else(Instant::now));
-        let lasts = self.waiting_since.is_some_and(|since| since.elapsed() >= WAIT_GRACE);
+        let lasts = self.waiting_since.is_some_and(|since| since.elapsed() >= grace);
         let wait = wait.filter(|wait| lasts || !matches!(wait, Wait::Quorum | Wait::Peer | Wait::Outdated));
         let waiting =
             wait.zip(self.seat(state)).map(|(wait, (mirror, side))| wait.problem(&self.name, mirror, side));
