@@ -29,7 +29,11 @@ pub(crate) fn walk(root: &Path, mut visit: impl FnMut(&Path, Metadata) -> Result
             found => found.at(&path)?,
         };
         if metadata.is_dir() {
-            for entry in fs::read_dir(&path).at(&path)? {
+            let entries = match fs::read_dir(&path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                found => found.at(&path)?,
+            };
+            for entry in entries {
                 pending.push(entry.at(&path)?.path());
             }
         }

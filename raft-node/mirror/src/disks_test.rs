@@ -347,7 +347,8 @@ fn the_directories_and_the_fallback_outlive_a_deleted_image() {
 #[test]
 fn a_blank_volume_starts_empty_if_the_originals_were_deleted() {
     let server = Server::new();
-    for directory in directories::seal(&server.plan).unwrap() {
+    server.open().seal().unwrap();
+    for directory in directories::recorded(&server.plan).unwrap() {
         fs::remove_dir_all(directory.original).unwrap();
     }
     server.start();

@@ -14,6 +14,7 @@ use farm_core::{Problem, fact};
 use farm_files::{PRIVATE, PRIVATE_DIRECTORY};
 use rustix::fs::{FallocateFlags, fallocate, ioctl_ficlone, statvfs};
 
+use crate::copy::walk;
 use crate::error::{At, Result, failed, quoted};
 use crate::users::FileId;
 
@@ -152,11 +153,18 @@ pub(crate) fn set_fallback_aside(directory: &Path) -> Result<()> {
         .at(&kept)
 }
 
-/// Renames what is left of a volume without an image, because an operator may have given the image another name there.
+/// Deletes what is left of a volume without an image. It is renamed instead if it has a file as large as an image, because an
+/// operator may have given the image another name.
 fn set_rest_aside(directory: &Path) -> Result<()> {
     let Ok(rest) = directory.metadata() else { return Ok(()) };
     let kept = directory.with_file_name(format!("{KEPT}rest-{}", rest.ino()));
-    farm_files::remove(&directory.join(UNFINISHED)).and_then(|()| rename(directory, &kept)).at(&kept)
+    farm_files::remove(&directory.join(UNFINISHED)).at(directory)?;
+    let mut has_image = false;
+    walk(directory, |_, file| {
+        has_image |= file.len() >= MIB;
+        Ok(())
+    })?;
+    if has_image { rename(directory, &kept).at(&kept) } else { remove_tree(directory) }
 }
 
 /// Adds room for the engine's metadata: twice the bitmap of DRBD, which has a bit for 4 KiB, and a fixed part.
