@@ -132,9 +132,12 @@ impl EffectContext {
         let (state, node) = (&snapshot.state, notice.node());
         let name = state.name_of(node);
         self.journal.note_about(notice.code(), &name, notice.text(&name), "");
-        // No Move follows the failure of a server without buckets, but hosts may have sent their packets through it.
+        // No Move is announced for a server without buckets, or for one that still has its lease. But hosts may have sent
+        // their packets through it.
+        let is_unannounced =
+            !state.owners().contains(&node) || matches!(notice, Notice::NodeUnreached { .. });
         let is_peer = node != self.me && state.nodes.get(&node).is_some_and(|node| node.role == Role::Server);
-        if notice.is_failure() && is_peer && !state.owners().contains(&node) {
+        if notice.is_failure() && is_peer && is_unannounced {
             // If this node is the one that is cut off, its lease ends meanwhile.
             tokio::time::sleep(Duration::from_nanos(Timing::of(state.profile).lease.0)).await;
             if self.lease.is_valid() {

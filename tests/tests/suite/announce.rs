@@ -74,8 +74,9 @@ fn a_leader_that_is_cut_off_from_its_peers_draws_no_host_to_itself() -> Result<(
         let announces = |s: &&Sighting| neighbour(s, node).is_some_and(|n| n.speech == Speech::Announcement);
         sightings.iter().filter(|s| s.frame.destination == Mac([0xff; 6])).filter(announces).count()
     };
-    shell::await_value("the new owner has repeated its announcement", LIMIT, || {
-        Ok((broadcasts(&witness.so_far(), owner) >= TIMES).then_some(()))
+    shell::await_value("the others have repeated their announcement", LIMIT, || {
+        let seen = witness.so_far();
+        Ok((broadcasts(&seen, owner) + broadcasts(&seen, idle) >= TIMES).then_some(()))
     })?;
     ensure!(broadcasts(&witness.stop()?.sightings, leader) == 0, "{leader} has announced itself");
     Ok(())
