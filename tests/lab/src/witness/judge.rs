@@ -306,14 +306,19 @@ fn by_admission(sightings: &[Sighting], accepted: &[Acceptance], vips: &[IpAddr]
     const DELAYED: Duration = Duration::from_millis(10);
     let mut questions = BTreeMap::<_, Vec<BootTime>>::new();
     for s in passed(sightings, vips) {
-        let (client, kind) = match s.frame.content {
-            Content::Tcp(tcp) if tcp.flags == Segment::SYN => (tcp.source, Kind::Opened(tcp.sequence)),
-            Content::Tcp(tcp) => (tcp.source, Kind::Refused),
-            Content::Udp(source, _) => (source, Kind::Datagram),
-            Content::Icmp(icmp) => (SocketAddr::new(icmp.source, 0), Kind::Icmp),
+        let icmp = |client| (SocketAddr::new(client, 0), Kind::Icmp);
+        let answers = match s.frame.content {
+            Content::Tcp(tcp) if tcp.flags == Segment::SYN => {
+                vec![(tcp.source, Kind::Opened(tcp.sequence)), (tcp.source, Kind::Refused)]
+            }
+            Content::Tcp(tcp) => vec![(tcp.source, Kind::Refused)],
+            Content::Udp(source, _) => vec![(source, Kind::Datagram), icmp(source.ip())],
+            Content::Icmp(message) => vec![icmp(message.source)],
             Content::Neighbour(_) | Content::Other => continue,
         };
-        questions.entry((s.place, client, kind)).or_default().push(s.at);
+        for (client, kind) in answers {
+            questions.entry((s.place, client, kind)).or_default().push(s.at);
+        }
     }
     let mut dated = accepted.to_vec();
     for a in &mut dated {
