@@ -18,6 +18,9 @@ pub(super) fn judge(history: &History, judgement: &mut Judgement) {
         .iter()
         .filter_map(|change| situation(history, change))
         .for_each(|s| judgement.cover(s, 1));
+    for pair in history.states.windows(2).filter(|pair| pair[0].1 != pair[1].1) {
+        judgement.violated(history, Property::Agreement, history.period.until, format!("{pair:?}"));
+    }
     let Some((first, list)) = history.lists.first() else { return };
     for (node, other) in history.lists.iter().filter(|(_, other)| other != list) {
         let fact = format!("{first} has the list {list:?}, but {node} has {other:?}");

@@ -82,9 +82,10 @@ pub fn judge(history: &History) -> Judgement {
     packets::judge(history, &mut judgement);
     connections::judge(history, &mut judgement);
     changes::judge(history, &mut judgement);
-    if let Some(why) = &history.stuck {
+    for why in history.stuck.iter().chain(&history.panics) {
         judgement.violated(history, Property::Live, history.period.until, why.clone());
     }
+    judgement.doubts.extend(history.interrupted.clone());
     let reboots = history.faults().filter(|injected| matches!(injected.fault, Fault::Reboot(..)));
     judgement.cover(Situation::Rebooted, reboots.count());
     judgement.violations.sort_by_key(|violation| violation.at);

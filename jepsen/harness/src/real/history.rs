@@ -1,6 +1,5 @@
 //! What was done to a real farm, and what its clients saw: the input of the judges and of the report.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -64,12 +63,6 @@ pub struct Episode {
     pub faults: Vec<Injected>,
 }
 
-impl Episode {
-    pub fn victims(&self) -> BTreeSet<Place> {
-        self.faults.iter().flat_map(|injected| injected.impact.victims.iter().copied()).collect()
-    }
-}
-
 /// One TCP connection whose data was checked.
 #[derive(Clone, Debug)]
 pub struct Connection {
@@ -119,6 +112,10 @@ pub struct History {
     pub episodes: Vec<Episode>,
     /// Why the farm did not recover from the last episode.
     pub stuck: Option<String>,
+    /// Why the harness could not complete the last episode.
+    pub interrupted: Option<String>,
+    /// The lines of the daemons' logs that report a panic.
+    pub panics: Vec<String>,
     pub packets: Seen,
     /// The connection attempts of the load, and who answered each.
     pub attempts: Vec<witness::Outcome>,
@@ -126,6 +123,8 @@ pub struct History {
     pub changes: Vec<Change>,
     /// The list on each node at the end. Empty if the farm is stuck.
     pub lists: Vec<(Place, Vec<u32>)>,
+    /// The epoch, electors, members and shares on each node at the end. Empty if the farm is stuck.
+    pub states: Vec<(Place, String)>,
     /// When buckets changed their owners, according to the daemons' events. No judge uses this.
     pub epochs: Vec<BootTime>,
 }

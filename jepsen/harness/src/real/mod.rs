@@ -25,10 +25,10 @@ use farm_tests::load::Load;
 use clients::list::List;
 use clients::talker;
 use defect::Defect;
-use faults::Nemesis;
+use faults::{Broken, Nemesis};
 use history::{Episode, History, Injected, Period};
 use plan::{EPISODE, Plan};
-use recovery::{await_lists, await_recovery};
+use recovery::{await_lists, await_recovery, await_states};
 use stage::Stage;
 
 /// Clients with checked connections: with five nodes, most nodes hold one at any time.
@@ -66,24 +66,45 @@ pub fn run(stage: &Stage, plan: &Plan) -> Result<History> {
     });
     aimed.map(RunningSyns::stop).transpose()?;
     let (period, packets) = (Period::since(began), load.stop_without_epochs()?);
-    let (mut episodes, recovered) = played?;
+    let (mut episodes, recovered) = played;
     if let Some(last) = episodes.last_mut().filter(|_| recovered.is_err()) {
         // Without a recovery, its effects last until the end.
         last.period.until = period.until;
     }
-    let lists = recovered.and_then(|()| list.map_or(Ok(Vec::new()), |list| await_lists(farm, list)));
+    let ending = recovered.and_then(|()| {
+        let lists = list.map_or(Ok(Vec::new()), |list| await_lists(farm, list)).context(Broken)?;
+        Ok((lists, await_states(farm).context(Broken)?))
+    });
+    let why = |broken| ending.as_ref().err().filter(|e| e.is::<Broken>() == broken).map(|e| format!("{e:#}"));
+    let (stuck, interrupted) = (why(true), why(false));
+    let (lists, states) = ending.unwrap_or_default();
     Ok(History {
         period,
         nodes: farm.nodes().collect(),
         episodes,
-        stuck: lists.as_ref().err().map(|error| format!("{error:#}")),
+        stuck,
+        interrupted,
+        panics: panics(farm)?,
         attempts: outcomes(&packets.sent, &acceptances(&packets.testimony.sightings, &packets.case.vips)),
         packets,
         connections,
         changes: list.map(List::changes).unwrap_or_default(),
-        lists: lists.unwrap_or_default(),
+        lists,
+        states,
         epochs: farm.epochs(leader).unwrap_or_default(),
     })
+}
+
+/// A fault may end a daemon, which is then started again. That must not hide a panic.
+fn panics(farm: &Farm) -> Result<Vec<String>> {
+    let mut found = Vec::new();
+    for node in farm.nodes() {
+        let log = String::from_utf8_lossy(&std::fs::read(farm.log(node)?)?).into_owned();
+        found.extend(
+            log.lines().filter(|line| line.contains("panicked")).map(|line| format!("{node}: {line}")),
+        );
+    }
+    Ok(found)
 }
 
 /// Keeps connection attempts arriving at nodes that have lost their lease, and no longer answer ARP.
@@ -95,25 +116,25 @@ fn keep_sending(farm: &Farm) -> Result<Option<RunningSyns>> {
     SynStream { from: Place::Remote, sources, service: WEB, rate: AIMED_RATE }.start(farm).map(Some)
 }
 
-/// Plays the episodes until the farm does not recover from one. Returns them, and the result of the last recovery.
+/// Plays the episodes until a fault or a recovery fails. Returns them, and that failure.
 fn play(
     stage: &Stage,
     plan: &Plan,
     mut leader: Place,
     recover: impl Fn() -> Result<Place>,
-) -> Result<(Vec<Episode>, Result<()>)> {
+) -> (Vec<Episode>, Result<()>) {
     let mut episodes = Vec::new();
     for faults in plan.episodes() {
         let began = BootTime::now();
-        let faults = inject(&Nemesis { stage, leader }, faults, plan.defect)?;
-        let recovered = recover();
+        let (faults, injected) = inject(&Nemesis { stage, leader }, faults, plan.defect);
+        let recovered = injected.and_then(|()| recover().context(Broken));
         episodes.push(Episode { period: Period::since(began), faults });
         match recovered {
             Ok(next) => leader = next,
-            Err(error) => return Ok((episodes, Err(error))),
+            Err(error) => return (episodes, Err(error)),
         }
     }
-    Ok((episodes, Ok(())))
+    (episodes, Ok(()))
 }
 
 /// Injects each fault at its offset, and returns when all have ended.
@@ -121,15 +142,16 @@ fn inject(
     nemesis: &Nemesis<'_>,
     faults: &[(RealTime, Fault)],
     defect: Option<Defect>,
-) -> Result<Vec<Injected>> {
+) -> (Vec<Injected>, Result<()>) {
     let delayed = |(at, fault): &(RealTime, Fault)| {
         sleep(Duration::from_nanos(at.0 % EPISODE.0));
-        nemesis.inject(fault).with_context(|| format!("injecting: {fault}"))
+        nemesis.inject(fault)
     };
     scope(|scope| {
         let threads: Vec<_> = faults.iter().map(|fault| scope.spawn(move || delayed(fault))).collect();
-        defect.map(|defect| defect.plant(nemesis.stage)).transpose()?;
-        threads.into_iter().map(join).collect()
+        let planted = defect.map_or(Ok(()), |defect| defect.plant(nemesis.stage));
+        let (injected, results): (Vec<_>, Vec<_>) = threads.into_iter().map(join).unzip();
+        (injected, results.into_iter().chain([planted]).collect())
     })
 }
 

@@ -1,10 +1,12 @@
 //! Waits until a farm has recovered from its faults, without any help from an operator.
 
+use std::fs;
+use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use farm_lab::shell::LIMIT;
+use farm_lab::shell::{self, LIMIT};
 use farm_lab::{Lab, Place, Status};
 use farm_tests::load::Load;
 
@@ -25,10 +27,12 @@ pub fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     }
 }
 
-/// Waits until a change reaches every node, every node is a full member, and every client is served. Returns the leader.
+/// Waits until a change reaches every node, every node is a full and protected member, and every client is served. Returns
+/// the leader.
 pub fn await_recovery(stage: &Stage, list: Option<&List<'_>>, load: &Load<'_>) -> Result<Place> {
     list.map(|list| await_lists(&stage.farm, list)).transpose()?;
     let leader = await_members(stage)?;
+    stage.farm.nodes().try_for_each(|node| await_protected(&stage.farm, node).map(drop))?;
     load.await_everybody()?;
     Ok(leader)
 }
@@ -47,6 +51,23 @@ pub fn await_lists(lab: &Lab, list: &List<'_>) -> Result<Vec<(Place, Vec<u32>)>>
     lab.nodes().map(|node| eventually(|| current(node))).collect()
 }
 
+/// What each node reports of the replicated state, once all agree or the time is up.
+pub fn await_states(lab: &Lab) -> Result<Vec<(Place, String)>> {
+    let state = |node| {
+        let Status { epoch, electors, nodes, modules, .. } = lab.status(node)?;
+        let members: Vec<_> = nodes.iter().map(|member| &member.node).collect();
+        let shares: Vec<_> = modules.iter().map(|module| (&module.module.name, &module.shares)).collect();
+        Ok((node, format!("epoch {epoch}, electors {electors:?}, {members:?}, {shares:?}")))
+    };
+    let states = || lab.nodes().map(state).collect::<Result<Vec<_>>>();
+    let agreed = eventually(|| {
+        let states = states()?;
+        ensure!(states.windows(2).all(|pair| pair[0].1 == pair[1].1));
+        Ok(states)
+    });
+    agreed.or_else(|_| states())
+}
+
 /// Waits until every node reports that it is a full member. Returns the leader.
 pub fn await_members(stage: &Stage) -> Result<Place> {
     let leader = |node| {
@@ -55,6 +76,18 @@ pub fn await_members(stage: &Stage) -> Result<Place> {
         whole.with_context(|| format!("the status of {node} is not whole: {:?}", status.conditions))
     };
     eventually(|| stage.farm.nodes().map(leader).collect::<Result<Vec<_>>>()).map(|leaders| leaders[0])
+}
+
+/// Waits until `node` has its guard and a pinned filter. Returns the pin of the filter's link.
+pub fn await_protected(lab: &Lab, node: Place) -> Result<PathBuf> {
+    eventually(|| {
+        shell::run(lab.command(node, "nft")?.args(["list", "table", "inet", "farm"]))?;
+        let interface = shell::run(lab.command(node, "ip")?.args(["link", "show", "dev", "eth0"]))?;
+        ensure!(interface.contains("prog/xdp"), "{node} has no filter");
+        let mut pins = fs::read_dir(lab.spec().pin_dir(node))?.flatten();
+        let link = pins.find(|pin| pin.file_name().to_string_lossy().starts_with("link-"));
+        link.map(|pin| pin.path()).with_context(|| format!("the filter of {node} is not pinned"))
+    })
 }
 
 /// Whether all nodes grant leases and run the application, and the answering node has a filter and an ordinary lease.

@@ -11,7 +11,7 @@ use farm_lab::{Lab, Place};
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 
-use super::wait;
+use super::{Broken, wait};
 use crate::real::duration;
 use crate::real::history::Impact;
 use crate::real::recovery::eventually;
@@ -30,7 +30,7 @@ pub fn slow(lab: &Lab, node: Place, by: Span, lasts: Span) -> Result<Impact> {
 pub fn fail(lab: &Lab, node: Place, lasts: Span) -> Result<Impact> {
     let daemon = daemon(lab, node)?;
     if tamper_with_syncs(daemon, "error=EIO", lasts)?.contains("(INJECTED)") {
-        daemon.await_end(LIMIT).context("the daemon survived a failed sync")?;
+        daemon.await_end(LIMIT).context("the daemon survived a failed sync").context(Broken)?;
         lab.start_farmd(node)?;
     }
     Ok(Impact::on(node))

@@ -4,17 +4,17 @@
 //! are in place, and lasts until the daemon has repaired it.
 
 use std::fs;
-use std::path::PathBuf;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use farm_lab::{Lab, Place, shell};
 
+use super::Broken;
 use crate::real::history::Impact;
-use crate::real::recovery::eventually;
+use crate::real::recovery::await_protected;
 
 pub fn detach(lab: &Lab, node: Place) -> Result<Impact> {
     detach_now(lab, node)?;
-    await_protected(lab, node).map(|_| Impact::without_filter(node))
+    await_repair(lab, node).map(|()| Impact::without_filter(node))
 }
 
 /// Detaches the filter, and does not wait for the repair.
@@ -26,23 +26,15 @@ pub fn detach_now(lab: &Lab, node: Place) -> Result<()> {
 pub fn unpin(lab: &Lab, node: Place) -> Result<Impact> {
     await_protected(lab, node)?;
     fs::read_dir(lab.spec().pin_dir(node))?.try_for_each(|pin| fs::remove_file(pin?.path()))?;
-    await_protected(lab, node).map(|_| Impact::without_filter(node))
+    await_repair(lab, node).map(|()| Impact::without_filter(node))
 }
 
 pub fn flush(lab: &Lab, node: Place) -> Result<Impact> {
     await_protected(lab, node)?;
     shell::run(lab.command(node, "nft")?.args(["flush", "ruleset"]))?;
-    await_protected(lab, node).map(|_| Impact::on(node))
+    await_repair(lab, node).map(|()| Impact::on(node))
 }
 
-/// Waits until `node` has its guard and a pinned filter. Returns the pin of the filter's link.
-fn await_protected(lab: &Lab, node: Place) -> Result<PathBuf> {
-    eventually(|| {
-        shell::run(lab.command(node, "nft")?.args(["list", "table", "inet", "farm"]))?;
-        let interface = shell::run(lab.command(node, "ip")?.args(["link", "show", "dev", "eth0"]))?;
-        ensure!(interface.contains("prog/xdp"), "{node} has no filter");
-        let mut pins = fs::read_dir(lab.spec().pin_dir(node))?.flatten();
-        let link = pins.find(|pin| pin.file_name().to_string_lossy().starts_with("link-"));
-        link.map(|pin| pin.path()).with_context(|| format!("the filter of {node} is not pinned"))
-    })
+fn await_repair(lab: &Lab, node: Place) -> Result<()> {
+    await_protected(lab, node).map(drop).context(Broken)
 }

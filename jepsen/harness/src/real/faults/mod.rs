@@ -7,7 +7,7 @@ pub mod filter;
 mod network;
 mod operator;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use farm_chaos::nemesis::{Fault, RealFault, Target, Threads};
 use farm_core::time::Span;
 use farm_lab::Place;
@@ -17,6 +17,16 @@ use super::duration;
 use super::history::{Impact, Injected, Period};
 use super::stage::{Stage, machine, node};
 
+/// The context of an error in a step that Farm must complete. Any other error of a fault is one of the harness.
+#[derive(Debug)]
+pub struct Broken;
+
+impl std::fmt::Display for Broken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("the farm did not do its part")
+    }
+}
+
 /// Injects the faults of one episode.
 pub struct Nemesis<'a> {
     pub stage: &'a Stage,
@@ -25,12 +35,18 @@ pub struct Nemesis<'a> {
 }
 
 impl Nemesis<'_> {
-    pub fn inject(&self, fault: &Fault) -> Result<Injected> {
-        let _claim = self.claimed_by(fault).map(|node| self.stage.claim(node));
+    /// A fault that fails halfway is returned too, with the worst impact that it may have had.
+    pub fn inject(&self, fault: &Fault) -> (Injected, Result<()>) {
+        let claimed = self.claimed_by(fault);
+        let _claim = claimed.map(|node| self.stage.claim(node));
         let began = BootTime::now();
-        let impact = self.strike(fault)?;
+        let worst = Impact { victims: self.stage.farm.nodes().collect(), closed: None, unfiltered: claimed };
+        let (impact, result) = match self.strike(fault) {
+            Ok(impact) => (impact, Ok(())),
+            Err(error) => (worst, Err(error.context(format!("injecting: {fault}")))),
+        };
         let hit_leader = impact.victims.contains(&self.leader);
-        Ok(Injected { fault: fault.clone(), period: Period::since(began), hit_leader, impact })
+        (Injected { fault: fault.clone(), period: Period::since(began), hit_leader, impact }, result)
     }
 
     fn node(&self, target: Target) -> Place {
@@ -100,8 +116,8 @@ impl Nemesis<'_> {
             RealFault::DeletePins => filter::unpin(farm, node),
             RealFault::FlushRules => filter::flush(farm, node),
             RealFault::KillApplication => daemon::kill_application(stage, node),
-            RealFault::Browse(lasts) => operator::browse(farm, node, lasts),
-            RealFault::Operate(procedure) => operator::operate(stage, node, procedure),
+            RealFault::Browse(lasts) => operator::browse(farm, node, lasts).context(Broken),
+            RealFault::Operate(procedure) => operator::operate(stage, node, procedure).context(Broken),
         }
     }
 }

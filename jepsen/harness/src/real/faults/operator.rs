@@ -10,7 +10,7 @@ use farm_tests::farm::{Farm, Service, copy};
 use farm_tests::web::{self, Caller};
 
 use super::daemon::power_off;
-use super::wait;
+use super::{outlast_lease, wait};
 use crate::real::history::Impact;
 use crate::real::recovery::eventually;
 use crate::real::stage::{Stage, USER};
@@ -24,6 +24,8 @@ const PAGES: [&str; 5] = ["", "servers", "logs", "api/v1/farm", "api/v1/events"]
 const RATE: u32 = 25;
 /// How old the copy of a data directory is when it is restored. Clients make several changes in this time.
 const COPY_AGE: Span = Span::seconds(2);
+/// How long a node that was shut out runs with its old keys: several leases.
+const RETURN: Span = Span::seconds(3);
 
 pub fn weigh(lab: &Lab, node: Place, weight: u16) -> Result<Impact> {
     let (name, weight) = (node.to_string(), weight.to_string());
@@ -56,7 +58,7 @@ pub fn operate(stage: &Stage, node: Place, procedure: Procedure) -> Result<Impac
         Procedure::Restart => restart(&stage.farm, node).map(|()| Impact::default()),
         Procedure::SwitchVersion => switch_version(stage, node).map(|()| Impact::default()),
         Procedure::Rejoin => rejoin(stage, node).map(|()| drained),
-        Procedure::Replace => replace(stage, node).map(|()| Impact::without_filter(node)),
+        Procedure::Replace => replace(stage, node),
         Procedure::Revert => revert(&stage.farm, node).map(|()| Impact::without_filter(node)),
     }
 }
@@ -84,13 +86,17 @@ fn rejoin(stage: &Stage, node: Place) -> Result<()> {
     invite(stage, node)
 }
 
-fn replace(stage: &Stage, node: Place) -> Result<()> {
+/// Before it is wiped, the node returns once with its old keys, and must get no lease.
+fn replace(stage: &Stage, node: Place) -> Result<Impact> {
     let farm = &stage.farm;
     power_off(farm, node)?;
     eventually(|| farm.farmctl(farm.others(node)[0], &["node", "leave", &node.to_string(), "--now"]))?;
+    farm.power_on(node)?;
+    let shut_out = outlast_lease(stage, node, RETURN)?;
+    power_off(farm, node)?;
     farm.mount_disk(node)?;
     farm.power_on(node)?;
-    invite(stage, node)
+    invite(stage, node).map(|()| Impact { unfiltered: Some(node), ..shut_out })
 }
 
 /// Lets `node` join when its previous membership has ended, and starts the application on it.
