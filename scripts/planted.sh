@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Plants the bugs of jepsen/planted in the working tree, one at a time, and runs the test that must catch each.
-# A patch begins with what the bug does, and a line "Test: " with the arguments of `cargo test`.
+# A patch begins with what the bug does, and a line "Test: " with the arguments of `cargo test`. That test must pass without
+# the bug. A test of real farms needs `--test memory`, which makes cargo build farmd too.
 #
 #   planted.sh [PATCH...]   these bugs, or all. The output of the tests is in target/planted
 #   planted.sh --check      only checks that every patch still applies
@@ -31,7 +32,14 @@ hunt() (
     [ -n "$caught" ]
 )
 
+for patch; do
+    read -ra test < <(sed -n 's/^Test: //p' "$patch")
+    cargo test --locked "${test[@]}" >"$logs/sound" 2>&1 || { echo "the test of $patch fails without its bug: see $logs/sound" >&2 && exit 1; }
+done
+
 printf '| bug | caught by | after |\n|---|---|---|\n'
 status=0
 for patch; do hunt "$patch" || status=1; done
+# No program with a bug may stay in the target directory.
+cargo test --quiet --locked --workspace --test memory --no-run
 exit "$status"
