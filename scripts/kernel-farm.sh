@@ -42,7 +42,7 @@ case $both in
 *node1*node2*) ;;
 *) echo "not every server serves:$both" && exit 1 ;;
 esac
-# By its path: the shell of busybox would take its own ip.
-"$(which ip)" netns pids farm-default-node2 | xargs kill -KILL
+# By its path: the shell of busybox would take its own ip. A process in the list may have ended meanwhile.
+"$(which ip)" netns pids farm-default-node2 | xargs kill -KILL || true
 await_alone node1
 echo "Linux $(uname -r) serves: requests were answered by$both, and after the death of node2 by$(answers)"
