@@ -126,6 +126,8 @@ fn a_failed_sync_fails_everybody_for_good_and_calls_the_hook_once() {
     store.save_vote(Bytes::from_static(b"vote"), done());
     store.put_snapshot(Snapshot { meta: Bytes::new(), data: Bytes::from_static(b"state") }, done());
     disk.pass.send(Err(io::Error::from_raw_os_error(5))).expect("the writer waits");
+    // A writer that went on would otherwise hang the test.
+    (0..8).for_each(|_| disk.pass.send(Ok(())).expect("the gate is there"));
 
     for result in results.iter().take(3) {
         let error = result.expect_err("not durable");
