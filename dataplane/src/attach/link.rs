@@ -100,7 +100,7 @@ pub(super) fn put_all(
 fn replace(program: &mut Xdp, link: PinnedLink, interface: &Interface) -> Result<(), AttachError> {
     let refused = |error| failed(interface, "its pinned", error);
     let link = XdpLink::try_from(FdLink::from(link)).map_err(|error| refused(unusable(error)))?;
-    // Only the pin may hold the link. With a descriptor, the filter would outlive a deleted pin, and nobody would pin it again.
+    // Only the pin may hold the link. With a descriptor, the filter would outlive a deleted pin, and stay unpinned.
     program.attach_to_link(link).and_then(|id| program.take_link(id)).map(drop).map_err(refused)
 }
 
