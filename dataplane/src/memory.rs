@@ -77,7 +77,13 @@ impl Memory {
     pub fn remember(&mut self, services: &BTreeSet<Service>) -> io::Result<()> {
         let wanted: BTreeSet<ServiceKey> = services.iter().map(key).collect();
         let listed: BTreeSet<ServiceKey> = self.listed()?;
-        for key in wanted.difference(&listed) {
+        let added = &wanted - &listed;
+        // The program does not see a flow end while its service is not listed, so flows of an earlier listing may be over.
+        for flow in self.flows_of(&added)? {
+            // This fails only if the flow was evicted meanwhile.
+            let _ = self.flows.remove(&flow);
+        }
+        for key in &added {
             self.elsewhere.insert(Raw(*key), 1, 0).map_err(io::Error::other)?;
         }
         for key in listed.difference(&wanted) {
@@ -110,11 +116,7 @@ impl Memory {
     pub fn flows(&self) -> io::Result<BTreeSet<Remembered>> {
         let (listed, now) = (self.listed()?, BootTime(boot_now()));
         let mut found = BTreeSet::new();
-        if listed.is_empty() {
-            return Ok(found);
-        }
-        for key in self.flows.keys() {
-            let key = key.map_err(io::Error::other)?;
+        for key in self.flows_of(&listed)? {
             match self.flows.get(&key, 0) {
                 Ok(word) => found.extend(remembered(&key.0, word, now)),
                 // It went meanwhile.
@@ -122,8 +124,17 @@ impl Memory {
                 Err(error) => return Err(io::Error::other(error)),
             }
         }
-        found.retain(|flow| listed.contains(&self::key(&flow.service)));
         Ok(found)
+    }
+
+    fn flows_of(&self, services: &BTreeSet<ServiceKey>) -> io::Result<Vec<Raw<FlowKey>>> {
+        if services.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut keys: Vec<Raw<FlowKey>> =
+            self.flows.keys().collect::<Result<_, _>>().map_err(io::Error::other)?;
+        keys.retain(|key| services.contains(&service_of(&key.0)));
+        Ok(keys)
     }
 }
 
@@ -133,6 +144,10 @@ fn key(service: &Service) -> ServiceKey {
         port: service.at.port().into(),
         protocol: service.protocol.into(),
     }
+}
+
+fn service_of(flow: &FlowKey) -> ServiceKey {
+    ServiceKey { vip: flow.vip, port: flow.service_port.into(), protocol: flow.protocol }
 }
 
 fn remembered(key: &FlowKey, word: u64, now: BootTime) -> Option<Remembered> {

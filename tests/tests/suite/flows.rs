@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, Result, ensure};
-use farm_lab::{FIRST_VIP, FIRST_VIP6, Family, Mode, Place, Status, WEB_MODULE, shell};
+use farm_lab::{FIRST_VIP, FIRST_VIP6, Family, Mode, ModuleStatus, Place, Status, WEB_MODULE, shell};
 use farm_tests::chat::{Chat, Switchboards};
 use farm_tests::farm::{Event, Farm, LIMIT, Service};
 use farm_tests::inner::Inner;
@@ -130,13 +130,7 @@ fn published(prefix: &str, mode: Mode, vip: IpAddr) -> Result<()> {
     farm.await_applied()?;
     let inner = Inner::behind(&farm, service.at)?;
     let _servers = Servers::echo_tcp_in(inner.namespaces(), service.at)?;
-    for node in farm.nodes() {
-        let noticed =
-            |event: &Event| event.kind == "sockets_elsewhere" && event.resource == service.to_string();
-        shell::await_value(&format!("{node} notices that nobody listens"), LIMIT, || {
-            Ok(farm.events(node)?.iter().any(noticed).then_some(()))
-        })?;
-    }
+    await_sockets(&farm, service, "sockets_elsewhere")?;
     let open = |client| Talk::open(&farm, Place::Client, client, service.at);
     let talks: Vec<Talk> = clients(vip).take(usize::from(CHATS)).map(open).collect::<Result<_>>()?;
     let talking = Talking::start(talks);
@@ -178,6 +172,42 @@ fn connections_outlive_their_listener_in_a_change() -> Result<()> {
     drop(talks);
     farm.await_status(ONE, "the change is settled", LIMIT, |s| !drains(s))?;
     Ok(())
+}
+
+/// While a node has a listener, its filter does not see the connections end that it has remembered.
+#[test]
+fn connections_that_ended_unseen_do_not_delay_a_change() -> Result<()> {
+    let farm = Farm::up("flows-stale", Mode::Directed)?;
+    let service = Service::tcp(FIRST_VIP, PUBLISHED);
+    farm.add_service(service, "source-port")?;
+    farm.await_applied()?;
+    let inner = Inner::behind(&farm, service.at)?;
+    let _servers = Servers::echo_tcp_in(inner.namespaces(), service.at)?;
+    await_sockets(&farm, service, "sockets_elsewhere")?;
+    let open = |client| Talk::open(&farm, Place::Client, client, service.at);
+    let talks: Vec<Talk> = clients(FIRST_VIP).take(usize::from(CHATS)).map(open).collect::<Result<_>>()?;
+    ensure!(talks.iter().any(|talk| talk.node == TWO), "void: node2 held no connection");
+
+    let listeners = Servers::echo_tcp(&farm, service.at)?;
+    await_sockets(&farm, service, "sockets_here")?;
+    drop(talks);
+    drop(listeners);
+    await_sockets(&farm, service, "sockets_elsewhere")?;
+
+    farm.farmctl(ONE, &["module", "weight", WEB_MODULE, "node2", "0"])?;
+    let has_moved = |m: &ModuleStatus| m.open_changes == 0 && m.shares.iter().any(|share| share.buckets == 0);
+    farm.await_status(ONE, "the change is settled", LIMIT, |s| s.module(WEB_MODULE).is_some_and(has_moved))?;
+    Ok(())
+}
+
+/// Waits until the last event about the sockets of `service` is `kind`, on every node.
+fn await_sockets(farm: &Farm, service: Service, kind: &str) -> Result<()> {
+    let about = |event: &Event| event.kind.starts_with("sockets_") && event.resource == service.to_string();
+    farm.nodes().try_for_each(|node| {
+        shell::await_value(&format!("{node} reports {kind}"), LIMIT, || {
+            Ok(farm.events(node)?.into_iter().rfind(about).filter(|event| event.kind == kind).map(drop))
+        })
+    })
 }
 
 /// The first [`CHATS`], then more.
