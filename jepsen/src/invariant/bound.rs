@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use farm_core::electors::Electors;
 use farm_core::id::NodeId;
-use farm_core::time::{BootTime, Span};
+use farm_core::time::Span;
 
 use crate::world::sim::clock::{Clock, RealTime};
 
@@ -39,11 +39,17 @@ impl Bound {
     /// # Errors
     /// The fact, when no majority of its electors would still wait then.
     pub fn believed(&self, node: NodeId, electors: &Electors, until: RealTime) -> Result<(), String> {
-        let by = |e| BootTime(self.out.get(&(e, node)).copied().unwrap_or_default().0);
-        let reached = RealTime(electors.reached(by).0);
-        if until <= reached {
-            return Ok(());
+        // Without the methods of `Electors`, for the same reason as `wait`.
+        let next = electors.change.as_ref().map(|change| &change.next);
+        for set in std::iter::once(&electors.current).chain(next) {
+            let waits = |e: &&NodeId| self.out.get(&(**e, node)).copied().unwrap_or_default() >= until;
+            let waiting: Vec<&NodeId> = set.iter().filter(waits).collect();
+            if waiting.len() <= set.len() / 2 {
+                return Err(format!(
+                    "node {node} accepts until {until:?}, and of {set:?} only {waiting:?} wait so long"
+                ));
+            }
         }
-        Err(format!("node {node} accepts until {until:?}, its electors wait until {reached:?}"))
+        Ok(())
     }
 }

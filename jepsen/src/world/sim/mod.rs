@@ -30,7 +30,7 @@ use crate::schedule::Schedule;
 use bootstrap::Founded;
 use clock::{Clock, RealTime};
 use faults::Undo;
-use filter::{Filter, Table};
+use filter::{Cell, Filter, Table};
 use machine::{Daemon, Disk, DriverWork, LeaseThread, LeaseWork, Machine};
 use network::{Message, Network};
 use queue::Queue;
@@ -69,6 +69,8 @@ pub struct Report {
     pub faults: usize,
     /// Events that happened.
     pub events: u64,
+    /// The buckets in the filter of each machine at the end.
+    pub tables: Vec<Vec<Cell>>,
     /// One line per thing that happened, if it was asked for.
     pub timeline: String,
 }
@@ -104,6 +106,7 @@ pub fn run(schedule: &Rc<Schedule>, with_timeline: bool) -> Report {
         lived: world.now.since(RealTime(0)),
         faults: world.faults,
         events,
+        tables: world.machines.iter().map(|machine| machine.filter.in_force().cells.clone()).collect(),
         timeline: world.timeline.unwrap_or_default(),
     }
 }
