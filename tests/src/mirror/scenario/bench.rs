@@ -15,7 +15,8 @@ const FAILOVER_BUDGET: f64 = 10.0;
 const SWAP_BUDGET: f64 = 5.0;
 const CLIENTS: [u8; 2] = [1, 8];
 const UNIT: &str = "postgresql@$(ls /usr/lib/postgresql)-main";
-const PGBENCH: &str = "/usr/lib/postgresql/*/bin/pgbench --username postgres";
+const PGBENCH: &str =
+    "PGSSLMODE=disable PGUSER=postgres PGDATABASE=postgres /usr/lib/postgresql/*/bin/pgbench";
 
 pub(super) fn run(servers: &Servers, engine: Engine) -> Result<()> {
     let mirror = Mirror::start(Module::define(servers, Application::Postgresql, engine)?)?;
@@ -32,10 +33,13 @@ pub(super) fn run(servers: &Servers, engine: Engine) -> Result<()> {
         module.volume()
     ))?;
     let start = median(|| plain_start(servers, primary))?;
+    let stop = median(|| plain_stop(primary))?;
     let plain = throughput(servers, primary.place.address())?;
     primary.run(&format!("systemctl stop {UNIT}; umount /etc/postgresql /var/lib/postgresql /mnt"))?;
 
-    println!("    medians of {RUNS} runs; a plain start takes {start:.1} s to the first commit");
+    println!(
+        "    medians of {RUNS} runs; a plain start takes {start:.1} s to the first commit, a plain stop {stop:.1} s"
+    );
     for (name, time, budget) in [("failover", failover, FAILOVER_BUDGET), ("swap", swap, SWAP_BUDGET)] {
         let verdict = if time - start <= budget { "met" } else { "MISSED" };
         println!(
@@ -76,10 +80,18 @@ fn plain_start(servers: &Servers, guest: &Guest) -> Result<f64> {
     Ok((judge.await_write(&[guest.place], began)?.acknowledged - began).as_secs_f64())
 }
 
+/// Seconds that `systemctl stop` takes, which a swap cannot avoid.
+fn plain_stop(guest: &Guest) -> Result<f64> {
+    let began = Instant::now();
+    guest.run(&format!("systemctl stop {UNIT}"))?;
+    let took = began.elapsed();
+    guest.run(&format!("systemctl start {UNIT}"))?;
+    Ok(took.as_secs_f64())
+}
+
 /// Transactions a second, for each number of [`CLIENTS`].
 fn throughput(servers: &Servers, host: Ipv4Addr) -> Result<Vec<f64>> {
-    let pgbench =
-        |options: &str| servers.run_client(&format!("PGSSLMODE=disable {PGBENCH} --host {host} {options}"));
+    let pgbench = |options: &str| servers.run_client(&format!("{PGBENCH} --host {host} {options}"));
     let measure = |clients: u8| {
         let report = pgbench(&format!(
             "--no-vacuum --builtin simple-update --protocol prepared --time 5 --client {clients}"
