@@ -78,7 +78,7 @@ build-chaos: setup-chaos
 test: setup-test ## the tests of every change
 	@scripts/test.sh
 
-test-all: setup-test-all ## every test but those of test-mirrors: an hour or more
+test-all: setup-test-all ## every test, but only a few faults of mirrors: an hour or more
 	@scripts/test.sh all
 
 test-kernel: setup-test ## the XDP program and a small farm on stock kernels of Debian, in QEMU

@@ -16,7 +16,7 @@ TEST=("${DEMO[@]}" g++ ethtool e2fsprogs curl openssl iputils-ping bpftool busyb
 # The guests of the mirror lab; their applications are installed inside.
 MIRRORS=("${TEST[@]}" debootstrap zstd)
 # Applications in containers and in Java, a load balancer in front of a farm, a server with systemd.
-TEST_ALL=("${TEST[@]}" media-types podman runc haproxy tomcat10 debootstrap openssh-client rpm xz-utils zip)
+TEST_ALL=("${MIRRORS[@]}" media-types podman runc haproxy tomcat10 openssh-client rpm xz-utils zip)
 # Small disks, the API, a supervised application; faults of filters, disks and clocks.
 CHAOS=("${DEMO[@]}" ethtool e2fsprogs curl busybox-static bpftool strace libfaketime)
 # What Farm is compared with.
