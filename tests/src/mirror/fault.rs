@@ -56,6 +56,8 @@ pub enum Fault {
     FillVolume,
     /// The sectors of the primary's volume fail
     FailPrimaryDisk,
+    /// The same, except for those with the engine's own records
+    FailPrimaryData,
     /// The sectors of the secondary's volume fail
     FailSecondaryDisk,
 }
@@ -118,8 +120,10 @@ impl Fault {
             );
             repair(victim)
         };
-        let fail_disk =
-            |guest: &Guest| extents(guest, &mirror.module.volume()).map(|bytes| guest.disk.fail(bytes));
+        let fail = |guest: &Guest, bytes: u64| {
+            extents(guest, &mirror.module.volume()).map(|extents| guest.disk.fail(first(bytes, extents)))
+        };
+        let fail_disk = |guest: &Guest| fail(guest, u64::MAX);
         let repair_disk = |guest: &Guest| repair_disk(mirror, guest);
         match self {
             Self::Swap => {
@@ -163,6 +167,10 @@ impl Fault {
             Self::FillDisks => fill_disks(mirror, roles),
             Self::FillVolume => fill_volume(primary),
             Self::FailPrimaryDisk => outage(primary, &fail_disk, &repair_disk),
+            Self::FailPrimaryData => {
+                let size = u64::from(mirror.module.application.volume_mib()) << 20;
+                outage(primary, &|guest| fail(guest, size), &repair_disk)
+            }
             Self::FailSecondaryDisk => outage(secondary, &fail_disk, &|guest| {
                 mirror.module.await_place(primary, "alone")?;
                 repair_disk(guest)
@@ -250,6 +258,16 @@ fn extents(guest: &Guest, file: &str) -> Result<Vec<Range<u64>>> {
     let extents = physical.map(bytes).collect::<Result<Vec<_>>>()?;
     ensure!(!extents.is_empty(), "{table}");
     Ok(extents)
+}
+
+/// Cuts `extents` off after `bytes`.
+fn first(mut bytes: u64, extents: Vec<Range<u64>>) -> Vec<Range<u64>> {
+    let cut = |extent: Range<u64>| {
+        let length = bytes.min(extent.end - extent.start);
+        bytes -= length;
+        (length > 0).then_some(extent.start..extent.start + length)
+    };
+    extents.into_iter().map_while(cut).collect()
 }
 
 /// In the order that the module's status asks for.

@@ -39,7 +39,7 @@ pub struct Module<'a> {
     pub servers: &'a Servers,
     /// The name of the module.
     pub name: String,
-    application: Application,
+    pub(super) application: Application,
 }
 
 impl<'a> Module<'a> {

@@ -290,7 +290,10 @@ impl Case<'_> {
     fn lead(&self, record: &Record) -> Decision {
         let failed = self.engine.data == Data::Failed;
         if failed && self.seen.is_stuck() {
-            return self.seen.release();
+            // The log must hear of it first. A disk with a few bad sectors looks complete again after the abort.
+            return self
+                .report()
+                .map_or_else(|| self.seen.release(), |report| self.seen.hold(Some(report), None));
         }
         // A primary that was taken for lost continues, because the leader is about to withdraw that handover.
         let leaves =
@@ -344,6 +347,8 @@ impl Case<'_> {
             Some(Wait::Diverged)
         } else if is_named && record.fresh[self.seen.side.peer()].is_none() {
             Some(Wait::VolumeLost)
+        } else if record.declared.is_none() && self.ledger.has_only_damaged_copies() {
+            Some(Wait::Doubt)
         } else {
             (!record.has(self.seen.side, self.volume) && !self.seen.is_connected()).then_some(Wait::Outdated)
         };

@@ -177,6 +177,21 @@ impl Ledger {
         both.is_some_and(|(record, report)| record.has(side, report.volume) && report.data != Data::Failed)
     }
 
+    /// Whether that volume is also complete, so that it can be promoted.
+    fn is_usable(&self, side: Side) -> bool {
+        self.is_fresh(side) && self.has_reported(side, Data::Complete)
+    }
+
+    /// Whether `data` is the content that `side` last reported.
+    pub(super) fn has_reported(&self, side: Side, data: Data) -> bool {
+        self.reports[side].is_some_and(|report| report.data == data)
+    }
+
+    /// Whether both disks work, but neither has a usable volume.
+    pub(super) fn has_only_damaged_copies(&self) -> bool {
+        Side::BOTH.into_iter().all(|side| !self.is_usable(side) && !self.has_reported(side, Data::Failed))
+    }
+
     /// Whether `side` is fresh, and its peer is not.
     pub(crate) fn is_only_fresh(&self, side: Side) -> bool {
         self.is_fresh(side) && !self.is_fresh(side.peer())
@@ -191,8 +206,7 @@ impl Ledger {
     #[must_use]
     pub fn successor(&self) -> Option<Side> {
         let side = self.record?.primary.peer();
-        let report = self.reports[side]?;
-        (self.is_fresh(side) && report.willing && report.data == Data::Complete).then_some(side)
+        (self.is_usable(side) && self.reports[side]?.willing).then_some(side)
     }
 
     /// Why the primary cannot run the application, by its last report.
@@ -200,7 +214,7 @@ impl Ledger {
     pub fn incapacity(&self) -> Option<Reason> {
         let primary = self.trusted()?.primary;
         let report = self.reports[primary]?;
-        if !self.is_fresh(primary) || report.data != Data::Complete {
+        if !self.is_usable(primary) {
             return Some(Reason::DiskFailed);
         }
         (!report.willing).then_some(Reason::Stopped)
@@ -284,11 +298,9 @@ impl Ledger {
     /// may look complete after a repair.
     fn drop_failed_primary(&mut self) {
         let Some(primary) = self.trusted().map(|record| record.primary) else { return };
-        let has_failed = self.reports[primary].is_some_and(|report| report.data == Data::Failed);
-        let peer_is_complete =
-            self.reports[primary.peer()].is_some_and(|report| report.data == Data::Complete);
-        let is_dropped =
-            has_failed && peer_is_complete && self.is_fresh(primary.peer()) && !planted!(TrustRepaired);
+        let is_dropped = self.has_reported(primary, Data::Failed)
+            && self.is_usable(primary.peer())
+            && !planted!(TrustRepaired);
         if let Some(record) = self.record.as_mut().filter(|_| is_dropped) {
             record.fresh[primary] = None;
         }

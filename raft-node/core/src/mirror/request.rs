@@ -240,6 +240,10 @@ impl Wait {
     /// What the server on `side` waits for, and the next command. That command never loses data by itself.
     #[must_use]
     pub fn problem(self, module: &ModuleName, mirror: &Mirror, side: Side) -> Problem {
+        let needs_peer = matches!(self, Self::Outdated | Self::VolumeLost);
+        if needs_peer && mirror.ledger.has_reported(side.peer(), Data::Failed) {
+            return Self::DiskFailed.problem(module, mirror, side.peer());
+        }
         let (node, peer) = (&mirror.pair.servers[side], &mirror.pair.servers[side.peer()]);
         let cure = match self {
             Self::Quorum => "farmctl node list".into(),

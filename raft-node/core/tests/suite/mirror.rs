@@ -9,7 +9,10 @@ use farm_core::command::{Body, Command};
 use farm_core::id::{ClusterId, Decided, EntryId, FeatureLevel, NodeId};
 use farm_core::keyring::Keyring;
 use farm_core::mirror::Side::{A, B};
-use farm_core::mirror::{Data, Entry, Ledger, Proposal, Reason, Report, Side, VolumeId, Wait};
+use farm_core::mirror::{
+    Connection, Data, Decision, EngineRole, EngineState, Entry, Ledger, Observation, Proposal, Reason,
+    Replica, Report, Side, Step, VolumeId, Wait, Wish,
+};
 use farm_core::model::{Mode, ModuleKind, Node, Outline, Readiness, Weight};
 use farm_core::preview::PlannedAction;
 use farm_core::state::ClusterState;
@@ -345,6 +348,62 @@ fn a_primary_that_cannot_serve_hands_over_only_to_a_fresh_secondary() {
         farm.enter(B, Entry::Fresh(VOLUMES[B]));
         assert_eq!(farm.handover_after(2_200), Some(reason));
     }
+}
+
+fn decide(state: &ClusterState, side: Side, engine: EngineState) -> Decision {
+    Replica::default().decide(&Observation {
+        side,
+        prefer: None,
+        ledger: Some(ledger(state)),
+        engine: EngineState { volume: Some(VOLUMES[side]), ..engine },
+        wish: Wish::Run,
+        running: engine.mounted,
+        now: UnixTime(60_000),
+    })
+}
+
+#[test]
+fn a_frozen_primary_reports_its_failed_disk_before_it_is_aborted() {
+    let mut state = running();
+    let engine = EngineState {
+        role: EngineRole::Primary,
+        data: Data::Failed,
+        frozen: true,
+        mounted: true,
+        ..Default::default()
+    };
+    let Some(Step::Propose(report)) = decide(&state, A, engine).step else { panic!("no report") };
+    enter(&mut state, A, report.entry).unwrap();
+    assert_eq!(decide(&state, A, engine).step, Some(Step::Abort));
+
+    let repaired = EngineState { role: EngineRole::Secondary, data: Data::Complete, ..Default::default() };
+    enter(&mut state, A, Entry::Report(ready(A))).unwrap();
+    assert_eq!(decide(&state, A, repaired).wait, Some(Wait::Outdated));
+}
+
+#[test]
+fn the_advice_after_two_failed_disks_leads_to_a_repair_and_then_to_a_choice() {
+    let mut state = running();
+    let mut advice = |data: [Data; 2]| {
+        for side in Side::BOTH {
+            enter(&mut state, side, Entry::Report(Report { data: data[side], ..ready(side) })).unwrap();
+        }
+        Side::BOTH.map(|side| {
+            let engine = EngineState {
+                role: EngineRole::Secondary,
+                data: data[side],
+                connection: Connection::Off,
+                ..Default::default()
+            };
+            let wait = decide(&state, side, engine).wait;
+            wait.map(|wait| wait.problem(&web(), state.mirror(&web()).unwrap(), side).cure)
+                .unwrap_or_default()
+        })
+    };
+    let stop = |node| format!("farmctl module stop web --node {node}");
+    assert_eq!(advice([Data::Failed; 2]), [stop("node2"), stop("node3")]);
+    assert_eq!(advice([Data::Incomplete, Data::Failed]), [stop("node3"), stop("node3")]);
+    assert_eq!(advice([Data::Incomplete; 2]), ["farmctl module prim web NODE"; 2]);
 }
 
 #[test]
