@@ -19,19 +19,20 @@ struct Saved {
     /// When the last one finished.
     finished_ms: Option<u64>,
     different_bytes: u64,
+    /// A verification continues without the daemon, so the next one must act on its result.
+    running: bool,
 }
 
 /// The verifications of one mirror on this server.
 pub(super) struct Verifier {
     path: PathBuf,
     saved: Saved,
-    running: bool,
 }
 
 impl Verifier {
     pub fn load(path: PathBuf) -> Self {
         let saved = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let mut verifier = Self { path, saved: saved.unwrap_or_default(), running: false };
+        let mut verifier = Self { path, saved: saved.unwrap_or_default() };
         if verifier.saved.since_ms == 0 {
             verifier.attempted(false);
         }
@@ -50,22 +51,24 @@ impl Verifier {
 
     /// Begins the next interval.
     pub fn attempted(&mut self, running: bool) {
-        (self.saved.since_ms, self.running) = (now_ms(), running);
+        (self.saved.since_ms, self.saved.running) = (now_ms(), running);
         self.save();
     }
 
     /// Follows the engine of a primary. Returns the bytes that differ, if a verification has just finished.
     pub fn observe(&mut self, observed: &Observed) -> Option<u64> {
-        let was_running =
-            std::mem::replace(&mut self.running, observed.engine.mounted && observed.verification.is_some());
-        let interrupted = observed.resync.is_some()
-            || !matches!(observed.engine.connection, Connection::InSync | Connection::Syncing);
-        if !was_running || observed.verification.is_some() || interrupted {
+        let running = observed.engine.mounted && observed.verification.is_some();
+        if std::mem::replace(&mut self.saved.running, running) == running {
             return None;
         }
-        (self.saved.finished_ms, self.saved.different_bytes) = (Some(now_ms()), observed.out_of_sync);
+        let interrupted = observed.resync.is_some()
+            || !matches!(observed.engine.connection, Connection::InSync | Connection::Syncing);
+        let result = (observed.verification.is_none() && !interrupted).then_some(observed.out_of_sync);
+        if let Some(bytes) = result {
+            (self.saved.finished_ms, self.saved.different_bytes) = (Some(now_ms()), bytes);
+        }
         self.save();
-        Some(observed.out_of_sync)
+        result
     }
 
     fn save(&self) {
@@ -75,5 +78,30 @@ impl Verifier {
         if let Err(error) = saved {
             tracing::warn!(%error, path = %self.path.display(), "the time of the last verification cannot be saved");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use farm_core::mirror::EngineState;
+
+    use super::*;
+
+    #[test]
+    fn the_next_daemon_gets_the_result_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let daemon = || Verifier::load(directory.path().join("verification.json"));
+        let ended = |connection| Observed {
+            engine: EngineState { mounted: true, connection, ..EngineState::default() },
+            out_of_sync: 4096,
+            ..Observed::default()
+        };
+        daemon().attempted(true);
+        assert_eq!(daemon().observe(&ended(Connection::Syncing)), Some(4096));
+        assert_eq!(daemon().observe(&ended(Connection::Syncing)), None);
+
+        daemon().attempted(true);
+        assert_eq!(daemon().observe(&ended(Connection::Off)), None);
+        assert_eq!(daemon().observe(&ended(Connection::InSync)), None);
     }
 }
