@@ -124,8 +124,13 @@ impl Array {
             if !self.is_local_healthy() {
                 self.set("fail_last_dev", "1")?;
             }
-            self.fail(&name)?;
-            while_busy(|| self.set(&state(&name), "remove"))?;
+            while_busy(|| {
+                // After an interrupted `add_remote`, md would take a leg without a slot for the last one, and break the array.
+                if self.get(&format!("dev-{name}/slot")) != "none" {
+                    self.fail(&name)?;
+                }
+                self.set(&state(&name), "remove")
+            })?;
         }
         while_busy(|| if self.remote.exists() { Err(ErrorKind::ResourceBusy.into()) } else { Ok(()) })
     }
