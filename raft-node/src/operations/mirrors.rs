@@ -15,7 +15,13 @@ use farm_view::mirror::MirrorView;
 /// The `[replicate]` of a module. `None` also on a witness, which cannot read the files.
 #[must_use]
 pub fn replicate(vault: &Vault, state: &ClusterState, module: &ModuleName) -> Option<Replicate> {
-    Definition::parse(&module.0, vault.newest_files(state.modules.get(module)?)?).ok()?.replicate
+    newest(vault, state, module)?.replicate
+}
+
+/// The newest definition of a module, if this node can read it.
+#[must_use]
+pub fn newest(vault: &Vault, state: &ClusterState, module: &ModuleName) -> Option<Definition> {
+    Definition::parse(&module.0, vault.newest_files(state.modules.get(module)?)?).ok()
 }
 
 /// The address on which `node` replicates a module, and the rule that lets in its peer and no other host.

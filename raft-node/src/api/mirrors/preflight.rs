@@ -13,13 +13,13 @@ use farm_wire::{problem_from_wire, problem_to_wire};
 use tonic::Status;
 
 use crate::handles::Handles;
-use crate::operations::mirrors::replicate;
+use crate::operations::mirrors::{newest, replicate};
 
 /// The problems that one refusal lists. More would hide the first one, to which its cure belongs.
 const LISTED_MAX: usize = 3;
 
-/// `apply` is the command for `definition`. Servers are asked only if one is new to the mirror, so that a script can be
-/// corrected while a server is down.
+/// `apply` is the command for `definition`. Servers are asked only if a server or a systemd unit is new to the mirror, so
+/// that a script can be corrected while a server is down.
 pub(in crate::api) async fn check(
     handles: &Handles,
     state: &ClusterState,
@@ -30,7 +30,12 @@ pub(in crate::api) async fn check(
     let mut later = state.clone();
     later.suppose(apply)?;
     let mirror = later.mirror(&definition.name)?;
-    if state.mirror(&definition.name).is_ok_and(|before| before.pair.servers == mirror.pair.servers) {
+    let same_servers =
+        state.mirror(&definition.name).is_ok_and(|before| before.pair.servers == mirror.pair.servers);
+    let known_units = newest(&handles.cluster.vault(), state, &definition.name).map(|before| before.units());
+    let has_new_unit =
+        known_units.is_some_and(|known| definition.units().iter().any(|unit| !known.contains(unit)));
+    if same_servers && !has_new_unit {
         return Ok(());
     }
     let port = MirrorRoute::of(&later, mirror, later.modules[&definition.name].slot, settings)?.port;

@@ -46,5 +46,7 @@ pub(super) fn run(servers: &Servers, engine: Engine) -> Result<()> {
     one.run(&format!("rm {DATA}/owned; userdel clerk"))?;
 
     module.command(one, "apply")?;
+    module.edit(|text| format!("{text}[[process]]\nname = 'agent'\nunit = 'agent.service'\n"))?;
+    refused(&["mirror_unit_enabled", "agent.service"])?;
     module.remove()
 }
