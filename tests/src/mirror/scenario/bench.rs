@@ -28,7 +28,7 @@ pub(super) fn run(servers: &Servers, engine: Engine) -> Result<()> {
 
     module.command(primary, "stop --wait")?;
     primary.run(&format!(
-        "device=$(losetup --find --show --direct-io=on {}); mount $device /mnt; losetup --detach $device
+        "device=$(losetup --find --show --direct-io=on {}); mount -t ext4 $device /mnt; losetup --detach $device
         for path in /etc/postgresql /var/lib/postgresql; do mount --bind /mnt$path $path; done",
         module.volume()
     ))?;
