@@ -84,6 +84,11 @@ let config = format!("name = '{name}'\n[[address]]\nnetwork = 'lan'\nip = '{ip}'
     pub fn replace_witness_by_router(&self) -> Result<()> {
         let (first, router) = (Place::Node(1), Place::Router.address());
         self.farmctl(first, &format!("node leave {WITNESS}"))?;
+        eventually("the witness has left", || {
+            let status: Status = self.lab.farmctl_json(first, &["cluster", "status"])?;
+            ensure!(status.nodes.len() == self.guests.len(), "{status:?}");
+            Ok(())
+        })?;
         self.lab.kill_farmd(WITNESS)?;
         self.farmctl(first, &format!("cluster tie-break exclusive --address 10.77.0.99 {router}"))?;
         self.await_tolerance()
