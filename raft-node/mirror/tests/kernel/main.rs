@@ -131,6 +131,25 @@ impl Mirror {
         self.primary.ask(&format!("sh fsfreeze --unfreeze {DATA}")).map(drop)
     }
 
+    /// md clears its marks only after 10 to 15 s in sync, so those of the first copy may still be there.
+    fn await_clean_bitmaps(&self) -> Result<()> {
+        if self.engine != EngineKind::Md {
+            return Ok(());
+        }
+        // One bit for each of 32 chunks, after the ledger's block and the bitmap's header.
+        let read = format!(
+            "sh dd if={IMAGE} iflag=direct bs=4096 skip={} count=1 status=none | od -An -tu4 -j256 -N4",
+            SIZE / 4096 + 1
+        );
+        [&self.primary, &self.secondary].into_iter().try_for_each(|machine| {
+            eventually(|| {
+                let marked = machine.ask(&read)?.trim().parse::<u32>()?.count_ones();
+                ensure!(marked <= 4, "{marked} chunks are marked");
+                Ok(())
+            })
+        })
+    }
+
     fn received_by_secondary(&self) -> Result<u64> {
         Ok(self.secondary.ask("sh cat /sys/class/net/vec0/statistics/rx_bytes")?.trim().parse()?)
     }
@@ -241,6 +260,7 @@ fn the_disk_of_the_primary_fails(mirror: &mut Mirror) -> Result<()> {
 }
 
 fn a_resynchronization_is_interrupted(mirror: &mut Mirror) -> Result<()> {
+    mirror.await_clean_bitmaps()?;
     mirror.secondary.run("detach")?;
     mirror.expect_freeze()?;
     mirror.continue_alone()?;
