@@ -290,10 +290,10 @@ impl Case<'_> {
     fn lead(&self, record: &Record) -> Decision {
         let failed = self.engine.data == Data::Failed;
         if failed && self.seen.is_stuck() {
-            // The log must hear of it first. A disk with a few bad sectors looks complete again after the abort.
-            return self
-                .report()
-                .map_or_else(|| self.seen.release(), |report| self.seen.hold(Some(report), None));
+            // The log must hear of it first, because a disk with a few bad sectors looks complete again after the abort. During
+            // a stop, an interrupted abort may have failed a healthy disk.
+            let report = self.report().filter(|_| self.seen.wish != Wish::Stop);
+            return report.map_or_else(|| self.seen.release(), |report| self.seen.hold(Some(report), None));
         }
         // A primary that was taken for lost continues, because the leader is about to withdraw that handover.
         let leaves =

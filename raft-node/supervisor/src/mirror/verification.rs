@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use farm_core::mirror::Connection;
+use farm_core::mirror::{Connection, EngineRole};
 use farm_host::file;
 use farm_mirror::Observed;
 use farm_proto::v1;
@@ -27,12 +27,14 @@ struct Saved {
 pub(super) struct Verifier {
     path: PathBuf,
     saved: Saved,
+    /// No engine was observed yet. A verification that ended before may have been interrupted.
+    is_new: bool,
 }
 
 impl Verifier {
     pub fn load(path: PathBuf) -> Self {
         let saved = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let mut verifier = Self { path, saved: saved.unwrap_or_default() };
+        let mut verifier = Self { path, saved: saved.unwrap_or_default(), is_new: true };
         if verifier.saved.since_ms == 0 {
             verifier.attempted(false);
         }
@@ -57,11 +59,16 @@ impl Verifier {
 
     /// Follows the engine of a primary. Returns the bytes that differ, if a verification has just finished.
     pub fn observe(&mut self, observed: &Observed) -> Option<u64> {
+        if observed.engine.role == EngineRole::Down {
+            return None;
+        }
+        let was_away = std::mem::take(&mut self.is_new);
         let running = observed.engine.mounted && observed.verification.is_some();
         if std::mem::replace(&mut self.saved.running, running) == running {
             return None;
         }
         let interrupted = observed.resync.is_some()
+            || (was_away && observed.out_of_sync == 0)
             || !matches!(observed.engine.connection, Connection::InSync | Connection::Syncing);
         let result = (observed.verification.is_none() && !interrupted).then_some(observed.out_of_sync);
         if let Some(bytes) = result {
@@ -87,21 +94,25 @@ mod tests {
 
     use super::*;
 
+    fn ended(connection: Connection, out_of_sync: u64) -> Observed {
+        let engine =
+            EngineState { role: EngineRole::Primary, mounted: true, connection, ..EngineState::default() };
+        Observed { engine, out_of_sync, ..Observed::default() }
+    }
+
     #[test]
-    fn the_next_daemon_gets_the_result_once() {
+    fn the_next_daemon_hears_of_differences_once_and_of_nothing_else() {
         let directory = tempfile::tempdir().unwrap();
         let daemon = || Verifier::load(directory.path().join("verification.json"));
-        let ended = |connection| Observed {
-            engine: EngineState { mounted: true, connection, ..EngineState::default() },
-            out_of_sync: 4096,
-            ..Observed::default()
-        };
         daemon().attempted(true);
-        assert_eq!(daemon().observe(&ended(Connection::Syncing)), Some(4096));
-        assert_eq!(daemon().observe(&ended(Connection::Syncing)), None);
+        assert_eq!(daemon().observe(&Observed::default()), None);
+        assert_eq!(daemon().observe(&ended(Connection::Syncing, 4096)), Some(4096));
+        assert_eq!(daemon().observe(&ended(Connection::Syncing, 4096)), None);
 
-        daemon().attempted(true);
-        assert_eq!(daemon().observe(&ended(Connection::Off)), None);
-        assert_eq!(daemon().observe(&ended(Connection::InSync)), None);
+        for maybe_interrupted in [ended(Connection::Off, 4096), ended(Connection::InSync, 0)] {
+            daemon().attempted(true);
+            assert_eq!(daemon().observe(&maybe_interrupted), None);
+            assert_eq!(daemon().observe(&ended(Connection::Syncing, 4096)), None);
+        }
     }
 }
