@@ -52,7 +52,7 @@ pub fn template(name: &str) -> Option<Files> {
             (files!("container": "module.toml", "bin/common", "bin/start_both", "bin/stop_both"), PRESTART)
         }
         "postgresql" => (
-            files!("postgresql": "module.toml", "bin/check_database", "bin/start_prim", "bin/stop_prim"),
+            files!("postgresql": "module.toml", "bin/check_database", "bin/ready", "bin/start_prim", "bin/stop_prim"),
             UNIT,
         ),
         "mariadb" => {
