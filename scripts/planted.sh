@@ -17,6 +17,8 @@ fi
 [ $# -gt 0 ] || set -- jepsen/planted/*.patch
 logs=${CARGO_TARGET_DIR:-target}/planted
 mkdir -p "$logs"
+# An input that catches a planted bug is no regression.
+export PROPTEST_DISABLE_FAILURE_PERSISTENCE=1
 
 # In a subshell, whose end removes the bug again.
 hunt() (
