@@ -120,10 +120,8 @@ impl Fault {
             );
             repair(victim)
         };
-        let fail = |guest: &Guest, bytes: u64| {
-            extents(guest, &mirror.module.volume()).map(|extents| guest.disk.fail(first(bytes, extents)))
-        };
-        let fail_disk = |guest: &Guest| fail(guest, u64::MAX);
+        let fail_disk = |guest: &Guest| fail_volume(mirror, guest, u64::MAX);
+        let size = u64::from(mirror.module.application.volume_mib()) << 20;
         let repair_disk = |guest: &Guest| repair_disk(mirror, guest);
         match self {
             Self::Swap => {
@@ -167,10 +165,7 @@ impl Fault {
             Self::FillDisks => fill_disks(mirror, roles),
             Self::FillVolume => fill_volume(primary),
             Self::FailPrimaryDisk => outage(primary, &fail_disk, &repair_disk),
-            Self::FailPrimaryData => {
-                let size = u64::from(mirror.module.application.volume_mib()) << 20;
-                outage(primary, &|guest| fail(guest, size), &repair_disk)
-            }
+            Self::FailPrimaryData => outage(primary, &|guest| fail_volume(mirror, guest, size), &repair_disk),
             Self::FailSecondaryDisk => outage(secondary, &fail_disk, &|guest| {
                 mirror.module.await_place(primary, "alone")?;
                 repair_disk(guest)
@@ -260,14 +255,15 @@ fn extents(guest: &Guest, file: &str) -> Result<Vec<Range<u64>>> {
     Ok(extents)
 }
 
-/// Cuts `extents` off after `bytes`.
-fn first(mut bytes: u64, extents: Vec<Range<u64>>) -> Vec<Range<u64>> {
+/// Makes the sectors fail that hold the first `bytes` of the volume.
+fn fail_volume(mirror: &Mirror, guest: &Guest, mut bytes: u64) -> Result<()> {
     let cut = |extent: Range<u64>| {
         let length = bytes.min(extent.end - extent.start);
         bytes -= length;
         (length > 0).then_some(extent.start..extent.start + length)
     };
-    extents.into_iter().map_while(cut).collect()
+    guest.disk.fail(extents(guest, &mirror.module.volume())?.into_iter().map_while(cut).collect());
+    Ok(())
 }
 
 /// In the order that the module's status asks for.
