@@ -126,11 +126,7 @@ fn connections_to_a_namespace_behind_the_node_survive_a_change_of_ipv6() -> Resu
 fn published(prefix: &str, mode: Mode, vip: IpAddr) -> Result<()> {
     let farm = Farm::up(prefix, mode)?;
     let service = Service::tcp(vip, PUBLISHED);
-    farm.add_service(service, "source-port")?;
-    farm.await_applied()?;
-    let inner = Inner::behind(&farm, service.at)?;
-    let _servers = Servers::echo_tcp_in(inner.namespaces(), service.at)?;
-    await_sockets(&farm, service, "sockets_elsewhere")?;
+    let _published = publish(&farm, service)?;
     let open = |client| Talk::open(&farm, Place::Client, client, service.at);
     let talks: Vec<Talk> = clients(vip).take(usize::from(CHATS)).map(open).collect::<Result<_>>()?;
     let talking = Talking::start(talks);
@@ -179,11 +175,7 @@ fn connections_outlive_their_listener_in_a_change() -> Result<()> {
 fn connections_that_ended_unseen_do_not_delay_a_change() -> Result<()> {
     let farm = Farm::up("flows-stale", Mode::Directed)?;
     let service = Service::tcp(FIRST_VIP, PUBLISHED);
-    farm.add_service(service, "source-port")?;
-    farm.await_applied()?;
-    let inner = Inner::behind(&farm, service.at)?;
-    let _servers = Servers::echo_tcp_in(inner.namespaces(), service.at)?;
-    await_sockets(&farm, service, "sockets_elsewhere")?;
+    let _published = publish(&farm, service)?;
     let open = |client| Talk::open(&farm, Place::Client, client, service.at);
     let talks: Vec<Talk> = clients(FIRST_VIP).take(usize::from(CHATS)).map(open).collect::<Result<_>>()?;
     ensure!(talks.iter().any(|talk| talk.node == TWO), "void: node2 held no connection");
@@ -198,6 +190,16 @@ fn connections_that_ended_unseen_do_not_delay_a_change() -> Result<()> {
     let has_moved = |m: &ModuleStatus| m.open_changes == 0 && m.shares.iter().any(|share| share.buckets == 0);
     farm.await_status(ONE, "the change is settled", LIMIT, |s| s.module(WEB_MODULE).is_some_and(has_moved))?;
     Ok(())
+}
+
+/// Serves `service` from a namespace behind each node, as long as the result lives. The servers end first.
+fn publish(farm: &Farm, service: Service) -> Result<(Servers, Inner)> {
+    farm.add_service(service, "source-port")?;
+    farm.await_applied()?;
+    let inner = Inner::behind(farm, service.at)?;
+    let servers = Servers::echo_tcp_in(inner.namespaces(), service.at)?;
+    await_sockets(farm, service, "sockets_elsewhere")?;
+    Ok((servers, inner))
 }
 
 /// Waits until the last event about the sockets of `service` is `kind`, on every node.
