@@ -25,6 +25,9 @@
 //!   carry a SYN: in an open change they belong to P.
 //! - In flood mode every node has the frame already. Nobody sends anything on but P the new flows it
 //!   bounces (C may not have opened yet), and all others drop that copy.
+//! - In flood mode no node accepts a SYN because of a socket: the socket may be left from an earlier connection, and the node
+//!   that accepts new flows has the SYN too. P in Move does not bounce it either, or C would open the connection a second
+//!   time. This is an exception to "socket: accept" in the table.
 //! - A node asks whether clients reach *this* one by an echo request with an identifier of its own ([`Sender::Prober`]):
 //!   that is accepted whoever owns its bucket.
 //! - The lease is looked at last, and only before something leaves this function: the clock is the dearest
@@ -206,6 +209,9 @@ impl Question {
         if self.flow.kind == Kind::TcpFragment {
             return Verdict::Accept(Acceptance::Fragment);
         }
+        if held && self.is_flooded_syn() {
+            return Verdict::Drop(Reason::Duplicate);
+        }
         if held {
             return Verdict::Accept(Acceptance::Socket);
         }
@@ -232,7 +238,7 @@ impl Question {
     fn entering(&self, env: &impl Env) -> Verdict {
         let (bounced, new) = (self.bounced(), self.flow.opens());
         if self.holds(env) {
-            return self.held(bounced);
+            return Verdict::Accept(Acceptance::Socket);
         }
         match (bounced, new) {
             (true, true) => Verdict::Accept(Acceptance::New),
@@ -264,19 +270,11 @@ impl Question {
         }
     }
 
-    /// C has the socket: in flood mode it also has the original of a bounced copy.
-    #[inline(always)]
-    fn held(&self, bounced: bool) -> Verdict {
-        match self.mode {
-            Mode::Flood if bounced => Verdict::Drop(Reason::Duplicate),
-            Mode::Flood | Mode::Directed => Verdict::Accept(Acceptance::Socket),
-        }
-    }
-
     /// Anybody while the change is closed. Of datagrams P's word counts, as before in Move.
     #[inline(always)]
     fn closed(&self, env: &impl Env) -> Verdict {
-        let held = if self.me == self.previous() { self.holds_any(env) } else { self.holds(env) };
+        let datagrams_count = self.me == self.previous() && self.flow.protocol == protocol::UDP;
+        let held = if datagrams_count { self.holds_any(env) } else { self.holds(env) };
         if held { Verdict::Accept(Acceptance::Socket) } else { Verdict::Drop(Reason::ChangeClosed) }
     }
 
@@ -299,13 +297,21 @@ impl Question {
         }
     }
 
-    /// Does this host hold the TCP flow? A SYN that meets a connection in TIME_WAIT opens a new one.
+    /// Is it a SYN that every node has received?
     #[inline(always)]
-    fn holds(&self, env: &impl Env) -> bool {
-        self.flow.protocol == protocol::TCP && self.holds_any(env)
+    fn is_flooded_syn(&self) -> bool {
+        self.mode == Mode::Flood && self.flow.kind == Kind::Syn
     }
 
-    /// The same for UDP too, where only a connected socket holds a flow.
+    /// Does a TCP socket of this host entitle it to the frame? The look-up comes first, because a SYN also ends a
+    /// remembered flow with the same ports.
+    #[inline(always)]
+    fn holds(&self, env: &impl Env) -> bool {
+        self.flow.protocol == protocol::TCP && self.holds_any(env) && !self.is_flooded_syn()
+    }
+
+    /// Does this host hold the flow? In UDP only a connected socket does. A SYN that meets a connection in TIME_WAIT opens
+    /// a new one.
     #[inline(always)]
     fn holds_any(&self, env: &impl Env) -> bool {
         let has_sockets = matches!(self.flow.protocol, protocol::TCP | protocol::UDP);

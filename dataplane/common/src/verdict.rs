@@ -286,7 +286,7 @@ coded! {
         ChangeClosed = 29,
         /// No new flow, nobody holds its socket, and the change is still open: silent, no reset.
         NoSocket = 30,
-        /// A bounced copy of a frame that this node has got itself (flood).
+        /// In flood mode: a bounced copy of a frame that this node has got itself, or a SYN for a socket that is draining.
         Duplicate = 31,
         /// The node to send it to is not on this link.
         NoPeer = 32,
@@ -357,7 +357,7 @@ impl Reason {
             Self::FromNode => "dropped: sent on by a node to one that is no party",
             Self::ChangeClosed => "dropped: the bucket is closed until its change is activated",
             Self::NoSocket => "dropped: no connection known while the bucket moves",
-            Self::Duplicate => "dropped: copy of a frame that came directly",
+            Self::Duplicate => "dropped: copy of a frame that came directly, or a SYN for a draining socket",
             Self::NoPeer => "dropped: the other node is not on this link",
             Self::LeaseExpired => "dropped: no valid lease",
             Self::HopLimit => "dropped: to be sent on, but its hop limit is used up",

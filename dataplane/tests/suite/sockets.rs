@@ -14,8 +14,8 @@ use nix::sys::socket::{
 };
 
 use program_support::{
-    CLIENT, CLIENT6, Kernel, VIP, VIP6, datagram, in_namespace, node_mac, port, segment, segment6, shell,
-    table,
+    CLIENT, CLIENT6, Kernel, VIP, VIP6, VMAC, datagram, in_namespace, node_mac, port, segment, segment6,
+    shell, table,
 };
 
 const SYN: u8 = 0x02;
@@ -256,6 +256,23 @@ fn a_request_socket_keeps_its_syn() {
         start(family, &fd);
         assert_eq!(action(&kernel, family, port, SYN), "pass");
         assert_eq!(action(&kernel, family, port, ACK), "pass");
+    });
+}
+
+/// Seed 2003 of `farm-chaos`: the new owner accepts this SYN too.
+#[test]
+fn in_flood_mode_a_request_socket_keeps_its_segments_but_not_its_syn() {
+    in_both(|family| {
+        let mut kernel = Kernel::load(port(ME));
+        let _listener = TcpListener::bind((family.vip, 80)).unwrap();
+        drop_on_output("tcp flags & (syn | ack) == (syn | ack)");
+        let (fd, port) = client(family);
+        start(family, &fd);
+        for (phase, syn) in [(Phase::Move, "drop"), (Phase::MoveClosed, "drop"), (Phase::Activate, "tx")] {
+            kernel.publish(&table(ME, Mode::Flood, phase, ME, 2));
+            let flooded = |flags| kernel.run(&(family.segment)(VMAC, port, flags, 1, 1)).action;
+            assert_eq!([SYN, ACK].map(flooded), [syn, "pass"], "{phase:?}");
+        }
     });
 }
 

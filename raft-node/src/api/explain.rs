@@ -154,8 +154,9 @@ fn verdicts(
     let program = handles.host.explain(config.link, &frame).map_err(|e| failed(&e))?;
     // Read afterwards, because the first query loads the program, which can take longer than a lease.
     image.head.deadline = handles.lease.deadline();
-    // Only the program can look up whether this client already has a connection here.
-    let is_connected = program.as_ref().is_some_and(|p| p.reason == Reason::AcceptSocket);
+    // Only the program can look up whether this client already has a connection here. In flood mode, it then drops the SYN.
+    let is_connected =
+        program.as_ref().is_some_and(|p| matches!(p.reason, Reason::AcceptSocket | Reason::Duplicate));
     let socket = if is_connected { Socket::Flow } else { Socket::None };
     let env = Given { socket, now: BootTime(boot_now()) };
     let frame = frame.as_slice();

@@ -300,9 +300,12 @@ fn check_vector(world: &World, entry: usize) -> Result<(), String> {
     for holder in 0..views.len() {
         expect(world, Packet::Recycled(holder), entry, |walk| walk.accepted.len() == 1)?;
         if may_hold_awaited(history, views, holder) {
-            for sort in [SYN, DATAGRAM, DATAGRAM_ERROR] {
+            for sort in [DATAGRAM, DATAGRAM_ERROR] {
                 expect(world, Packet::Held(sort, holder), entry, |walk| walk.accepted == [holder])?;
             }
+            let withheld = world.mode == Mode::Flood && leaves(&history[views[holder]], holder);
+            let wanted = if withheld { vec![] } else { vec![holder] };
+            expect(world, Packet::Held(SYN, holder), entry, |walk| walk.accepted == wanted)?;
         }
         // Whoever has an old connected socket, a datagram is served by one node; by two only in flood mode, while a P
         // that was not waited for has yet to learn so.
@@ -337,6 +340,11 @@ fn one_acceptor(world: &World) -> Result<(), String> {
     for (sort, entry) in NEW.iter().flat_map(|sort| (0..world.views.len()).map(move |entry| (*sort, entry))) {
         expect(world, Packet::New(sort), entry, |walk| walk.accepted.len() <= 1)?;
         acceptors.extend(world.walk(Packet::New(sort), entry).accepted);
+    }
+    // Any node may have a socket left from an earlier connection with the same ports.
+    let nodes = 0..world.views.len();
+    for (holder, entry) in nodes.clone().flat_map(|holder| nodes.clone().map(move |entry| (holder, entry))) {
+        expect(world, Packet::Held(SYN, holder), entry, |walk| walk.accepted.len() <= 1)?;
     }
     let World { views, mode, claims, .. } = world;
     if acceptors.len() <= 1 {
@@ -445,7 +453,8 @@ fn a_closed_change_serves_only_sockets() {
                 assert_eq!(world.walk(Packet::New(sort), node).accepted, []);
             }
             assert_eq!(world.walk(Packet::Held(SEGMENT, node), node).accepted, [node]);
-            assert_eq!(world.walk(Packet::Held(SYN, node), node).accepted, [node]);
+            let repeated = if mode == Mode::Directed { vec![node] } else { vec![] };
+            assert_eq!(world.walk(Packet::Held(SYN, node), node).accepted, repeated);
             // Several may have a connected socket for a client that was theirs once: P's counts, as in Move.
             let kept = if node == 0 { vec![node] } else { vec![] };
             assert_eq!(world.walk(Packet::Held(DATAGRAM, node), node).accepted, kept);
@@ -499,7 +508,9 @@ fn sends_on_for_nodes(question: &Question, host: &Host) -> Verdict {
 
 fn takes_bounced_copies_in_flood(question: &Question, host: &Host) -> Verdict {
     match decide(question, host) {
-        Verdict::Drop(Reason::Duplicate) => Verdict::Accept(farm_common::verdict::Acceptance::New),
+        Verdict::Drop(Reason::Duplicate) if question.from != Sender::Direct => {
+            Verdict::Accept(farm_common::verdict::Acceptance::New)
+        }
         verdict => verdict,
     }
 }
@@ -508,6 +519,17 @@ fn looks_up_no_sockets_for_syns(question: &Question, host: &Host) -> Verdict {
     let syn = question.flow.kind == Kind::Syn;
     let socket = if syn { Socket::None } else { host.socket };
     decide(question, &Host { socket, alive: host.alive })
+}
+
+/// What seed 2003 of `farm-chaos` found.
+fn keeps_flooded_syns_for_its_sockets(question: &Question, host: &Host) -> Verdict {
+    let held = question.flow.kind == Kind::Syn && host.socket == Socket::Flow;
+    let leaving =
+        question.entry.phase == u8::from(Phase::Activate) && question.me.0 == question.entry.previous;
+    if held && leaving && host.alive && question.dst == Dst::VMac {
+        return Verdict::Accept(farm_common::verdict::Acceptance::Socket);
+    }
+    decide(question, host)
 }
 
 fn looks_up_no_sockets_for_datagrams(question: &Question, host: &Host) -> Verdict {
@@ -573,6 +595,7 @@ fn planted_mistakes_are_found() {
     assert!(found_by_planned(sends_on_for_nodes) || found_by_fenced(sends_on_for_nodes), "loop");
     assert!(found_by_planned(takes_bounced_copies_in_flood), "a datagram served twice");
     assert!(found_by_planned(looks_up_no_sockets_for_syns), "a reset by the twin request socket");
+    assert!(found_by_fenced(keeps_flooded_syns_for_its_sockets), "one SYN passes two filters");
     assert!(found_by_planned(looks_up_no_sockets_for_datagrams), "a connected socket without its client");
     assert!(found_by_planned(takes_an_unconnected_socket_for_a_connected_one), "new datagrams at two nodes");
     assert!(found_by_planned(takes_a_listener_for_an_established_socket), "two acceptors of one SYN");
