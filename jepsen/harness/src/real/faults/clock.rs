@@ -16,8 +16,8 @@ use crate::real::history::Impact;
 use crate::real::plan::Plan;
 
 const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
-/// The setting of a correct clock.
-const CORRECT: &str = "+0";
+/// The setting of a correct clock. Without a rate, libfaketime would keep the previous one.
+const CORRECT: &str = "+0 x1";
 /// How long libfaketime uses a setting before it reads the file again.
 const CACHED: Span = Span::seconds(1);
 
