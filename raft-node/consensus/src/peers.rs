@@ -249,12 +249,26 @@ impl Peers {
 
     /// Requests the status of `node`; `None` if it does not answer promptly.
     pub async fn look(&self, node: NodeId) -> Option<v1::LookResponse> {
+        self.look_within(node, Purpose::Look, STATUS_TIMEOUT).await
+    }
+
+    /// The same for a decision that needs the answer, also of a busy node.
+    pub async fn look_patiently(&self, node: NodeId) -> Option<v1::LookResponse> {
+        self.look_within(node, Purpose::Modules, CALL_TIMEOUT).await
+    }
+
+    async fn look_within(
+        &self,
+        node: NodeId,
+        purpose: Purpose,
+        timeout: Duration,
+    ) -> Option<v1::LookResponse> {
         if let Some((own, from)) = self.own(node) {
             return own.look(from).await.ok();
         }
         let call = |mut client: Client| async move { client.look(v1::LookRequest {}).await };
         // A node of an earlier version does not redact its reports.
-        self.call((node, Purpose::Look), STATUS_TIMEOUT, call).await.ok().map(Redact::redacted)
+        self.call((node, purpose), timeout, call).await.ok().map(Redact::redacted)
     }
 
     /// Starts or stops `node`'s part of a module.

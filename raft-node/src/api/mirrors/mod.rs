@@ -151,14 +151,15 @@ async fn responds(handles: &Handles, node: &str) -> bool {
 }
 
 async fn ensure_responds(handles: &Handles, name: &str) -> Result<(), Status> {
-    let silent = || {
-        Problem::new(
-            "node_silent",
-            fact!("node_silent", "{name} does not respond", name),
-            "farmctl node list",
-        )
-    };
-    responds(handles, name).await.then_some(()).ok_or_else(|| refused(&silent()))
+    responds(handles, name).await.then_some(()).ok_or_else(|| silent(name))
+}
+
+fn silent(name: &str) -> Status {
+    refused(&Problem::new(
+        "node_silent",
+        fact!("node_silent", "{name} does not respond", name),
+        "farmctl node list",
+    ))
 }
 
 fn find<'a>(state: &'a ClusterState, module: &ModuleName) -> Result<&'a Mirror, Status> {
@@ -171,24 +172,27 @@ pub(super) async fn verify(
     request: v1::ModuleVerifyRequest,
 ) -> Result<v1::ModuleVerifyResponse, Status> {
     let module = ModuleName(request.module);
-    find(&handles.cluster.snapshot().state, &module)?;
-    let status = handles.health.status().await;
-    let primary =
-        MirrorView::named(&status, &module.0).and_then(|mirror| mirror.standby().and(mirror.active()));
-    let primary = primary.ok_or_else(|| {
+    let unfit = || {
         let fact = fact!(
             "verify_needs_secondary",
             "{module} can only be verified while it runs and its secondary is up to date",
             module
         );
         refused(&Problem::new("mirror_not_verifiable", fact, format!("farmctl module show {module}")))
-    })?;
+    };
+    let snapshot = handles.cluster.snapshot();
+    let primary = find(&snapshot.state, &module)?.primary().ok_or_else(unfit)?;
+    let report =
+        handles.peers.look_patiently(named(handles, primary)?).await.ok_or_else(|| silent(primary))?;
+    let life =
+        report.lives.into_iter().find(|life| life.module == module.0 && life.place() == v1::Place::Prim);
+    let replica = life.ok_or_else(unfit)?.replica;
     if !request.dry_run {
-        control(handles, &module, primary.name, ModuleAction::Verify).await?;
+        control(handles, &module, primary, ModuleAction::Verify).await?;
     }
     Ok(v1::ModuleVerifyResponse {
-        node: primary.name.into(),
-        previous: primary.replica().and_then(|replica| replica.verified),
+        node: primary.into(),
+        previous: replica.and_then(|replica| replica.verified),
     })
 }
 
