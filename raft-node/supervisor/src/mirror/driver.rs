@@ -135,11 +135,11 @@ impl Driver {
             self.recovered();
         }
         self.kill_if_decided(&decision);
-        let differences = self.verifier.observe(&observed).inspect(|bytes| self.note_verified(*bytes));
+        if let Some(bytes) = self.verifier.observe(&observed) {
+            self.note_verified(bytes);
+        }
         self.publish(state, &seen, &observed, &decision);
-        // Only a new connection repairs the differences.
-        let repair = differences.filter(|bytes| *bytes > 0).map(|_| Step::Disconnect);
-        match repair.or(decision.step).or_else(|| self.renew_link(state, &seen)) {
+        match decision.step.or_else(|| self.renew_link(state, &seen)) {
             Some(step) => match self.pace.delays(step) {
                 Some(due) => return Some(due.min(poll)),
                 None => self.take(step, state).await,
@@ -262,13 +262,15 @@ impl Driver {
         ))
     }
 
-    /// Ends a link to a former peer, or one that waits with an old address or secret. The next decision connects again.
+    /// Ends a link to a former peer, one that waits with an old address or secret, or one whose volumes differ. The next
+    /// decision connects again.
     fn renew_link(&self, state: &ClusterState, seen: &Observation) -> Option<Step> {
         let agreed = self.agreed_link(state).ok().flatten().filter(|_| seen.ledger.is_some())?;
         let is_obsolete = match seen.engine.connection {
             Connection::Waiting => self.link != Some(agreed),
             Connection::Syncing | Connection::InSync => {
-                self.link.as_ref().is_some_and(|link| link.peer != agreed.peer)
+                self.verifier.needs_repair()
+                    || self.link.as_ref().is_some_and(|link| link.peer != agreed.peer)
             }
             _ => false,
         };

@@ -21,6 +21,8 @@ struct Saved {
     different_bytes: u64,
     /// A verification continues without the daemon, so the next one must act on its result.
     running: bool,
+    /// The differences that it found are still there.
+    needs_repair: bool,
 }
 
 /// The verifications of one mirror on this server.
@@ -51,6 +53,11 @@ impl Verifier {
         interval.is_some_and(|interval| elapsed >= interval)
     }
 
+    /// Whether the link must be renewed, because only a new connection repairs differences.
+    pub fn needs_repair(&self) -> bool {
+        self.saved.needs_repair
+    }
+
     /// Begins the next interval.
     pub fn attempted(&mut self, running: bool) {
         (self.saved.since_ms, self.saved.running) = (now_ms(), running);
@@ -61,6 +68,10 @@ impl Verifier {
     pub fn observe(&mut self, observed: &Observed) -> Option<u64> {
         if observed.engine.role == EngineRole::Down {
             return None;
+        }
+        let is_degraded = observed.engine.connection == Connection::Syncing && observed.resync.is_none();
+        if !is_degraded && std::mem::take(&mut self.saved.needs_repair) {
+            self.save();
         }
         let was_away = std::mem::take(&mut self.is_new);
         let running = observed.engine.mounted && observed.verification.is_some();
@@ -73,6 +84,7 @@ impl Verifier {
         let result = (observed.verification.is_none() && !interrupted).then_some(observed.out_of_sync);
         if let Some(bytes) = result {
             (self.saved.finished_ms, self.saved.different_bytes) = (Some(now_ms()), bytes);
+            self.saved.needs_repair = bytes > 0;
         }
         self.save();
         result
@@ -98,6 +110,22 @@ mod tests {
         let engine =
             EngineState { role: EngineRole::Primary, mounted: true, connection, ..EngineState::default() };
         Observed { engine, out_of_sync, ..Observed::default() }
+    }
+
+    #[test]
+    fn a_repair_is_due_until_the_link_has_ended_also_for_the_next_daemon() {
+        let directory = tempfile::tempdir().unwrap();
+        let daemon = || Verifier::load(directory.path().join("verification.json"));
+        daemon().attempted(true);
+        for (connection, is_due) in [
+            (Connection::Syncing, true),
+            (Connection::Syncing, true),
+            (Connection::Off, false),
+            (Connection::Syncing, false),
+        ] {
+            daemon().observe(&ended(connection, 4096));
+            assert_eq!(daemon().needs_repair(), is_due);
+        }
     }
 
     #[test]
