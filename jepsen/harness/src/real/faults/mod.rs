@@ -110,7 +110,7 @@ impl Nemesis<'_> {
             RealFault::Flap(lasts) => network::flap(farm, node, lasts),
             RealFault::FullDisk(lasts) => disk::fill(farm, node, lasts),
             RealFault::FailDisk(lasts) => disk::fail(farm, node, lasts),
-            RealFault::JumpClock(seconds, lasts) => clock::set(farm, node, &format!("{seconds:+}"), lasts),
+            RealFault::JumpClock(seconds, lasts) => clock::set(farm, node, &format!("{seconds:+} x1"), lasts),
             RealFault::RaceClock(factor, lasts) => clock::set(farm, node, &format!("+0 x{factor}"), lasts),
             RealFault::DetachFilter => filter::detach(farm, node),
             RealFault::DeletePins => filter::unpin(farm, node),
