@@ -113,6 +113,14 @@ mod tests {
     }
 
     #[test]
+    fn a_file_of_the_first_version_opens() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("verification.json");
+        std::fs::write(&path, r#"{"since_ms":5,"finished_ms":7,"different_bytes":4096}"#).unwrap();
+        assert_eq!(Verifier::load(path).last(), Some(v1::Verification { at_ms: 7, different_bytes: 4096 }));
+    }
+
+    #[test]
     fn a_repair_is_due_until_the_link_has_ended_also_for_the_next_daemon() {
         let directory = tempfile::tempdir().unwrap();
         let daemon = || Verifier::load(directory.path().join("verification.json"));
