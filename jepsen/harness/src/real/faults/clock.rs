@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::{Result, ensure};
 use farm_chaos::nemesis::RealFault;
@@ -11,7 +12,7 @@ use farm_core::time::Span;
 use farm_lab::record::Directory;
 use farm_lab::{Lab, Place};
 
-use super::wait;
+use super::{duration, wait};
 use crate::real::history::Impact;
 use crate::real::plan::Plan;
 
@@ -55,6 +56,13 @@ pub fn set(lab: &Lab, node: Place, setting: &str, lasts: Span) -> Result<Impact>
     wait(CACHED + lasts);
     write(lab, node, CORRECT)?;
     Ok(Impact::default())
+}
+
+/// Whether the clock of `node` may have jumped since `time`.
+pub fn was_set_since(lab: &Lab, node: Place, time: SystemTime) -> Result<bool> {
+    let written = fs::metadata(file(lab, node)?).and_then(|file| file.modified());
+    // libfaketime counts the age of its setting in whole seconds.
+    Ok(written.is_ok_and(|written| written + 2 * duration(CACHED) >= time))
 }
 
 /// Replaces the file atomically, because the daemon may read it at any time.

@@ -1,6 +1,7 @@
 //! What operators do: commands and browsing during faults, and procedures on a healthy farm.
 
 use std::fs;
+use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
 use farm_chaos::nemesis::Procedure;
@@ -10,7 +11,7 @@ use farm_tests::farm::{Farm, Service, copy};
 use farm_tests::web::{self, Caller};
 
 use super::daemon::power_off;
-use super::{outlast_lease, wait};
+use super::{clock, outlast_lease, wait};
 use crate::real::history::Impact;
 use crate::real::recovery::eventually;
 use crate::real::stage::{Stage, USER};
@@ -41,12 +42,15 @@ pub fn touch(farm: &Farm, node: Place) -> Impact {
 }
 
 pub fn browse(lab: &Lab, node: Place, lasts: Span) -> Result<Impact> {
+    let began = SystemTime::now();
     let user = eventually(|| Caller::new(lab, node)?.log_in(USER.0, USER.1))?;
     let visits = lasts.as_millis() * u64::from(RATE) / 1_000 / PAGES.len() as u64;
     let glob = format!("/{{{}}}", vec![PAGES.join(","); visits as usize].join(","));
     let statuses = user.browse(&glob, RATE)?;
-    // 0 and 503 are the results of other faults.
-    ensure!(statuses.iter().all(|status| [0, 200, 503].contains(status)), "{node} answered {statuses:?}");
+    // 0 and 503 are the results of other faults. A jump of the clock can end the login.
+    let jumped = clock::was_set_since(lab, node, began)?;
+    let is_expected = |status| [0, 200, 503].contains(status) || (jumped && [303, 401].contains(status));
+    ensure!(statuses.iter().all(is_expected), "{node} answered {statuses:?}");
     Ok(Impact::default())
 }
 
