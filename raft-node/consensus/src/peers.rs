@@ -252,7 +252,7 @@ impl Peers {
         self.look_within(node, Purpose::Look, STATUS_TIMEOUT).await
     }
 
-    /// The same for a decision that needs the answer, also of a busy node.
+    /// Like [`Self::look`], but waits longer, because the node may be busy.
     pub async fn look_patiently(&self, node: NodeId) -> Option<v1::LookResponse> {
         self.look_within(node, Purpose::Modules, CALL_TIMEOUT).await
     }

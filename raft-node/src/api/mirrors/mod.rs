@@ -186,14 +186,12 @@ pub(super) async fn verify(
         handles.peers.look_patiently(named(handles, primary)?).await.ok_or_else(|| silent(primary))?;
     let life =
         report.lives.into_iter().find(|life| life.module == module.0 && life.place() == v1::Place::Prim);
-    let replica = life.ok_or_else(unfit)?.replica;
+    // Without a quorum, a primary that has lost its peer stays PRIM.
+    let replica = life.and_then(|life| life.replica).filter(|replica| replica.connected).ok_or_else(unfit)?;
     if !request.dry_run {
         control(handles, &module, primary, ModuleAction::Verify).await?;
     }
-    Ok(v1::ModuleVerifyResponse {
-        node: primary.into(),
-        previous: replica.and_then(|replica| replica.verified),
-    })
+    Ok(v1::ModuleVerifyResponse { node: primary.into(), previous: replica.verified })
 }
 
 /// The servers that get `action` if the request names none. In this order, it causes no failover.
