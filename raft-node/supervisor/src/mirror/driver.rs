@@ -131,15 +131,16 @@ impl Driver {
         let Some(observed) = self.observe().await else { return Some(poll) };
         let seen = self.observation(state, &observed);
         let decision = self.replica.decide(&seen);
-        if decision.step.is_none() && self.pace.retry_at().is_none() {
-            self.recovered();
-        }
         self.kill_if_decided(&decision);
         if let Some(bytes) = self.verifier.observe(&observed) {
             self.note_verified(bytes);
         }
+        let step = decision.step.or_else(|| self.renew_link(state, &seen));
+        if step.is_none() && self.pace.retry_at().is_none() {
+            self.recovered();
+        }
         self.publish(state, &seen, &observed, &decision);
-        match decision.step.or_else(|| self.renew_link(state, &seen)) {
+        match step {
             Some(step) => match self.pace.delays(step) {
                 Some(due) => return Some(due.min(poll)),
                 None => self.take(step, state).await,

@@ -21,7 +21,7 @@ struct Saved {
     different_bytes: u64,
     /// A verification continues without the daemon, so the next one must act on its result.
     running: bool,
-    /// The differences that it found are still there.
+    /// The link has not been renewed since differences were found.
     needs_repair: bool,
 }
 
