@@ -26,6 +26,10 @@ struct World {
     servers: [Server; 2],
     cut: bool,
     hold_resync: bool,
+    /// The next verification finds a difference.
+    damaged: bool,
+    /// How many of the next disconnects fail.
+    failing_disconnects: u32,
     last_id: u64,
 }
 
@@ -84,6 +88,23 @@ impl Pair {
     /// Keeps resynchronizations from ending, or lets them end.
     pub fn hold_resync(&self, hold: bool) {
         self.change(|world| world.hold_resync = hold);
+    }
+
+    /// Makes the volumes differ until a verification has found that, and the link was renewed.
+    pub fn damage(&self) {
+        self.world().damaged = true;
+    }
+
+    /// Whether the volumes differ.
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        let world = self.world();
+        world.damaged || world.servers.iter().any(|server| server.state.out_of_sync > 0)
+    }
+
+    /// Makes the next `count` disconnects fail.
+    pub fn fail_disconnects(&self, count: u32) {
+        self.world().failing_disconnects = count;
     }
 
     /// Loses all that is not on disk.
@@ -154,7 +175,7 @@ impl World {
         {
             return LinkState::Waiting;
         }
-        if [source.state.disk, target.state.disk].contains(&Disk::Failed) {
+        if source.state.out_of_sync > 0 || [source.state.disk, target.state.disk].contains(&Disk::Failed) {
             return LinkState::Degraded;
         }
         if self.hold_resync && source.state.connection != LinkState::Synchronized {
@@ -359,7 +380,19 @@ impl Engine for Side {
     }
 
     fn isolate(&self) -> Result<()> {
-        self.always(|server| server.set_connection(LinkState::Isolated))
+        let fails = self.pair.change(|world| {
+            let fails = world.failing_disconnects > 0;
+            world.failing_disconnects -= u32::from(fails);
+            fails
+        });
+        self.step(
+            "isolate",
+            |_| !fails,
+            |server| {
+                server.set_connection(LinkState::Isolated);
+                server.state.out_of_sync = 0;
+            },
+        )
     }
 
     fn promote(&self, force: bool) -> Result<()> {
@@ -395,7 +428,9 @@ impl Engine for Side {
     }
 
     fn verify(&self) -> Result<()> {
-        self.step("verify", |server| server.state.connection == LinkState::Synchronized, |_| ())
+        let out_of_sync = if std::mem::take(&mut self.pair.world().damaged) { 4096 } else { 0 };
+        let allows = |server: &Server| server.state.connection == LinkState::Synchronized;
+        self.step("verify", allows, |server| server.state.out_of_sync = out_of_sync)
     }
 
     fn device(&self) -> PathBuf {

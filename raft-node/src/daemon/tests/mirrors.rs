@@ -12,6 +12,14 @@ fn swap(trio: &Trio) {
     trio.call(A, async |api| api.module_swap(local(request)).await);
 }
 
+/// Asks for a verification. The error is the code of the refusal.
+fn verify(trio: &Trio, node: usize) -> Result<(), String> {
+    let request = v1::ModuleVerifyRequest { module: MODULE.into(), dry_run: false };
+    let answer =
+        trio.call(node, async |api| Ok(tonic::Response::new(api.module_verify(local(request)).await)));
+    answer.map(drop).map_err(|status| status.metadata().get("farm-code").unwrap().to_str().unwrap().into())
+}
+
 fn stop_and_remove(trio: &mut Trio, node: Option<usize>) {
     trio.control(node, ModuleAction::Stop);
     trio.until_in(A, Place::Stop);
@@ -46,8 +54,7 @@ fn a_mirror_starts_where_the_files_are_and_is_swapped_verified_and_removed() {
     assert_eq!(trio.calls(A), "start_second stop_second start_prim");
     assert_eq!(trio.calls(B), "start_prim stop_prim start_second");
 
-    let request = v1::ModuleVerifyRequest { module: MODULE.into(), dry_run: false };
-    trio.call(B, async |api| api.module_verify(local(request)).await);
+    assert_eq!(verify(&trio, B), Ok(()));
     trio.until(|trio| trio.life(A).replica.unwrap().verified.is_some());
     let verified = trio.life(A).replica.unwrap().verified;
     trio.apply("verify_interval = '1s'");
@@ -113,6 +120,27 @@ mod thorough {
         trio.start(B);
         trio.until_redundant(A);
         assert_eq!((trio.calls(A), trio.group(A).processes().unwrap()), ("start_prim".into(), processes));
+    }
+
+    #[test]
+    fn a_primary_without_its_peer_is_not_verified() {
+        let mut trio = Trio::running();
+        trio.kill(WITNESS);
+        trio.lose_power(B);
+        trio.until(|trio| trio.life(A).replica.is_some_and(|replica| replica.frozen));
+        assert_eq!(trio.life(A).place(), Place::Prim);
+        assert_eq!(verify(&trio, A), Err("mirror_not_verifiable".into()));
+    }
+
+    #[test]
+    fn a_failing_repair_is_retried_and_reported_once() {
+        let mut trio = Trio::running();
+        trio.disks.damage();
+        trio.disks.fail_disconnects(4);
+        assert_eq!(verify(&trio, A), Ok(()));
+        trio.until(|trio| !trio.disks.is_damaged());
+        trio.until_redundant(A);
+        assert_eq!(trio.count_events(A, "mirror_storage"), 1);
     }
 
     #[test]

@@ -219,6 +219,12 @@ impl Trio {
             .unwrap_or_default()
     }
 
+    /// How many events of this kind `node` has recorded.
+    pub fn count_events(&self, node: usize, kind: &str) -> usize {
+        let (events, _) = self.node(node).daemon.handles().unwrap().journal.tail(usize::MAX);
+        events.iter().filter(|event| event.kind == kind).count()
+    }
+
     /// The processes of the module.
     pub fn group(&self, node: usize) -> Cgroup {
         Cgroup::open(&format!("{}/{}/modules/{MODULE}", self.cgroup(), NAMES[node])).unwrap()
