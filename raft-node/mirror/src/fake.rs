@@ -26,7 +26,7 @@ struct World {
     servers: [Server; 2],
     cut: bool,
     hold_resync: bool,
-    /// The next verification finds a difference.
+    /// The volumes differ.
     damaged: bool,
     /// How many of the next disconnects fail.
     failing_disconnects: u32,
@@ -90,7 +90,7 @@ impl Pair {
         self.change(|world| world.hold_resync = hold);
     }
 
-    /// Makes the volumes differ until a verification has found that, and the link was renewed.
+    /// Makes the volumes differ. A verification and a new connection repair them.
     pub fn damage(&self) {
         self.world().damaged = true;
     }
@@ -98,8 +98,7 @@ impl Pair {
     /// Whether the volumes differ.
     #[must_use]
     pub fn is_damaged(&self) -> bool {
-        let world = self.world();
-        world.damaged || world.servers.iter().any(|server| server.state.out_of_sync > 0)
+        self.world().damaged
     }
 
     /// Makes the next `count` disconnects fail.
@@ -380,19 +379,16 @@ impl Engine for Side {
     }
 
     fn isolate(&self) -> Result<()> {
-        let fails = self.pair.change(|world| {
-            let fails = world.failing_disconnects > 0;
-            world.failing_disconnects -= u32::from(fails);
-            fails
-        });
-        self.step(
-            "isolate",
-            |_| !fails,
-            |server| {
-                server.set_connection(LinkState::Isolated);
-                server.state.out_of_sync = 0;
-            },
-        )
+        self.pair.change(|world| {
+            if world.failing_disconnects > 0 {
+                world.failing_disconnects -= 1;
+                return Err(failed(Fact::foreign("isolate")));
+            }
+            let server = &mut world.servers[self.index];
+            server.set_connection(LinkState::Isolated);
+            world.damaged &= std::mem::take(&mut server.state.out_of_sync) == 0;
+            Ok(())
+        })
     }
 
     fn promote(&self, force: bool) -> Result<()> {
@@ -428,7 +424,7 @@ impl Engine for Side {
     }
 
     fn verify(&self) -> Result<()> {
-        let out_of_sync = if std::mem::take(&mut self.pair.world().damaged) { 4096 } else { 0 };
+        let out_of_sync = if self.pair.is_damaged() { 4096 } else { 0 };
         let allows = |server: &Server| server.state.connection == LinkState::Synchronized;
         self.step("verify", allows, |server| server.state.out_of_sync = out_of_sync)
     }
