@@ -74,7 +74,7 @@ async fn init(
     out: &mut Output<'_>,
 ) -> Result<Exit, Error> {
     let profile = profile.map_or(v1::Profile::Unspecified, Into::into).into();
-    let request = v1::InitRequest { name: name.clone(), profile };
+    let request = v1::InitRequest { name: name.clone(), profile, stay_closed: false };
     let daemon = Daemon::connect(global).await?;
     let answer = daemon.call(LONG, async |mut c| c.init(request).await).await?;
     out.show(&answer, || render::init(&name, &answer))?;

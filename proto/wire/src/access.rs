@@ -16,6 +16,7 @@ impl Wire for Access {
     fn to_wire(&self) -> Option<v1::Access> {
         (*self != Self::default()).then(|| v1::Access {
             closed: self.closed,
+            opens_at_secret_join: self.opens_at_secret_join,
             users: self.users.iter().map(|(name, user)| user_to_wire(name, user)).collect(),
             tokens: self.tokens.iter().map(|(name, token)| token_to_wire(name, token)).collect(),
             authority: self.authority.as_ref().map(Wire::to_wire),
@@ -26,6 +27,7 @@ impl Wire for Access {
         let p = p.unwrap_or_default();
         Ok(Self {
             closed: p.closed,
+            opens_at_secret_join: p.opens_at_secret_join,
             users: p.users.into_iter().map(parse_user).collect::<Result<_, _>>()?,
             tokens: p.tokens.into_iter().map(parse_token).collect::<Result<_, _>>()?,
             authority: p.authority.map(Authority::from_wire).transpose()?,
@@ -55,6 +57,7 @@ impl Wire for AccessChange {
     fn to_wire(&self) -> v1::AccessChange {
         let change = match self {
             Self::SetClosed(closed) => Change::SetClosed(*closed),
+            Self::OpenAtSecretJoin => Change::OpenAtSecretJoin(v1::OpenAtSecretJoin {}),
             Self::AddUser(name, user) => Change::AddUser(user_to_wire(name, user)),
             Self::AddFirstAdmin(name, user) => Change::AddFirstAdmin(user_to_wire(name, user)),
             Self::SetUser { name, role, password } => Change::SetUser(v1::UserChange {
@@ -79,6 +82,7 @@ impl Wire for AccessChange {
     fn from_wire(p: v1::AccessChange) -> Result<Self, WireError> {
         Ok(match p.change.ok_or(WireError::Missing { field: "AccessChange.change" })? {
             Change::SetClosed(closed) => Self::SetClosed(closed),
+            Change::OpenAtSecretJoin(_) => Self::OpenAtSecretJoin,
             Change::AddUser(p) => parse_user(p).map(|(name, user)| Self::AddUser(name, user))?,
             Change::AddFirstAdmin(p) => parse_user(p).map(|(name, user)| Self::AddFirstAdmin(name, user))?,
             Change::SetUser(p) => Self::SetUser {

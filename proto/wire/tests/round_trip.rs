@@ -354,12 +354,12 @@ fn authority() -> impl Strategy<Value = Authority> {
 
 fn access() -> impl Strategy<Value = Access> {
     (
-        any::<bool>(),
+        any::<(bool, bool)>(),
         btree_map(name(), user(), 0..3),
         btree_map(name(), token(), 0..3),
         option::of(authority()),
     )
-        .prop_map(|(closed, users, tokens, authority)| Access { closed, users, tokens, authority })
+        .prop_map(|((closed, opens_at_secret_join), users, tokens, authority)| Access { closed, opens_at_secret_join, users, tokens, authority })
 }
 
 fn access_change() -> impl Strategy<Value = AccessChange> {
@@ -367,6 +367,7 @@ fn access_change() -> impl Strategy<Value = AccessChange> {
     let set_authority = |(authority, replaces)| AccessChange::SetAuthority { authority, replaces };
     prop_oneof![
         any::<bool>().prop_map(AccessChange::SetClosed),
+        Just(AccessChange::OpenAtSecretJoin),
         (name(), user()).prop_map(|(name, user)| AccessChange::AddUser(name, user)),
         (name(), user()).prop_map(|(name, user)| AccessChange::AddFirstAdmin(name, user)),
         (name(), option::of(user_role()), option::of(sealed())).prop_map(set_user),
@@ -782,9 +783,12 @@ where
     T: Wire + PartialEq + std::fmt::Debug,
     T::Proto: prost::Message + Default,
 {
+    assert_eq!(decode::<T>(&next_bytes(stored)).as_ref(), Ok(value), "this version writes {:02x?}", encode(value));
+}
+
+fn next_bytes(stored: &mut std::str::Lines<'_>) -> Vec<u8> {
     let byte = |hex| u8::from_str_radix(hex, 16).unwrap();
-    let bytes: Vec<u8> = stored.next().unwrap_or_default().split_whitespace().map(byte).collect();
-    assert_eq!(decode::<T>(&bytes).as_ref(), Ok(value), "this version writes {:02x?}", encode(value));
+    stored.next().unwrap_or_default().split_whitespace().map(byte).collect()
 }
 
 /// The other stored formats are opened by real daemons (`tests/released`), whose labs have no replication engine.
@@ -832,4 +836,13 @@ fn mirrors_of_feature_level_4_stay_readable() {
     let ledger = Ledger { generation, record: Some(record), reports: [Some(peer), Some(report)] };
     let pair = Pair { servers: ["node1".into(), "node2".into()], prefer: Some(Side::A) };
     reads(stored, &Mirror { pair, ledger });
+}
+
+#[test]
+fn access_of_feature_level_5_stays_readable() {
+    let stored = &mut include_str!("level-5.hex").lines();
+    reads(stored, &Command::any(Body::Access(AccessChange::OpenAtSecretJoin)));
+    let bytes = next_bytes(stored);
+    let access = Access::from_wire(Some(prost::Message::decode(&bytes[..]).unwrap()));
+    assert_eq!(access, Ok(Access { closed: true, opens_at_secret_join: true, ..Access::default() }));
 }

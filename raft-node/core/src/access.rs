@@ -106,6 +106,8 @@ pub struct Authority {
 pub struct Access {
     /// Whether reading needs a login or a token.
     pub closed: bool,
+    /// Whether a join with the secret file opens the farm; see [`AccessChange::OpenAtSecretJoin`].
+    pub opens_at_secret_join: bool,
     /// The users, by name.
     pub users: BTreeMap<String, User>,
     /// The API tokens, by name.
@@ -135,6 +137,9 @@ impl ClusterState {
 pub enum AccessChange {
     /// Forbids or allows reading without a login.
     SetClosed(bool),
+    /// Lets the first join with the secret file open a new farm, because the scripts that join like this read it without a login.
+    /// A user, a token, [`AccessChange::SetClosed`] or any join withdraws that.
+    OpenAtSecretJoin,
     /// Adds a user.
     AddUser(String, User),
     /// Like [`AccessChange::AddUser`], but only while there is no administrator.
@@ -170,6 +175,7 @@ pub enum AccessChange {
 #[allow(missing_docs, reason = "each variant is spelt out by `text`")]
 pub enum AccessEvent {
     Opened,
+    OpenedByJoin { name: String },
     Closed,
     UserAdded { name: String, role: UserRole },
     UserChanged { name: String, role: UserRole },
@@ -182,7 +188,7 @@ pub enum AccessEvent {
 impl AccessEvent {
     pub(crate) const fn code(&self) -> &'static str {
         match self {
-            Self::Opened => "access_opened",
+            Self::Opened | Self::OpenedByJoin { .. } => "access_opened",
             Self::Closed => "access_closed",
             Self::UserAdded { .. } => "user_added",
             Self::UserChanged { .. } => "user_changed",
@@ -198,6 +204,11 @@ impl AccessEvent {
             Self::Opened => {
                 fact!("farm_opened", "the farm is open: everyone on the network can read its state")
             }
+            Self::OpenedByJoin { name } => fact!(
+                "farm_opened_by_join",
+                "the farm is open, because {name} joined with the secret file: everyone on the network can read its state until you run farmctl access close",
+                name
+            ),
             Self::Closed => {
                 fact!("farm_closed", "the farm is closed: reading its state needs a login or a token")
             }

@@ -312,6 +312,7 @@ impl Body {
             Self::Keys(KeyChange::ShutOut(_)) => (3, &[Repeatable]),
             Self::Access(change) => match change {
                 AccessChange::SetClosed(false) => (3, &[Asked, Repeatable, CanWait]),
+                AccessChange::OpenAtSecretJoin => (5, &[Asked]),
                 AccessChange::AddUser(..) | AccessChange::AddFirstAdmin(..) | AccessChange::AddToken(..) => {
                     (3, &[Asked, CanWait])
                 }

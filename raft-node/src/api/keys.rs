@@ -6,6 +6,7 @@ use std::time::Duration;
 use farm_auth::Vault;
 use farm_auth::invitation::VALID_FOR;
 use farm_consensus::Endpoint;
+use farm_core::access::AccessChange;
 use farm_core::command::Body;
 use farm_core::condition::Absence;
 use farm_core::id::{FeatureLevel, NodeId};
@@ -28,7 +29,7 @@ use crate::store::set_aside;
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(super) fn invite(handles: &Handles, request: &v1::InviteRequest) -> Result<v1::InviteResponse, Status> {
+pub(super) async fn invite(handles: &Handles, request: &v1::InviteRequest) -> Result<v1::InviteResponse, Status> {
     let role = match request.role {
         0 => Role::Server,
         role => Role::from_wire(role)
@@ -36,6 +37,10 @@ pub(super) fn invite(handles: &Handles, request: &v1::InviteRequest) -> Result<v
     };
     let own = handles.cluster.snapshot().state.nodes.get(&handles.cluster.me()).map(Endpoint::of);
     let address = own.and_then(|own| own.0.first().copied()).ok_or_else(not_member)?;
+    if handles.cluster.snapshot().state.access.opens_at_secret_join {
+        // Scripts that need an open farm know no invitations.
+        propose(handles, Body::Access(AccessChange::SetClosed(true))).await?;
+    }
     let token = handles.admission.invite(role).map_err(|p| refused(&p))?.to_string();
     let peer =
         if address.port() == DEFAULT_PEER_PORT { address.ip().to_string() } else { address.to_string() };

@@ -191,7 +191,7 @@ calls! {
         doctor::doctor(&*api.handles()?, request).await;
 
     Admin invite(request: InviteRequest) -> InviteResponse =
-        keys::invite(&*api.handles()?, &request);
+        keys::invite(&*api.handles()?, &request).await;
     Admin leave(request: LeaveRequest) -> Done =
         keys::leave(&*api.handles()?, request).await;
     Admin node_set(request: NodeSetRequest) -> Done =

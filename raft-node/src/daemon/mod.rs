@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_auth::{KeyFiles, Secret, Vault, random};
+use farm_core::access::AccessChange;
 use farm_core::apply::LEVEL;
 use farm_core::command::{Body, Command};
 use farm_core::id::{ClusterId, Generation, NodeId};
@@ -45,6 +46,8 @@ use crate::store::{set_aside, store_cure};
 const FOUNDER: NodeId = NodeId(1);
 /// Interval between retries of a failed disk operation.
 const DISK_RETRY: Duration = Duration::from_secs(1);
+/// How long a join waits for the log. The leader adds one learner in 20 renewals, which is 5 s in the slowest profile.
+const FIRST_STATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a stop waits for a change of membership that is under way.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -418,7 +421,8 @@ impl Lifecycle for Daemon {
         let member_id = MemberId { cluster, node: FOUNDER };
         let timing = Some(farm_consensus::Timing::of(profile));
         let member = self.start(store, member_id, Generation::default(), timing).await?;
-        member.found(&node, command).await?;
+        let for_scripts = (!request.stay_closed).then(|| Command::any(Body::Access(AccessChange::OpenAtSecretJoin)));
+        member.found(&node, [command].into_iter().chain(for_scripts)).await?;
         let cluster = cluster.0.to_vec().into();
         Ok(v1::InitResponse { cluster, node: FOUNDER.0, profile: profile.to_wire(), reasons })
     }
@@ -432,7 +436,16 @@ impl Lifecycle for Daemon {
         } else {
             JoinCause::Invited(request.token.parse()?)
         };
-        self.join_as(&self.config.name, parse_peer(&request.peer)?, NodeId(0), cause).await
+        let joined = self.join_as(&self.config.name, parse_peer(&request.peer)?, NodeId(0), cause).await?;
+        if let Some(member) = self.member().filter(|_| request.token.is_empty()) {
+            // A script reads this node next, and it refuses all readers until it knows whether the farm is open.
+            let mut states = member.handles.cluster.states();
+            let known = states.wait_for(|s| s.state.access_on(NodeId(joined.node)).is_some());
+            if tokio::time::timeout(FIRST_STATE_TIMEOUT, known).await.is_err() {
+                tracing::warn!("this node has joined, but has not received the log yet");
+            }
+        }
+        Ok(joined)
     }
 
     fn console(&self) -> Arc<Console> {

@@ -319,11 +319,11 @@ impl Member {
         }
     }
 
-    /// Creates the cluster: makes this node the only voter, then commits the first command.
+    /// Creates the cluster: makes this node the only voter, then commits the first commands.
     ///
     /// # Errors
-    /// `init_failed` if the command is refused or cannot be committed.
-    pub(super) async fn found(&self, node: &Node, command: Command) -> Result<(), Problem> {
+    /// `init_failed` if a command is refused or cannot be committed.
+    pub(super) async fn found(&self, node: &Node, commands: impl Iterator<Item = Command>) -> Result<(), Problem> {
         let failed = |e: &dyn std::fmt::Display| {
             Problem::new(
                 "init_failed",
@@ -332,11 +332,13 @@ impl Member {
             )
         };
         self.raft.initialize(Endpoint::of(node)).await.map_err(|e| failed(&e))?;
-        let proposed = self.handles.proposer.propose_and_learn(command).await.map_err(|e| failed(&e))?;
-        match proposed.refused {
-            None => Ok(()),
-            Some(refused) => Err(Problem::new("init_failed", refused.observed(), refused.cure)),
+        for command in commands {
+            let proposed = self.handles.proposer.propose_and_learn(command).await.map_err(|e| failed(&e))?;
+            if let Some(refused) = proposed.refused {
+                return Err(Problem::new("init_failed", refused.observed(), refused.cure));
+            }
         }
+        Ok(())
     }
 
     /// After a restart: tells the cluster that `node` is back.

@@ -129,6 +129,44 @@ fn a_script_that_copies_the_secret_still_builds_a_farm() -> Result<()> {
     farm.refuses(THREE, &["node", "join", AT_ONE], "not_invited")
 }
 
+#[test]
+fn a_script_of_the_first_release_reads_the_farm_that_it_has_built() -> Result<()> {
+    let farm = Farm::bare("scripted", 3)?;
+    farm.nodes().try_for_each(|node| farm.start_farmd(node).map(drop))?;
+    farm.farmctl(ONE, &["cluster", "init", "--profile", "standard"])?;
+    assert_eq!(web::ask(&farm, Place::Client, ONE.address().into(), "/metrics")?.code, 401);
+    for node in [TWO, THREE] {
+        farm.join_without_token(node, ONE)?;
+        // Without a wait, as in a script.
+        for reached in [node, ONE] {
+            for path in ["/metrics", "/api/status"] {
+                assert_eq!(web::ask(&farm, Place::Client, reached.address().into(), path)?.code, 200, "{path}");
+            }
+            farm.farmctl(Place::Client, &["--server", &reached.address().to_string(), "cluster", "status"])?;
+        }
+    }
+    let opened = farm.await_event(ONE, "access_opened", 0)?;
+    ensure!(opened.text.contains("node2"), "{opened:?}");
+    let status: serde_json::Value = farm.farmctl_json(ONE, &["cluster", "status"])?;
+    let recommended = status["recommendations"].as_array().context("recommendations")?;
+    ensure!(recommended.iter().any(|step| step["code"] == "access_open"), "{status}");
+    Ok(())
+}
+
+#[test]
+fn an_unused_invitation_keeps_a_new_farm_closed() -> Result<()> {
+    let farm = Farm::bare("inviting", 2)?;
+    farm.nodes().try_for_each(|node| farm.start_farmd(node).map(drop))?;
+    farm.farmctl(ONE, &["cluster", "init", "--profile", "standard"])?;
+    farm.invite(ONE, false)?;
+    farm.terminate_farmd(ONE)?;
+    farm.start_farmd(ONE)?;
+    farm.await_members(ONE, 1)?;
+    farm.join_without_token(TWO, ONE)?;
+    assert_eq!(web::ask(&farm, Place::Client, ONE.address().into(), "/metrics")?.code, 401);
+    Ok(())
+}
+
 /// How often the lease of each of `nodes` has expired.
 fn lapses(farm: &Farm, nodes: &[Place]) -> Result<Vec<String>> {
     let of = |node: &Place| {

@@ -319,7 +319,7 @@ async fn init_or_join(
         steps.say(format!("joined the cluster {}", answer.name))?;
     } else {
         let name = setup.found.clone().unwrap_or_else(|| "farm".into());
-        let request = v1::InitRequest { name: name.clone(), profile: v1::Profile::Unspecified.into() };
+        let request = v1::InitRequest { name: name.clone(), stay_closed: true, ..v1::InitRequest::default() };
         daemon.call(LONG, async |mut c| c.init(request).await).await?;
         steps.say(format!("created the cluster {name}"))?;
     }

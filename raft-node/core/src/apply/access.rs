@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::keys::keys_changed;
 use super::{Done, NO_EVENT, ensure, happened};
 use crate::access::{Access, AccessChange, AccessEvent, ApiToken, Authority, User, UserRole};
-use crate::event::Kind;
+use crate::event::{Event, Kind};
+use crate::keyring::Ticket;
 use crate::state::ClusterState;
 use crate::{Problem, fact, limits};
 
@@ -30,6 +31,11 @@ impl ClusterState {
         self.ensure_secured()?;
         match change {
             AccessChange::SetClosed(closed) => self.access.set_closed(*closed),
+            AccessChange::OpenAtSecretJoin => {
+                let is_unused = self.access.users.is_empty() && self.access.tokens.is_empty();
+                self.access.opens_at_secret_join = is_unused && self.nodes.len() == 1;
+                NO_EVENT
+            }
             AccessChange::AddUser(name, user) => self.access.add_user(name, user),
             AccessChange::AddFirstAdmin(name, user) => {
                 self.ensure_needs_setup()?;
@@ -63,7 +69,16 @@ impl ClusterState {
 }
 
 impl Access {
+    /// Ends [`AccessChange::OpenAtSecretJoin`], and opens the farm if the node `name` has joined with the secret file.
+    pub(super) fn follow_join(&mut self, name: &str, ticket: Ticket) -> Option<Event> {
+        let opens = std::mem::take(&mut self.opens_at_secret_join) && ticket == Ticket::Secret;
+        self.closed &= !opens;
+        let kind = Kind::Access(AccessEvent::OpenedByJoin { name: name.into() });
+        opens.then_some(Event { kind, cause: None })
+    }
+
     fn set_closed(&mut self, closed: bool) -> Done {
+        self.opens_at_secret_join = false;
         if std::mem::replace(&mut self.closed, closed) == closed {
             return NO_EVENT;
         }
@@ -80,6 +95,7 @@ impl Access {
         })?;
         check_new("user", name, self.users.len())?;
         self.users.insert(name.into(), user.clone());
+        self.opens_at_secret_join = false;
         changed(AccessEvent::UserAdded { name: name.into(), role: user.role })
     }
 
@@ -124,6 +140,7 @@ impl Access {
         })?;
         check_new("token", name, self.tokens.len())?;
         self.tokens.insert(name.into(), token.clone());
+        self.opens_at_secret_join = false;
         changed(AccessEvent::TokenCreated { name: name.into(), role: token.role, expires: token.expires })
     }
 

@@ -52,7 +52,7 @@ impl ClusterState {
         let needs_data = node.role == Role::Server && *ticket != Ticket::OwnKey;
         let wrapped = data.wrapped.get(key).filter(|_| needs_data && data.count == self.keyring.data.count);
         ensure(wrapped.is_some() || !needs_data, keys_changed)?;
-        let joined = self.node_join(node, entry)?;
+        let (mut events, id) = self.node_join(node, entry)?;
         // The key of a previous membership ends here: its disk may be anywhere.
         self.keyring.nodes.retain(|id, _| self.nodes.get(id).is_some_and(|other| other.name != node.name));
         self.keyring.nodes.insert(NodeId(entry.index), *key);
@@ -60,7 +60,8 @@ impl ClusterState {
         if *ticket == Ticket::Invitation {
             self.end_joining_by_secret();
         }
-        Ok(joined)
+        events.extend(self.access.follow_join(&node.name, *ticket));
+        Ok((events, id))
     }
 
     /// A removed node may have the secret, and a cluster that uses invitations does not need it.

@@ -26,7 +26,7 @@ use crate::{Fact, Problem, fact};
 
 /// The highest feature level that this build supports. After a command above it, the node cannot take part until it is
 /// upgraded.
-pub const LEVEL: FeatureLevel = FeatureLevel::MIRRORS;
+pub const LEVEL: FeatureLevel = FeatureLevel(5);
 
 /// The log holds a command that this build does not support. The state is unchanged and now out of date: the node must stop
 /// applying the log and stop accepting clients.

@@ -57,6 +57,7 @@ impl ClusterState {
         state.generation = Generation { number: 1, lonely: 0, survivor: me, nonce };
         state.electors = Electors::new(BTreeSet::from([me]));
         state.restarts = Restarts::new();
+        state.access.opens_at_secret_join = false;
         state.fences.clear();
         state.retired.clear();
         state.doubt_mirrors(me.0);

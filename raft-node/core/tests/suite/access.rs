@@ -1,18 +1,18 @@
 //! Commands about users, tokens and the authority.
 
 use farm_core::access::AccessChange::{
-    self, AddFirstAdmin, AddUser, LogOut, RemoveUser, SetAuthority, SetClosed, SetUser,
+    self, AddFirstAdmin, AddToken, AddUser, LogOut, OpenAtSecretJoin, RemoveUser, SetAuthority, SetClosed, SetUser,
 };
-use farm_core::access::{Authority, User, UserRole};
+use farm_core::access::{ApiToken, Authority, User, UserRole};
 use farm_core::apply::LEVEL;
 use farm_core::command::{Body, Command};
 use farm_core::id::{EntryId, NodeId};
-use farm_core::keyring::SecretUse;
+use farm_core::keyring::{DataKeys, Newcomer, NodeKey, SecretUse, Ticket};
 use farm_core::limits;
 use farm_core::state::ClusterState;
 use farm_core::time::UnixTime;
 
-use crate::world::{code, founding};
+use crate::world::{code, founding, node};
 
 fn founded(secret: SecretUse) -> ClusterState {
     let (mut state, mut command) = (ClusterState::default(), Command { level: LEVEL, ..founding() });
@@ -42,6 +42,40 @@ fn a_new_farm_is_closed_and_one_with_a_shared_secret_is_open() {
     assert_eq!(change(&mut old, SetClosed(true)), Err("secret_in_use"));
     assert_eq!(old.access_on(NodeId(9)), None, "a later member that replays this state must not fall open");
     assert_eq!(ClusterState::default().access_on(NodeId(1)), None);
+}
+
+/// Admits node `number`, and returns whether that is reported to have opened the farm.
+fn join(state: &mut ClusterState, number: u8, ticket: Ticket) -> bool {
+    let key = NodeKey { tls: [number; 32], exchange: [number; 32] };
+    let data = DataKeys { count: 1, wrapped: [(key, [number].into())].into() };
+    let admit = Command::any(Body::NodeAdmit(Box::new(Newcomer { node: node(number), key, ticket, data })));
+    let outcome = state.apply(&admit, EntryId { index: number.into(), ..EntryId::default() }).unwrap();
+    assert_eq!(outcome.refusal(), None);
+    outcome.events.iter().any(|event| event.kind.code() == "access_opened")
+}
+
+#[test]
+fn only_an_untouched_farm_opens_at_its_first_join_and_only_by_the_secret() {
+    let token = ApiToken { role: UserRole::Monitor, hash: [0; 32], created: UnixTime(1), expires: UnixTime(2) };
+    let add_user = || AddUser("ann".into(), user(UserRole::Monitor));
+    let cases = [
+        (vec![OpenAtSecretJoin], Ticket::Secret, true),
+        (vec![OpenAtSecretJoin], Ticket::Invitation, false),
+        (vec![], Ticket::Secret, false),
+        (vec![OpenAtSecretJoin, SetClosed(true)], Ticket::Secret, false),
+        (vec![OpenAtSecretJoin, SetClosed(false), SetClosed(true)], Ticket::Secret, false),
+        (vec![OpenAtSecretJoin, AddToken("ci".into(), token)], Ticket::Secret, false),
+        (vec![OpenAtSecretJoin, AddFirstAdmin("ann".into(), user(UserRole::Admin))], Ticket::Secret, false),
+        (vec![OpenAtSecretJoin, add_user(), RemoveUser("ann".into())], Ticket::Secret, false),
+        (vec![add_user(), OpenAtSecretJoin], Ticket::Secret, false),
+    ];
+    for (changes, ticket, opens) in cases {
+        let state = &mut founded(SecretUse::JoinOnly);
+        changes.iter().for_each(|made| change(state, made.clone()).unwrap());
+        assert!(state.access.closed, "{changes:?}");
+        assert_eq!((join(state, 2, ticket), !state.access.closed), (opens, opens), "{changes:?}, {ticket:?}");
+        assert!(!state.access.opens_at_secret_join, "{changes:?}, {ticket:?}");
+    }
 }
 
 #[test]

@@ -99,7 +99,7 @@ impl Trio {
         let mut trio =
             Self { disks: Pair::default(), nodes: Default::default(), acknowledged: Vec::new(), directory };
         trio.start(A);
-        let init = v1::InitRequest { name: "test".into(), profile: v1::Profile::Standard.into() };
+        let init = v1::InitRequest { name: "test".into(), profile: v1::Profile::Standard.into(), stay_closed: true };
         trio.call(A, async |api| api.init(local(init)).await);
         for node in [B, WITNESS] {
             trio.start(node);
