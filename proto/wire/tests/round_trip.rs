@@ -359,7 +359,13 @@ fn access() -> impl Strategy<Value = Access> {
         btree_map(name(), token(), 0..3),
         option::of(authority()),
     )
-        .prop_map(|((closed, opens_at_secret_join), users, tokens, authority)| Access { closed, opens_at_secret_join, users, tokens, authority })
+        .prop_map(|((closed, opens_at_secret_join), users, tokens, authority)| Access {
+            closed,
+            opens_at_secret_join,
+            users,
+            tokens,
+            authority,
+        })
 }
 
 fn access_change() -> impl Strategy<Value = AccessChange> {
@@ -783,7 +789,12 @@ where
     T: Wire + PartialEq + std::fmt::Debug,
     T::Proto: prost::Message + Default,
 {
-    assert_eq!(decode::<T>(&next_bytes(stored)).as_ref(), Ok(value), "this version writes {:02x?}", encode(value));
+    assert_eq!(
+        decode::<T>(&next_bytes(stored)).as_ref(),
+        Ok(value),
+        "this version writes {:02x?}",
+        encode(value)
+    );
 }
 
 fn next_bytes(stored: &mut std::str::Lines<'_>) -> Vec<u8> {

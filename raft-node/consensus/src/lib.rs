@@ -71,7 +71,7 @@ use openraft::impls::ProgressResponder;
 pub use peers::{Peers, Proposed};
 pub use proposer::Proposer;
 pub use role::{Role, no_leader};
-pub use runs::{OwnStore, Runs};
+pub use runs::{MachineHash, OwnStore, Runs, last_machine};
 pub use server::{PeerHandler, servers_only};
 pub use start::owner;
 use store::VotedTerm;
@@ -116,6 +116,8 @@ pub struct Options {
     pub timing: Option<Timing>,
     /// Whether this node prefers other nodes as leader. Set on a witness, which hands leadership over.
     pub yields: bool,
+    /// This machine. It is recorded with the run; see [`last_machine`].
+    pub machine: MachineHash,
     /// The durable store.
     pub store: Arc<dyn farm_store::LogStore>,
     /// Is notified of every change of the durable log before Raft is.

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use farm_core::command::{Body, Command, Trait};
-use farm_core::id::FeatureLevel;
+use farm_core::id::{FeatureLevel, NodeId};
 use farm_core::{Problem, fact};
 use farm_store::{DiskPressure, Gauge};
 use farm_telemetry::journal::Journal;
+use futures::future::join_all;
 
 use crate::peers::{Peers, Proposed, surely_not_proposed};
 use crate::{Handle, ProposeError};
@@ -96,6 +97,28 @@ impl Proposer {
                 Err(error) => tracing::warn!(%error, "the command was not accepted yet; retrying"),
             }
             tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Like [`Proposer::insist`], for a node that the leader cannot call, and that therefore does not learn which node leads.
+    pub async fn insist_at_all(&self, body: Body) {
+        let command = Command::any(body);
+        let offer = async |node: NodeId| {
+            if node == self.raft.me() {
+                self.propose_here(command.clone()).await.ok()
+            } else {
+                self.peers.propose(node, &command).await.ok()
+            }
+        };
+        loop {
+            let nodes: Vec<NodeId> = self.raft.state().borrow().state.nodes.keys().copied().collect();
+            match join_all(nodes.into_iter().map(offer)).await.into_iter().flatten().next() {
+                Some(Proposed { refused: None, .. }) => return,
+                Some(Proposed { refused: Some(why), .. }) => {
+                    return self.journal.note(&why.code, why.observed());
+                }
+                None => tokio::time::sleep(RETRY).await,
+            }
         }
     }
 

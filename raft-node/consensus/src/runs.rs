@@ -29,6 +29,15 @@ const RUN: &str = "run";
 /// Record: the newest run seen of each member (`farm.v1.StoreRuns`).
 const SEEN: &str = "runs seen";
 
+/// Stands for the machine on which a store runs.
+pub type MachineHash = [u8; 32];
+
+/// The machine of the last run of `disk`; `None` if an earlier version made that run.
+#[must_use]
+pub fn last_machine(disk: &dyn LogStore) -> Option<MachineHash> {
+    v1::StoreRun::decode(disk.meta(RUN)?).ok()?.machine.as_ref().try_into().ok()
+}
+
 /// The run and the growing extent of the local store, as reported to peers. Clones share it.
 #[derive(Clone, Debug)]
 pub struct OwnStore {
@@ -94,15 +103,19 @@ impl Default for Runs {
 }
 
 impl Runs {
-    /// Begins the next run of the store of `me`. Returns it together with all known runs.
+    /// Begins the next run of the store of `me`, on `machine`. Returns it together with all known runs.
     ///
     /// # Errors
     /// The store cannot be read or written, or there is no randomness.
-    pub async fn begin(me: NodeId, disk: &Arc<dyn LogStore>) -> io::Result<(OwnStore, Self)> {
+    pub async fn begin(
+        me: NodeId,
+        machine: MachineHash,
+        disk: &Arc<dyn LogStore>,
+    ) -> io::Result<(OwnStore, Self)> {
         let unreadable = |e| io::Error::new(io::ErrorKind::InvalidData, e);
         let last = disk.meta(RUN).map(v1::StoreRun::decode).transpose().map_err(unreadable)?;
         let number = last.unwrap_or_default().number + 1;
-        let record = v1::StoreRun { number, ..v1::StoreRun::default() };
+        let record = v1::StoreRun { number, machine: machine.to_vec().into(), ..v1::StoreRun::default() };
         durable(|done| disk.put_meta(RUN, record.encode_to_vec().into(), done)).await?;
         let run = Run { number, nonce: u64::from_le_bytes(farm_host::random()?) };
         let own = OwnStore::new(run, extent(&**disk)?);
@@ -208,6 +221,7 @@ impl Runs {
                 nonce: seen.run.nonce,
                 term: seen.holds.term,
                 index: seen.holds.index,
+                ..v1::StoreRun::default()
             };
             let snapshot = state.borrow().clone();
             let left =

@@ -1,5 +1,6 @@
 //! The peer API of this node: Raft's own calls are answered here, the others by the daemon.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use farm_auth::tls::Session;
@@ -27,6 +28,14 @@ pub trait PeerHandler: Send + Sync + 'static {
 
     /// A node with any key asks to become a member. Nothing about it has been checked.
     async fn admit(&self, from: Session, request: v1::AdmitRequest) -> Result<v1::AdmitResponse, Status>;
+
+    /// The machine at `ip` asks whether it is a copy of a running member. Nothing about it has been checked.
+    async fn find_original(
+        &self,
+        from: Session,
+        ip: IpAddr,
+        request: v1::FindOriginalRequest,
+    ) -> Result<v1::FindOriginalResponse, Status>;
 
     /// A node with the shared secret asks to become a member. The caller may have no id yet.
     async fn join(&self, from: Caller, request: v1::JoinRequest) -> Result<v1::JoinResponse, Status>;
@@ -115,6 +124,10 @@ impl PeerService {
 /// The caller, which the gate attaches to every request.
 fn caller<T>(request: &Request<T>) -> Result<Caller, Status> {
     request.extensions().get::<Caller>().cloned().ok_or_else(|| Status::internal("served without the gate"))
+}
+
+fn session<T>(request: &Request<T>) -> Result<Session, Status> {
+    Origin::of(request)?.session.ok_or_else(|| Status::internal("served without TLS"))
 }
 
 /// The caller, who must be a member of this cluster.
@@ -330,8 +343,15 @@ impl v1::peer_server::Peer for PeerService {
 #[tonic::async_trait]
 impl v1::admission_server::Admission for PeerService {
     async fn admit(&self, request: Request<v1::AdmitRequest>) -> Result<Response<v1::AdmitResponse>, Status> {
-        let session = Origin::of(&request)?.session.ok_or_else(|| Status::internal("served without TLS"))?;
-        self.handler.admit(session, request.into_inner()).await.map(Response::new)
+        self.handler.admit(session(&request)?, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn find_original(
+        &self,
+        request: Request<v1::FindOriginalRequest>,
+    ) -> Result<Response<v1::FindOriginalResponse>, Status> {
+        let (from, ip) = (session(&request)?, Origin::of(&request)?.address.ip());
+        self.handler.find_original(from, ip, request.into_inner()).await.map(Response::new)
     }
 
     async fn get_roster(&self, _: Request<v1::RosterRequest>) -> Result<Response<v1::Roster>, Status> {

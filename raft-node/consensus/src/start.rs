@@ -37,7 +37,7 @@ pub(crate) async fn start_raft(options: Options) -> Result<Inner, StartError> {
     let decided = TakeOver::recorded(&*disk)?;
     let generation = highest_generation(&disk, options.generation).await?;
     let generation = decided.as_ref().map_or(generation, |d| d.generation.max(generation));
-    let (own, runs) = Runs::begin(options.me, &disk).await?;
+    let (own, runs) = Runs::begin(options.me, options.machine, &disk).await?;
     let (cluster, credentials) = (options.cluster, options.credentials.clone());
     let gate = Gate::new(options.me, cluster, options.level, credentials, generation, runs.clone());
     let published = Published::new();

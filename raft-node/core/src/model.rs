@@ -232,6 +232,18 @@ pub struct Node {
 }
 
 impl Node {
+    /// Whether both have a cluster address in common.
+    #[must_use]
+    pub fn shares_address(&self, other: &Self) -> bool {
+        self.addresses.values().any(|ip| other.addresses.values().any(|theirs| theirs == ip))
+    }
+
+    /// Whether both have the MAC address of a service link in common.
+    #[must_use]
+    pub fn shares_mac(&self, other: &Self) -> bool {
+        self.links.iter().any(|link| other.links.iter().any(|theirs| theirs.mac == link.mac))
+    }
+
     /// Whether one of its links carries `vip`: whether it reaches the clients of that address.
     #[must_use]
     pub fn reaches(&self, vip: VirtualIp) -> bool {

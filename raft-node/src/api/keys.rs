@@ -29,7 +29,10 @@ use crate::store::set_aside;
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(super) async fn invite(handles: &Handles, request: &v1::InviteRequest) -> Result<v1::InviteResponse, Status> {
+pub(super) async fn invite(
+    handles: &Handles,
+    request: &v1::InviteRequest,
+) -> Result<v1::InviteResponse, Status> {
     let role = match request.role {
         0 => Role::Server,
         role => Role::from_wire(role)

@@ -1,5 +1,6 @@
 //! Handles the calls from other nodes, except those of Raft itself.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,6 +73,15 @@ impl PeerHandler for PeerApi {
 
     async fn admit(&self, from: Session, request: v1::AdmitRequest) -> Result<v1::AdmitResponse, Status> {
         Ok(self.admission.admit(&from, request).await)
+    }
+
+    async fn find_original(
+        &self,
+        from: Session,
+        ip: IpAddr,
+        request: v1::FindOriginalRequest,
+    ) -> Result<v1::FindOriginalResponse, Status> {
+        Ok(self.admission.find_original(&from, ip, &request).await)
     }
 
     async fn join(&self, _: Caller, request: v1::JoinRequest) -> Result<v1::JoinResponse, Status> {

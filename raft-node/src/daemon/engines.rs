@@ -68,6 +68,7 @@ pub(super) async fn start_raft(setup: &Setup, watch: Arc<Fencing>) -> Result<Han
         generation: setup.generation,
         timing: setup.timing,
         yields: setup.config.role == farm_core::model::Role::Witness,
+        machine: setup.machine,
         store: Arc::new(setup.store.clone()) as Arc<dyn LogStore>,
         watch,
         on_thread_start: realtime::prefer,

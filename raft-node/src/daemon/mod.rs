@@ -1,6 +1,7 @@
 //! The composition root. This file has the life cycle of a node: create or join a cluster, resume, leave. [`start`] builds
 //! and stops everything that runs while the node is a member.
 
+mod displaced;
 mod engines;
 mod rejoin;
 mod start;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_auth::{KeyFiles, Secret, Vault, random};
+use farm_consensus::Denied;
 use farm_core::access::AccessChange;
 use farm_core::apply::LEVEL;
 use farm_core::command::{Body, Command};
@@ -34,6 +36,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 use self::start::{Member, MemberId, Setup};
 use crate::config::{Config, DEFAULT_PEER_PORT};
 use crate::handles::{Handles, Lifecycle};
+use crate::membership::copies::{Displaced, machine_hash};
 use crate::membership::join::{Join, JoinCause, bad_answer};
 use crate::membership::program::Program;
 use crate::membership::rejoin::Rejoin;
@@ -120,17 +123,27 @@ impl Daemon {
     /// A store that cannot be trusted, or a part that cannot start.
     pub async fn resume(self: &Arc<Self>) -> Result<(), Problem> {
         let _guard = self.changing.lock().await;
-        let store = if self.store_dir().exists() { Some(self.open_store()?) } else { None };
-        let owner = store.as_ref().and_then(|store| farm_consensus::owner(store));
-        let (Some(store), Some((node, cluster))) = (store, owner) else {
+        let Some((store, member_id)) = self.open_own_store()? else {
             if let Some(rejoin) = Rejoin::load(&self.config.data_dir)? {
                 tokio::spawn(self.clone().rejoin(rejoin));
             }
             return Ok(());
         };
         let here = self.describe().await?;
-        let member_id = MemberId { cluster, node };
-        let member = self.start(store, member_id, Generation::default(), None).await?;
+        if let Some(displaced) = Displaced::detect(&store, &here) {
+            tokio::spawn(self.clone().resume_displaced(displaced));
+            return Ok(());
+        }
+        self.resume_as(store, member_id, here).await
+    }
+
+    async fn resume_as(
+        self: &Arc<Self>,
+        store: Store,
+        member_id: MemberId,
+        here: Node,
+    ) -> Result<(), Problem> {
+        let member = self.start(store, member_id, &here, Generation::default(), None).await?;
         member.announce_return(here);
         Ok(())
     }
@@ -147,15 +160,7 @@ impl Daemon {
         let _guard = self.changing.lock().await;
         self.ensure_not_member()?;
         // Check that this node can start before the cluster counts it as a member.
-        let store = self.open_store()?;
-        if farm_consensus::owner(&store).is_some() {
-            let fact = fact!(
-                "old_log",
-                "{path} has the log of a previous membership",
-                path = self.store_dir().display()
-            );
-            return Err(Problem::new("old_log", fact, set_aside(&self.store_dir())));
-        }
+        let store = self.open_unused_store()?;
         let node = Node { name: name.to_owned(), ..self.describe().await? };
         let request =
             v1::JoinRequest { node: Some(node.to_wire()), feature_level: LEVEL.0, former: former.0 };
@@ -172,7 +177,7 @@ impl Daemon {
             answer.generation.map(Generation::from_wire).transpose().map_err(|e| malformed(&e))?;
         let profile = Profile::from_wire(answer.profile).map_err(|e| malformed(&e))?;
         let timing = Some(farm_consensus::Timing::of(profile));
-        self.start(store, member_id, generation.unwrap_or_default(), timing).await?;
+        self.start(store, member_id, &node, generation.unwrap_or_default(), timing).await?;
         Ok(v1::JoinClusterResponse { node: answer.node, cluster: answer.cluster, name: answer.cluster_name })
     }
 
@@ -191,6 +196,7 @@ impl Daemon {
         self: &Arc<Self>,
         store: Store,
         member_id: MemberId,
+        here: &Node,
         generation: Generation,
         timing: Option<farm_consensus::Timing>,
     ) -> Result<Arc<Member>, Problem> {
@@ -203,6 +209,7 @@ impl Daemon {
             store,
             storage: self.storage.clone(),
             member_id,
+            machine: machine_hash(here),
             generation,
             timing,
             credentials,
@@ -236,6 +243,11 @@ impl Daemon {
             }
             why = member.handles.cluster.overruled() => {
                 member.handles.modules.wait_stopped_without_lease(&member.handles.cluster).await;
+                if matches!(why, Denied::Copied { .. }) {
+                    // The volumes are in the same directory as the store.
+                    let distrust = || farm_supervisor::distrust_volumes(&self.config.data_dir);
+                    self.retry_until_done(|| distrust().map_err(|problem| problem.observed())).await;
+                }
                 let reporter = member.raft.gate().told_by().map(|ip| SocketAddr::new(ip, self.config.ports.peer));
                 let rejoin = Rejoin::of(&member.handles.cluster, &why, reporter);
                 if self.end_membership(member, Some(&rejoin)).await {
@@ -269,6 +281,17 @@ impl Daemon {
             Some(rejoin) => ("rejoining", Fact::from(&rejoin.why)),
             None => ("left", fact!("left_cluster", "this node left the cluster")),
         };
+        let aside = self.set_log_aside().await;
+        if rejoin.is_none() {
+            self.retry_until_done(|| self.key_files().forget().map_err(|problem| problem.observed())).await;
+        }
+        let text = fact!("log_kept", "{why}; its log is kept in {path}", why, path = aside.display());
+        self.journal.note(kind, text);
+        true
+    }
+
+    /// Returns the new path of the log.
+    async fn set_log_aside(&self) -> PathBuf {
         let failed = |error: &dyn std::fmt::Display| {
             fact!(
                 "log_not_set_aside",
@@ -276,14 +299,7 @@ impl Daemon {
                 error
             )
         };
-        let aside =
-            self.retry_until_done(|| farm_store::quarantine(&self.store_dir()).map_err(|e| failed(&e))).await;
-        if rejoin.is_none() {
-            self.retry_until_done(|| self.key_files().forget().map_err(|problem| problem.observed())).await;
-        }
-        let text = fact!("log_kept", "{why}; its log is kept in {path}", why, path = aside.display());
-        self.journal.note(kind, text);
-        true
+        self.retry_until_done(|| farm_store::quarantine(&self.store_dir()).map_err(|e| failed(&e))).await
     }
 
     /// Retries `step` until it succeeds, and reports the first failure. A full disk may get free space again, and
@@ -329,6 +345,28 @@ impl Daemon {
 
     fn store_dir(&self) -> PathBuf {
         self.config.store_dir()
+    }
+
+    /// The store and its owner, if it has one.
+    fn open_own_store(&self) -> Result<Option<(Store, MemberId)>, Problem> {
+        if !self.store_dir().exists() {
+            return Ok(None);
+        }
+        let store = self.open_store()?;
+        Ok(farm_consensus::owner(&store).map(|(node, cluster)| (store, MemberId { cluster, node })))
+    }
+
+    fn open_unused_store(&self) -> Result<Store, Problem> {
+        let store = self.open_store()?;
+        if farm_consensus::owner(&store).is_some() {
+            let fact = fact!(
+                "old_log",
+                "{path} has the log of a previous membership",
+                path = self.store_dir().display()
+            );
+            return Err(Problem::new("old_log", fact, set_aside(&self.store_dir())));
+        }
+        Ok(store)
     }
 
     fn open_store(&self) -> Result<Store, Problem> {
@@ -410,7 +448,7 @@ impl Lifecycle for Daemon {
         let command = Command { level: LEVEL, ..Command::any(body) };
         ClusterState::default().dry_run(&command)?;
         Secret::load_or_create(&self.config.secret_file)?;
-        let store = self.open_store()?;
+        let store = self.open_unused_store()?;
         files.use_next_key()?;
         files.save(&Roster {
             cluster,
@@ -420,8 +458,9 @@ impl Lifecycle for Daemon {
         })?;
         let member_id = MemberId { cluster, node: FOUNDER };
         let timing = Some(farm_consensus::Timing::of(profile));
-        let member = self.start(store, member_id, Generation::default(), timing).await?;
-        let for_scripts = (!request.stay_closed).then(|| Command::any(Body::Access(AccessChange::OpenAtSecretJoin)));
+        let member = self.start(store, member_id, &node, Generation::default(), timing).await?;
+        let for_scripts =
+            (!request.stay_closed).then(|| Command::any(Body::Access(AccessChange::OpenAtSecretJoin)));
         member.found(&node, [command].into_iter().chain(for_scripts)).await?;
         let cluster = cluster.0.to_vec().into();
         Ok(v1::InitResponse { cluster, node: FOUNDER.0, profile: profile.to_wire(), reasons })

@@ -1,5 +1,6 @@
 //! Asks the former peers to add this node again; see [`crate::membership::rejoin`].
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,17 +9,21 @@ use farm_core::{Problem, fact};
 use futures::future::BoxFuture;
 
 use super::Daemon;
+use crate::membership::copies::{Original, find_original};
 use crate::membership::join::JoinCause;
 use crate::membership::rejoin::Rejoin;
 
 /// Interval between rounds of join requests. A member may refuse until what this node held before has been released.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+pub(super) const ASK_EVERY: Duration = Duration::from_secs(1);
 
 impl Daemon {
     /// Asks the former peers in turn to add this node again, until one does or an operator joins it to a cluster.
     pub(crate) fn rejoin(self: Arc<Self>, rejoin: Rejoin) -> BoxFuture<'static, ()> {
         // Boxed because it is recursive: the new membership may end in another rejoin.
         Box::pin(async move {
+            if rejoin.refused {
+                return self.set_rejoining(Some(rejoin.refused_condition()));
+            }
             self.set_rejoining(Some(
                 rejoin.condition(&self.name(), &fact!("rejoin_not_asked", "no member has been asked yet")),
             ));
@@ -29,7 +34,7 @@ impl Daemon {
         })
     }
 
-    /// Asks each peer once. Returns the last error if none adds this node.
+    /// Asks each peer once. Returns the last error, unless one adds this node or shows that it is a copy.
     async fn ask_all(self: &Arc<Self>, rejoin: &Rejoin) -> Result<(), String> {
         let mut last =
             fact!("rejoin_without_peers", "it knows no other member: run farmctl node invite on one").text;
@@ -44,9 +49,20 @@ impl Daemon {
             match asked {
                 Ok(_) => return Ok(()),
                 Err(problem) if problem.code == "already_member" => return Ok(()),
+                Err(problem) if self.is_refused_for_original(&problem, rejoin, *peer).await => {
+                    self.give_up_identity(&rejoin.name).await;
+                    return Ok(());
+                }
                 Err(problem) => last = problem.fact,
             }
         }
         Err(last)
+    }
+
+    /// Whether `peer` has refused this node because another machine runs as the member. A copy that kept asking would be admitted
+    /// at the next reboot of that machine.
+    async fn is_refused_for_original(&self, refusal: &Problem, rejoin: &Rejoin, peer: SocketAddr) -> bool {
+        matches!(refusal.code.as_ref(), "name_taken" | "address_taken" | "mac_taken" | "not_invited")
+            && find_original(&self.config, &rejoin.name, peer).await == Ok(Original::Running)
     }
 }

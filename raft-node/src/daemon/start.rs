@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use farm_auth::{Credentials, KeyFiles, Secret};
-use farm_consensus::{Cluster, Endpoint, Handle, PeerHandler, Peers, Proposer};
+use farm_consensus::{Cluster, Endpoint, Handle, MachineHash, PeerHandler, Peers, Proposer};
 use farm_core::command::Command;
 use farm_core::id::{ClusterId, Generation, NodeId};
 use farm_core::model::{Node, Role};
@@ -68,6 +68,8 @@ pub struct Setup {
     pub storage: Arc<dyn Storage>,
     /// The identity of this node.
     pub member_id: MemberId,
+    /// This machine.
+    pub machine: MachineHash,
     /// Generation that the cluster named when this node joined.
     pub generation: Generation,
     /// Election timing to use until the log provides the profile.
@@ -323,7 +325,11 @@ impl Member {
     ///
     /// # Errors
     /// `init_failed` if a command is refused or cannot be committed.
-    pub(super) async fn found(&self, node: &Node, commands: impl Iterator<Item = Command>) -> Result<(), Problem> {
+    pub(super) async fn found(
+        &self,
+        node: &Node,
+        commands: impl Iterator<Item = Command>,
+    ) -> Result<(), Problem> {
         let failed = |e: &dyn std::fmt::Display| {
             Problem::new(
                 "init_failed",
@@ -436,6 +442,7 @@ fn admission(setup: &Setup, raft: &Handle, cluster: &Cluster, proposer: &Propose
     Admission {
         cluster: cluster.clone(),
         proposer: proposer.clone(),
+        journal: setup.journal.clone(),
         raft: raft.clone(),
         secret: Secret::load(&setup.config.secret_file).ok(),
         since: farm_lease::now(),

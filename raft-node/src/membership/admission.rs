@@ -1,6 +1,8 @@
 //! The member's side of a join: creates invitations, checks what a newcomer shows, and proposes it.
 
+use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use farm_auth::Secret;
 use farm_auth::invitation::{Invitations, JoinKey, JoinToken, Side};
@@ -12,12 +14,18 @@ use farm_core::id::{FeatureLevel, NodeId};
 use farm_core::keyring::{Newcomer, NodeKey, Ticket};
 use farm_core::model::{Membership, Node, Role};
 use farm_core::state::ClusterState;
-use farm_core::time::BootTime;
+use farm_core::time::{BootTime, Span};
 use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
+use farm_telemetry::journal::Journal;
 use farm_wire::{Wire, WireError, problem_to_wire, required};
 
 use super::newcomer;
+
+/// A renewal that arrives this long after a question was sent after that question, however slow the network is.
+const IN_FLIGHT_MAX: Span = Span::seconds(2);
+/// Interval for looking at the renewals of a member. No event reports them.
+const LISTEN_EVERY: Duration = Duration::from_millis(100);
 
 /// Admits nodes to the cluster.
 pub struct Admission {
@@ -25,6 +33,8 @@ pub struct Admission {
     pub cluster: Cluster,
     /// Proposes commands.
     pub proposer: Proposer,
+    /// Records events.
+    pub journal: Journal,
     /// The replicated log.
     pub raft: Handle,
     /// The shared secret, if this node has it.
@@ -64,6 +74,52 @@ impl Admission {
         })
     }
 
+    /// Tells the machine at `ip` whether the member whose data directory it has is running elsewhere.
+    pub async fn find_original(
+        &self,
+        session: &Session,
+        ip: IpAddr,
+        request: &v1::FindOriginalRequest,
+    ) -> v1::FindOriginalResponse {
+        let state = &self.cluster.snapshot().state;
+        let secret = self.raft.gate().credentials().secret().map(|secret| secret.join_key());
+        let secret = secret.filter(|key| key.verify(Side::Newcomer, session, &request.proof));
+        let id = state.keyring.owner(&session.peer).or_else(|| secret.and(state.node_named(&request.name)));
+        let member =
+            id.and_then(|id| state.nodes.get(&id)).filter(|node| node.membership != Membership::Overruled);
+        let Some(Node { id, name, .. }) = member else { return v1::FindOriginalResponse::default() };
+        let running = self.is_running(*id).await;
+        if running {
+            let text = fact!(
+                "copy_seen",
+                "the machine at {ip} was refused, because it has a copy of the data directory of {name}, which is running",
+                ip,
+                name
+            );
+            self.journal.note_about("copy_refused", name, text, "");
+        }
+        let proof = secret.map(|key| key.prove(Side::Member, session)).unwrap_or_default();
+        v1::FindOriginalResponse { running, proof: proof.into() }
+    }
+
+    /// Waits until `id` has renewed since this call, or has been silent for as long as it takes to remove a voter. An earlier
+    /// renewal proves nothing, because it may come from the caller before its restart.
+    async fn is_running(&self, id: NodeId) -> bool {
+        let proof_at = farm_lease::now() + IN_FLIGHT_MAX;
+        while id != self.cluster.me() {
+            let gone_at = match self.cluster.heard(id) {
+                Some(heard) if heard.at >= proof_at => break,
+                Some(heard) => heard.at + Patience::default().evict,
+                None => self.since + IN_FLIGHT_MAX,
+            };
+            if farm_lease::now() >= gone_at {
+                return false;
+            }
+            tokio::time::sleep(LISTEN_EVERY).await;
+        }
+        true
+    }
+
     async fn try_admit(
         &self,
         session: &Session,
@@ -75,7 +131,9 @@ impl Admission {
         // A new key is listed already if the answer to an earlier request was lost.
         let admitted =
             owner.filter(|node| newcomer.ticket != Ticket::OwnKey && node.membership == Membership::Member);
-        if let Some(former) = owner.filter(|former| is_same_machine(former, &newcomer.node)) {
+        if let Some(former) =
+            owner.filter(|former| former.shares_address(&newcomer.node) || former.shares_mac(&newcomer.node))
+        {
             // It may have been renamed in farmd.toml. A clone has its own addresses, and needs an invitation.
             newcomer.node.name.clone_from(&former.name);
         }
@@ -218,11 +276,6 @@ fn parse(session: &Session, request: &v1::AdmitRequest) -> Result<Newcomer, Wire
         ticket: Ticket::from_wire(request.ticket)?,
         data: Default::default(),
     })
-}
-
-fn is_same_machine(a: &Node, b: &Node) -> bool {
-    a.addresses.values().any(|ip| b.addresses.values().any(|other| other == ip))
-        || a.links.iter().any(|link| b.links.iter().any(|other| other.mac == link.mac))
 }
 
 fn refusal(problem: Problem) -> v1::JoinResponse {

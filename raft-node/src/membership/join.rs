@@ -18,7 +18,7 @@ use farm_wire::{Wire, problem_from_wire, required};
 use tonic::transport::Channel;
 
 /// Timeout for joining. The member that is asked may have to find the leader first.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 const INVITE: &str = "farmctl node invite";
 
 /// Why a node asks to join.

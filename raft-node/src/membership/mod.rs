@@ -1,6 +1,7 @@
 //! How a node enters its cluster, restarts, hands over its clients, and rejoins.
 
 pub mod admission;
+pub mod copies;
 mod generations;
 pub mod join;
 pub mod keys;

@@ -100,7 +100,9 @@ impl Presence {
             links,
             ..now
         };
-        if current != known {
+        if !current.shares_address(&known) {
+            self.proposer.insist_at_all(Body::NodeUpdate(current)).await;
+        } else if current != known {
             self.proposer.insist(Body::NodeUpdate(current)).await;
         }
         Some(())

@@ -31,6 +31,9 @@ pub struct Rejoin {
     /// Peer addresses of the other members, and of the one that reported the end of the membership, which may have moved in
     /// the meantime.
     pub peers: Vec<SocketAddr>,
+    /// It was found to be a copy of a running member, and asks no more: it needs an invitation.
+    #[serde(default)]
+    pub refused: bool,
 }
 
 impl Rejoin {
@@ -46,7 +49,15 @@ impl Rejoin {
             name: snapshot.state.name_of(cluster.me()),
             former: if matches!(why, Denied::HigherGeneration { .. }) { cluster.me().0 } else { 0 },
             peers: peers.into_iter().collect(),
+            refused: false,
         }
+    }
+
+    /// The record of a copy of the running member `name`. It has no peers, so that earlier versions do not rejoin either.
+    #[must_use]
+    pub fn refused(name: &str) -> Self {
+        let why = refusal(name).text;
+        Self { why, since_ms: now_ms(), name: name.into(), former: 0, peers: Vec::new(), refused: true }
     }
 
     /// Loads the rejoin that is saved in `data_dir`, if any.
@@ -84,10 +95,36 @@ impl Rejoin {
     /// The condition `rejoining`. `last` is the result of the last attempt.
     #[must_use]
     pub fn condition(&self, name: &str, last: &str) -> v1::Condition {
-        let cause = fact!("rejoining", "{name} is rejoining: {why}; {last}", name, why = self.why, last);
-        let since_ms = now_ms().saturating_sub(self.since_ms);
-        v1::Condition { since_ms, ..condition("rejoining", name, cause, "farmctl events") }
+        v1::Condition { since_ms: self.age_ms(), ..rejoining(name, &self.why, last) }
     }
+
+    /// The condition `copy_refused`.
+    #[must_use]
+    pub fn refused_condition(&self) -> v1::Condition {
+        let refused = condition("copy_refused", &self.name, refusal(&self.name), "farmctl node invite");
+        v1::Condition { since_ms: self.age_ms(), ..refused }
+    }
+
+    fn age_ms(&self) -> u64 {
+        now_ms().saturating_sub(self.since_ms)
+    }
+}
+
+/// The condition of a node that is not a member again yet. `last` is the result of the last attempt.
+#[must_use]
+pub fn rejoining(name: &str, why: &str, last: &str) -> v1::Condition {
+    let cause = fact!("rejoining", "{name} is rejoining: {why}; {last}", name, why, last);
+    condition("rejoining", name, cause, "farmctl events")
+}
+
+/// Why a copy of the member `name` is not a member.
+#[must_use]
+pub fn refusal(name: &str) -> Fact {
+    fact!(
+        "copy_refused",
+        "this machine has a copy of the data directory of {name}, which was running elsewhere. To add it to the farm, give it its own name and addresses in farmd.toml, restart farmd, and invite it on a member",
+        name
+    )
 }
 
 fn path(data_dir: &Path) -> PathBuf {
@@ -111,12 +148,21 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(Rejoin::load(directory.path()).unwrap(), None);
         let peers = vec!["192.0.2.1:7601".parse().unwrap()];
-        let rejoin = Rejoin { why: "a survivor".into(), since_ms: 7, name: "node1".into(), former: 1, peers };
+        let rejoin = Rejoin {
+            why: "a survivor".into(),
+            since_ms: 7,
+            name: "node1".into(),
+            former: 1,
+            peers,
+            refused: false,
+        };
         rejoin.save(directory.path()).unwrap();
         assert_eq!(Rejoin::load(directory.path()).unwrap(), Some(rejoin));
         Rejoin::forget(directory.path()).unwrap();
         Rejoin::forget(directory.path()).unwrap();
         assert_eq!(Rejoin::load(directory.path()).unwrap(), None);
+        std::fs::write(path(directory.path()), r#"{"why":"","since_ms":7,"peers":[]}"#).unwrap();
+        assert!(!Rejoin::load(directory.path()).unwrap().unwrap().refused);
         std::fs::write(path(directory.path()), "{").unwrap();
         assert_eq!(Rejoin::load(directory.path()).unwrap_err().code, "data_dir");
     }

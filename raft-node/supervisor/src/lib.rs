@@ -37,7 +37,7 @@ use farm_telemetry::redact::Redact;
 pub use home::Home;
 use keeper::Keeper;
 use mirror::Volumes;
-pub use mirror::{MirrorRoute, first_port, mirrors_handed_over};
+pub use mirror::{MirrorRoute, distrust_volumes, first_port, mirrors_handed_over};
 use readiness::Wanted;
 pub use runs::{RunLabels, Runs};
 pub use scripts::{LOG_LIMITS, Verb};

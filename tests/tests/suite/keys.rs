@@ -140,7 +140,11 @@ fn a_script_of_the_first_release_reads_the_farm_that_it_has_built() -> Result<()
         // Without a wait, as in a script.
         for reached in [node, ONE] {
             for path in ["/metrics", "/api/status"] {
-                assert_eq!(web::ask(&farm, Place::Client, reached.address().into(), path)?.code, 200, "{path}");
+                assert_eq!(
+                    web::ask(&farm, Place::Client, reached.address().into(), path)?.code,
+                    200,
+                    "{path}"
+                );
             }
             farm.farmctl(Place::Client, &["--server", &reached.address().to_string(), "cluster", "status"])?;
         }

@@ -6,6 +6,7 @@ mod api;
 mod backup;
 mod balancer;
 mod checks;
+mod clones;
 mod closed;
 mod codes;
 mod command;

@@ -25,6 +25,7 @@ async fn a_store_cannot_start_under_another_identity() {
             generation: Generation::default(),
             timing: None,
             yields: false,
+            machine: [0; 32],
             on_thread_start: || {},
             store: store.clone() as Arc<dyn LogStore>,
             watch: Arc::new(Notes::default()),

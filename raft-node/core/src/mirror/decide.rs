@@ -103,6 +103,8 @@ pub enum Wait {
     DiskFailed,
     /// The only fresh volume was on this server, and is missing or damaged.
     VolumeLost,
+    /// This server's volume may be an old copy, and the peer has no fresh one to replace it.
+    Suspect,
 }
 
 /// The output of a decision.

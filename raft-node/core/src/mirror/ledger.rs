@@ -178,7 +178,7 @@ impl Ledger {
     }
 
     /// Whether that volume is also complete, so that it can be promoted.
-    fn is_usable(&self, side: Side) -> bool {
+    pub(super) fn is_usable(&self, side: Side) -> bool {
         self.is_fresh(side) && self.has_reported(side, Data::Complete)
     }
 

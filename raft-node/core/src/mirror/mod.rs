@@ -9,6 +9,7 @@ mod engine;
 mod event;
 mod ledger;
 mod request;
+mod suspect;
 
 use core::fmt;
 use core::ops::{Index, IndexMut};
@@ -115,7 +116,9 @@ impl Mirror {
     /// Whether `server` is known to have every acknowledged write.
     #[must_use]
     pub fn is_fresh(&self, server: &str) -> bool {
-        self.pair.side_of(server).is_some_and(|side| self.ledger.is_fresh(side))
+        let is_forced = self.ledger.record.is_some_and(|record| record.declared == Some(Data::Incomplete));
+        let is_whole = |side| is_forced || !self.ledger.has_reported(side, Data::Incomplete);
+        self.pair.side_of(server).is_some_and(|side| self.ledger.is_fresh(side) && is_whole(side))
     }
 
     /// Whether `server` would run the application, by its last report.

@@ -250,6 +250,7 @@ impl Wait {
             Self::Peer | Self::Outdated => format!("farmctl module start {module} --node {peer}"),
             Self::FirstChoice | Self::Doubt => prim(module, "NODE"),
             Self::Diverged | Self::VolumeLost => prim(module, peer),
+            Self::Suspect => prim(module, node),
             Self::DiskFailed => format!("farmctl module stop {module} --node {node}"),
         };
         not_ready(self.text(module, node, peer), cure)
@@ -294,6 +295,12 @@ impl Wait {
                 "the volume of {module} on {node} has I/O errors: stop the module there, repair the disk, and start it again",
                 module,
                 node
+            ),
+            Self::Suspect => fact!(
+                "record_wait_suspect",
+                "the volume on {node} may be an old copy, because that server has a new address or was restored, and {peer} has no up-to-date one: choose the copy to keep",
+                node,
+                peer
             ),
             Self::VolumeLost => fact!(
                 "record_wait_volume",

@@ -1,7 +1,8 @@
 //! Commands about users, tokens and the authority.
 
 use farm_core::access::AccessChange::{
-    self, AddFirstAdmin, AddToken, AddUser, LogOut, OpenAtSecretJoin, RemoveUser, SetAuthority, SetClosed, SetUser,
+    self, AddFirstAdmin, AddToken, AddUser, LogOut, OpenAtSecretJoin, RemoveUser, SetAuthority, SetClosed,
+    SetUser,
 };
 use farm_core::access::{ApiToken, Authority, User, UserRole};
 use farm_core::apply::LEVEL;
@@ -56,7 +57,8 @@ fn join(state: &mut ClusterState, number: u8, ticket: Ticket) -> bool {
 
 #[test]
 fn only_an_untouched_farm_opens_at_its_first_join_and_only_by_the_secret() {
-    let token = ApiToken { role: UserRole::Monitor, hash: [0; 32], created: UnixTime(1), expires: UnixTime(2) };
+    let token =
+        ApiToken { role: UserRole::Monitor, hash: [0; 32], created: UnixTime(1), expires: UnixTime(2) };
     let add_user = || AddUser("ann".into(), user(UserRole::Monitor));
     let cases = [
         (vec![OpenAtSecretJoin], Ticket::Secret, true),

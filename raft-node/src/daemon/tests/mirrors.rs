@@ -101,6 +101,42 @@ fn the_restart_limit_hands_over_and_replication_continues() {
 mod thorough {
     use super::*;
 
+    /// The secondary has moved, and the primary is lost before they meet.
+    #[test]
+    fn the_volume_of_a_server_with_a_new_address_is_replaced_before_it_takes_over() {
+        let mut trio = Trio::running();
+        trio.lose_power(B);
+        trio.lose_power(A);
+        trio.hosts[B] = 12;
+        trio.start(B);
+        trio.start(A);
+        trio.until(|trio| trio.disks.kept(B).len() == 1);
+        trio.until_redundant(A);
+        trio.lose_power(A);
+        trio.until_in(B, Place::Alone);
+        assert_eq!(trio.disks.kept(B).len(), 1);
+    }
+
+    #[test]
+    fn the_only_fresh_volume_needs_an_operator_after_its_server_has_moved() {
+        let mut trio = Trio::running();
+        trio.disks.cut(true);
+        trio.until_in(A, Place::Alone);
+        trio.lose_power(A);
+        trio.hosts[A] = 11;
+        trio.disks.cut(false);
+        trio.start(A);
+        trio.until(|trio| format!("{:?}", trio.life(A)).contains("may be an old copy"));
+        assert!(!trio.disks.state(A).primary && trio.disks.kept(A).is_empty());
+        let mut force =
+            v1::ModuleForceRequest { module: MODULE.into(), node: NAMES[A].into(), ..Default::default() };
+        let dry_run = v1::ModuleForceRequest { dry_run: true, ..force.clone() };
+        force.generation = trio.call(A, async |api| api.module_force(local(dry_run)).await).generation;
+        trio.call(A, async |api| api.module_force(local(force)).await);
+        trio.until_redundant(A);
+        assert!(trio.disks.kept(A).is_empty());
+    }
+
     #[test]
     fn a_primary_keeps_its_application_without_a_peer_a_quorum_or_a_daemon() {
         let mut trio = Trio::running();

@@ -61,6 +61,8 @@ pub struct Trio {
     nodes: [Option<Node>; 3],
     /// The writes that a primary has acknowledged.
     pub acknowledged: Vec<u64>,
+    /// The last byte of each node's address.
+    pub hosts: [u8; 3],
     directory: TempDir,
 }
 
@@ -96,10 +98,16 @@ impl Trio {
         let parent = std::env::var_os("FARM_LAB_DIR").unwrap_or_else(|| "/var/lib/farm-lab".into());
         fs::create_dir_all(&parent).unwrap();
         let directory = TempDir::with_prefix_in(".trio-", parent).unwrap();
-        let mut trio =
-            Self { disks: Pair::default(), nodes: Default::default(), acknowledged: Vec::new(), directory };
+        let mut trio = Self {
+            disks: Pair::default(),
+            nodes: Default::default(),
+            acknowledged: Vec::new(),
+            hosts: [1, 2, 3],
+            directory,
+        };
         trio.start(A);
-        let init = v1::InitRequest { name: "test".into(), profile: v1::Profile::Standard.into(), stay_closed: true };
+        let init =
+            v1::InitRequest { name: "test".into(), profile: v1::Profile::Standard.into(), stay_closed: true };
         trio.call(A, async |api| api.init(local(init)).await);
         for node in [B, WITNESS] {
             trio.start(node);
@@ -147,7 +155,7 @@ impl Trio {
         let text = format!(
             "name = '{name}'\n{own}\ndata_dir = '{base}/{name}'\nsocket = '{base}/{name}/socket'\nsecret_file = '{base}/secret'
              pin_dir = '/sys/fs/bpf/{name}'\ncgroup = '{cgroup}/{name}'\naddress = [{{ network = 'lan', ip = '127.0.0.{}' }}]",
-            node + 1
+            self.hosts[node]
         );
         let path = self.directory.path().join(name).with_extension("toml");
         fs::write(&path, text).unwrap();
@@ -300,7 +308,7 @@ impl Trio {
     fn until_all_vote(&mut self) {
         self.until(|trio| {
             trio.nodes.iter().flatten().all(|node| {
-                let handles = node.daemon.handles().unwrap();
+                let Some(handles) = node.daemon.handles() else { return false };
                 let (cluster, state) = (&handles.cluster, &handles.cluster.snapshot().state);
                 let mut servers = NAMES[..WITNESS].iter().map(|name| state.node_named(name));
                 cluster.role().voters.len() == 3

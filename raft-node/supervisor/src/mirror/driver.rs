@@ -21,6 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::pace::Pace;
+use super::suspect::Suspicion;
 use super::verification::Verifier;
 use super::view::{self, View};
 use super::{MirrorRoute, Volumes, blocking, catch_up, peer_can_serve, seat};
@@ -65,6 +66,8 @@ pub(crate) struct Driver {
     catching_up: JoinSet<()>,
     pace: Pace,
     verifier: Verifier,
+    /// Set while the volume may be an old copy.
+    suspicion: Option<Suspicion>,
     /// The step that keeps failing, and why.
     failure: Option<(Step, Problem)>,
     waiting_since: Option<Instant>,
@@ -85,6 +88,7 @@ impl Driver {
         let permits = view.borrow().permit.as_ref().map(Arc::downgrade).unwrap_or_default();
         let verifier = Verifier::load(Home::of(&context.settings.data_dir, &name).verification());
         Self {
+            suspicion: Suspicion::load(&context.settings.data_dir, &name),
             context,
             volumes,
             name,
@@ -130,7 +134,7 @@ impl Driver {
         let asked_to_verify = self.requests.verify.load(Ordering::Acquire);
         let Some(observed) = self.observe().await else { return Some(poll) };
         let seen = self.observation(state, &observed);
-        let decision = self.replica.decide(&seen);
+        let (seen, decision) = self.decide(seen);
         self.kill_if_decided(&decision);
         if let Some(bytes) = self.verifier.observe(&observed) {
             self.note_verified(bytes);
@@ -149,6 +153,20 @@ impl Driver {
             None => return Some(poll),
         }
         None
+    }
+
+    /// Returns the decision with the observation that it was made on.
+    fn decide(&mut self, seen: Observation) -> (Observation, Decision) {
+        if let Some(suspicion) = &self.suspicion {
+            if let Some(suspect) = seen.of_suspect(peer_can_serve(&self.context.cluster, &self.name)) {
+                return (suspect, self.replica.decide(&suspect).of_suspect());
+            }
+            if let Err(problem) = suspicion.end() {
+                self.note(&problem.code, problem.observed());
+            }
+            self.suspicion = None;
+        }
+        (seen, self.replica.decide(&seen))
     }
 
     fn seat<'s>(&self, state: &'s ClusterState) -> Option<(&'s Mirror, Side)> {

@@ -11,6 +11,7 @@
 mod driver;
 mod pace;
 mod route;
+mod suspect;
 mod verification;
 mod view;
 mod volumes;
@@ -24,6 +25,7 @@ use farm_core::mirror::{Mirror, Proposal, Side};
 use farm_core::model::{Membership, ModuleName};
 use farm_core::state::ClusterState;
 pub use route::{MirrorRoute, first_port};
+pub use suspect::distrust_volumes;
 pub(crate) use view::{Permit, View};
 pub(crate) use volumes::{Removal, Volumes};
 

@@ -20,6 +20,9 @@ use crate::{Context, Modules};
 /// Pause between attempts to move data out. The usual obstacle is a full disk.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The directory of all volumes, below `data_dir`.
+pub(super) const DIRECTORY: &str = "mirror";
+
 /// The contents of `layout.json`. The definition is gone when the data is moved out, so this file repeats a part of it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Layout {
@@ -67,7 +70,7 @@ pub(crate) struct Volumes {
 impl Volumes {
     /// The volumes below the daemon's `data_dir`.
     pub fn new(storage: Arc<dyn Storage>, data_dir: &Path) -> Self {
-        Self { storage, directory: data_dir.join("mirror"), moving_out: Mutex::default() }
+        Self { storage, directory: data_dir.join(DIRECTORY), moving_out: Mutex::default() }
     }
 
     pub(crate) async fn preflight(&self, definition: &Definition) -> Survey {

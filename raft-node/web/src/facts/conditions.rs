@@ -17,6 +17,7 @@ pub(super) const HEADLINES: &[(&str, &str, &str)] = &[
     ("change_open", "Clients of {name} are being moved", "Des clients de {name} changent de serveur"),
     ("check_off", "A health check of {name} is disabled", "Un contrôle de santé de {name} est désactivé"),
     ("check_unknown", "A health check of {name} cannot run", "Un contrôle de santé de {name} ne peut pas s’exécuter"),
+    ("copy_refused", "This machine is a copy of {name}", "Cette machine est une copie de {name}"),
     ("disk_full", "The disk of {name} is full", "Le disque de {name} est plein"),
     ("disk_low", "The disk of {name} is nearly full", "Le disque de {name} est presque plein"),
     ("electors_changing", "The electors are being changed", "Un changement d’électeurs est en cours"),

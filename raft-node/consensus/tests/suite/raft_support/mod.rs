@@ -99,6 +99,15 @@ impl PeerHandler for JoinHandler {
         Ok(v1::AdmitResponse { proof: from.peer.to_vec().into(), ..Default::default() })
     }
 
+    async fn find_original(
+        &self,
+        _: Session,
+        _: std::net::IpAddr,
+        _: v1::FindOriginalRequest,
+    ) -> Result<v1::FindOriginalResponse, Status> {
+        Err(Status::unimplemented("find_original"))
+    }
+
     async fn join(&self, _: Caller, _: v1::JoinRequest) -> Result<v1::JoinResponse, Status> {
         Ok(v1::JoinResponse { cluster_name: "welcome".into(), ..Default::default() })
     }
@@ -217,6 +226,7 @@ impl Member {
             generation: self.generation,
             timing: Some(Timing::of(Profile::Standard)),
             yields: false,
+            machine: [0; 32],
             on_thread_start: || {},
             store: Arc::new(self.open()) as Arc<dyn LogStore>,
             watch: self.notes.clone(),
