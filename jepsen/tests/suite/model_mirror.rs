@@ -82,7 +82,7 @@ mod deep {
 }
 
 /// Each bug, with an engine and faults that show it.
-const PLANTED: [(Bug, Engine, &[Fault], u8); 23] = [
+const PLANTED: [(Bug, Engine, &[Fault], u8); 24] = [
     (Bug::GoOnUnasked, Drbd, &[Cut], 1),
     (Bug::VoidIsYes, Drbd, &[Lag, Suspicion], 2),
     (Bug::ResumeBeforeDetach, Drbd, &[Suspicion], 1),
@@ -106,6 +106,7 @@ const PLANTED: [(Bug, Engine, &[Fault], u8); 23] = [
     (Bug::AloneUnable, Md, &[DiskFailure], 1),
     (Bug::NoMark, Md, &[Recover, PowerLoss], 2),
     (Bug::TrustRepaired, Drbd, &[DiskFailure, ForgetFailure], 2),
+    (Bug::CachedOnSecondary, Drbd, &[PowerLoss], 1),
 ];
 
 #[test]

@@ -112,6 +112,8 @@ pub enum Bug {
     NoMark,
     /// A primary stays fresh after its disk has failed.
     TrustRepaired,
+    /// A secondary confirms a write that is only in the cache of its disk. Planted by the shell.
+    CachedOnSecondary,
 }
 
 impl Bug {
@@ -140,7 +142,7 @@ impl Bug {
     pub const DECIDER: [Self; 4] = [Self::LateClaim, Self::ClaimAgain, Self::NoHold, Self::GapIgnored];
 
     /// The bugs of [`crate::mirror`] and of the engines that it drives.
-    pub const MIRROR: [Self; 23] = [
+    pub const MIRROR: [Self; 24] = [
         Self::GoOnUnasked,
         Self::VoidIsYes,
         Self::ResumeBeforeDetach,
@@ -164,6 +166,7 @@ impl Bug {
         Self::AloneUnable,
         Self::NoMark,
         Self::TrustRepaired,
+        Self::CachedOnSecondary,
     ];
 
     /// The takeover bugs, which the model of two voters with a log detects.

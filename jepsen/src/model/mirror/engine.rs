@@ -28,6 +28,8 @@ pub(super) struct Volume {
     pub loser: bool,
     /// The engine has written to it alone.
     newer: bool,
+    /// An acknowledged write is only in the cache of its disk.
+    unflushed: bool,
     /// The first half of [`Step::Abort`] is done.
     detached: bool,
     stray: Option<Stray>,
@@ -82,6 +84,7 @@ impl Storage {
             Step::Promote { .. } if !refuses && volume.state.data != Data::Failed => {
                 (volume.state.role, volume.state.data, volume.newer) =
                     (EngineRole::Primary, Data::Complete, true);
+                volume.unflushed = false;
             }
             Step::Resume if volume.state.frozen => {
                 (volume.state.frozen, volume.state.connection, volume.newer) = (false, Connection::Off, true);
@@ -123,7 +126,7 @@ impl Storage {
         self.disconnect(side);
         let volume = &mut self.volumes[side];
         volume.state = EngineState { role: EngineRole::Down, frozen: false, mounted: false, ..volume.state };
-        volume.detached = false;
+        (volume.detached, volume.unflushed) = (false, false);
     }
 
     /// A primary notices it later.
@@ -142,6 +145,7 @@ impl Storage {
         if volume.is_primary() {
             volume.stray = Some(if is_planted(Bug::NoActivityLog) { Stray::Forgotten } else { Stray::Noted });
         }
+        volume.whole &= !volume.unflushed;
         volume.state.ahead &= !is_planted(Bug::NoMark);
         if volume.state.data == Data::Failed {
             volume.state.data = Data::Incomplete;
@@ -235,7 +239,7 @@ impl Storage {
         own.is_primary() && !own.state.frozen && has_disk && connected == own.seems_connected()
     }
 
-    pub fn write(&mut self) -> Result<(), Broken> {
+    pub fn write(&mut self, engine: Engine) -> Result<(), Broken> {
         let Some(side) = Side::BOTH.into_iter().find(|side| self.writes(*side)) else { return Ok(()) };
         if self.writes(side.peer()) {
             return Err(Broken::TwoWriters);
@@ -244,7 +248,11 @@ impl Storage {
         if !self.volumes[disk].whole {
             return Err(Broken::LostWrite);
         }
-        self.volumes[side.peer()].whole &= self.source.is_some();
+        // md waits for the flush of both disks. DRBD does not, so its secondary must write synchronously.
+        let is_cached = engine == Engine::Drbd && is_planted(Bug::CachedOnSecondary);
+        let (peer, connected) = (&mut self.volumes[side.peer()], self.source.is_some());
+        peer.whole &= connected;
+        peer.unflushed |= connected && is_cached;
         Ok(())
     }
 }

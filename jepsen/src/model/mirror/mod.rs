@@ -24,7 +24,7 @@ pub enum Engine {
 pub enum Fault {
     /// The replication connection breaks.
     Cut,
-    /// It loses power.
+    /// It loses power, and its disk loses the writes that were not flushed.
     PowerLoss,
     /// Its daemon is killed, or loses a tie-break and rejoins. The engine and the application continue.
     DaemonCrash,

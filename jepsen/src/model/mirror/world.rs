@@ -116,7 +116,7 @@ impl World {
             return Ok(None);
         }
         next.faults += u8::from(matches!(action, Action::Fault(_)));
-        next.storage.write()?;
+        next.storage.write(config.engine)?;
         next.check()?;
         next.renumber();
         Ok(Some(next))

@@ -2,8 +2,8 @@
 //!
 //! The rules rely on three properties of an engine:
 //!
-//! 1. Once a primary has reported [`Connection::InSync`], it acknowledges only writes that both volumes have. If it loses its
-//!    peer, it freezes until it is resumed.
+//! 1. Once a primary has reported [`Connection::InSync`], it acknowledges only writes that both volumes keep in a power
+//!    loss. If it loses its peer, it freezes until it is resumed.
 //! 2. Only a primary starts a resynchronization. It copies every block that may differ on either side.
 //! 3. The target of a resynchronization, and a volume that missed a write because its disk failed, is not [`Data::Complete`], also
 //!    after a power loss.
