@@ -40,7 +40,7 @@ lab() {
 }
 
 main() {
-    lab bookworm drbd refusals move-data postgresql kill-primary swap remove \
+    lab bookworm drbd refusals move-data postgresql kill-primary blackout-secondary-first swap remove \
         ledger isolate-primary freeze-secondary fail-primary-disk verify remove
     lab trixie md ledger swap freeze-primary blackout-secondary-first verify remove force
 }
@@ -53,7 +53,7 @@ all() {
         for engine in drbd md; do
             lab $release $engine refusals move-data resync force operate ledger campaign verify remove
             lab $release $engine interrupted-swap interrupted-failover
-            lab $release $engine postgresql kill-primary freeze-primary swap remove mariadb kill-primary swap remove share virtual-machine
+            lab $release $engine postgresql kill-primary freeze-primary blackout-secondary-first swap remove mariadb kill-primary swap remove share virtual-machine
             lab $release $engine router tie-break ledger kill-primary cut-from-peer isolate-primary blackout-outdated-first verify remove
         done
     done

@@ -9,6 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
@@ -34,13 +35,21 @@ struct Content {
     cached: BTreeMap<u64, Vec<u8>>,
     failing: Vec<Range<u64>>,
     ignores_flushes: bool,
+    flush_time: Duration,
 }
 
 impl Disk {
     pub(super) fn from_image(path: &Path) -> Result<Self> {
         let image = File::open(path).with_context(|| path.display().to_string())?;
         let (flushed, cached) = (BTreeMap::new(), BTreeMap::new());
-        let content = Content { image, flushed, cached, failing: Vec::new(), ignores_flushes: false };
+        let content = Content {
+            image,
+            flushed,
+            cached,
+            failing: Vec::new(),
+            ignores_flushes: false,
+            flush_time: Duration::ZERO,
+        };
         Ok(Self(Arc::new(Mutex::new(content))))
     }
 
@@ -54,10 +63,15 @@ impl Disk {
         self.content().ignores_flushes = true;
     }
 
+    /// Makes each flush take this long, until the next power cut. A cut during that time discards what was to be flushed.
+    pub fn delay_flushes(&self, time: Duration) {
+        self.content().flush_time = time;
+    }
+
     pub(super) fn lose_power(&self) {
         let mut content = self.content();
         content.cached.clear();
-        content.ignores_flushes = false;
+        (content.ignores_flushes, content.flush_time) = (false, Duration::ZERO);
     }
 
     /// Serves QEMU until it exits, which ends this with an error.
@@ -72,6 +86,10 @@ impl Disk {
             let mut data = vec![0; usize::try_from(length)?];
             if command == WRITE {
                 qemu.read_exact(&mut data)?;
+            }
+            if command == FLUSH {
+                let time = self.content().flush_time;
+                std::thread::sleep(time);
             }
             let error = self.content().execute(command, offset, &mut data)?;
             let payload = if command == READ && error == 0 { data.as_slice() } else { &[] };

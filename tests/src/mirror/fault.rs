@@ -1,7 +1,7 @@
 //! The faults of a mirror. Each one begins and ends with a redundant mirror, so they can follow each other in any order.
 
 use std::ops::Range;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
@@ -153,8 +153,8 @@ impl Fault {
             Self::FreezePrimaryDaemon => {
                 outage(primary, &|guest| signal_daemon(guest, "STOP"), &|guest| signal_daemon(guest, "CONT"))
             }
-            Self::BlackoutPrimaryFirst => blackout(mirror, primary, secondary),
-            Self::BlackoutSecondaryFirst => blackout(mirror, secondary, primary),
+            Self::BlackoutPrimaryFirst => blackout(mirror, roles, primary, secondary),
+            Self::BlackoutSecondaryFirst => blackout(mirror, roles, secondary, primary),
             Self::BlackoutOutdatedFirst => {
                 outage(secondary, &Guest::power_off, &|guest| {
                     primary.power_off().and_then(|()| guest.power_on())
@@ -180,8 +180,11 @@ fn signal_daemon(guest: &Guest, signal: &str) -> Result<()> {
     guest.run(&format!("systemctl kill --kill-whom=main --signal={signal} farmd")).map(drop)
 }
 
-fn blackout(mirror: &Mirror, first: &Guest, second: &Guest) -> Result<()> {
+/// The secondary's disk flushes slowly, so that the cut finds every acknowledged write that is only in its cache.
+fn blackout(mirror: &Mirror, roles: Roles, first: &Guest, second: &Guest) -> Result<()> {
     let servers = mirror.module.servers;
+    roles.secondary.disk.delay_flushes(Duration::from_millis(200));
+    mirror.await_service(&[roles.primary])?;
     servers.on_both(Guest::power_off)?;
     first.power_on()?;
     // With a router, a server that starts alone waits for its peer.

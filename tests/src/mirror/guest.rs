@@ -160,6 +160,8 @@ impl Guest {
         let mut running = self.running().take().with_context(|| format!("{} is off", self.place))?;
         running.qemu.kill()?;
         running.qemu.wait()?;
+        // A flush that is under way must not complete.
+        self.disk.ignore_flushes();
         ensure!(running.disk_server.join().is_ok(), "the disk of {} has panicked", self.place);
         self.disk.lose_power();
         Ok(())
