@@ -13,6 +13,7 @@ use super::bitmap::Bitmap;
 use super::channel::{self, DISK_TIMEOUT, NETWORK_TIMEOUT, Request, Response, Stage};
 use super::ledger::Generation;
 use super::leg::Leg;
+use super::system::spawn_io_thread;
 use crate::lock;
 use crate::{EngineConfig, Link, LinkState};
 
@@ -61,7 +62,7 @@ impl Client {
         });
         let (running, adopted) = (shared.clone(), array.remote().exists());
         let run = move || running.cut_on_error(if adopted { running.adopt() } else { running.replicate() });
-        let thread = thread::Builder::new().name("farm-md".into()).spawn(run)?;
+        let thread = spawn_io_thread("farm-md", run)?;
         if adopted {
             shared.wait_while(DISK_TIMEOUT, |connection| connection == LinkState::Waiting);
         }

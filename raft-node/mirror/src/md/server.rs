@@ -14,6 +14,7 @@ use super::ledger::{Generation, Ledger, Resync};
 use super::leg::Leg;
 use super::nbd::Export;
 use super::superblock::{Layout, Role};
+use super::system::spawn_io_thread;
 use crate::lock;
 use crate::{Link, LinkState, Progress};
 
@@ -54,7 +55,7 @@ impl Server {
         let shared =
             Arc::new(Shared { listener, link: link.clone(), leg, changed, writer, session, diverged });
         let listening = shared.clone();
-        let thread = thread::Builder::new().name("farm-nbd".into()).spawn(move || listening.listen())?;
+        let thread = spawn_io_thread("farm-nbd", move || listening.listen())?;
         Ok(Self { shared, thread: Mutex::new(Some(thread)) })
     }
 

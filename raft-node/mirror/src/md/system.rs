@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::sync::Mutex;
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use farm_core::{Problem, fact};
@@ -54,6 +54,17 @@ fn hide_legs_from_mdadm() -> Result<()> {
         .and_then(|mut new| new.write_all(rule.as_bytes()))
         .at(&file)?;
     tool::run(tool::command("udevadm").args(["control", "--reload"])).map(drop)
+}
+
+/// Starts a thread on which writes to a mirror wait. When it or one of its own threads needs memory, the kernel must not wait
+/// for those writes, or for those of another mirror whose server waits in the same way.
+pub(super) fn spawn_io_thread(name: &str, job: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    thread::Builder::new().name(name.into()).spawn(|| {
+        if let Err(error) = rustix::process::configure_io_flusher_behavior(true) {
+            tracing::warn!(%error, "farmd lacks CAP_SYS_RESOURCE, so the replication may hang when memory is short");
+        }
+        job();
+    })
 }
 
 pub(super) fn write_attribute(path: &Path, value: &str) -> io::Result<()> {
