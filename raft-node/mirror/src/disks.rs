@@ -8,6 +8,7 @@ use farm_core::fact;
 use farm_core::mirror::VolumeId;
 use farm_files::PUBLIC_DIRECTORY;
 use farm_module::EngineKind;
+use nix::errno::Errno;
 use tokio::sync::Notify;
 
 use crate::copy::copy_trees;
@@ -16,6 +17,7 @@ use crate::error::{At, Result, failed};
 use crate::loop_device::LoopDevice;
 use crate::md::Md;
 use crate::mounts::{self, MountTable};
+use crate::retry::retry;
 use crate::volume::{Volume, free_bytes, remove_tree, set_fallback_aside};
 use crate::{
     Disk, Engine, EngineConfig, EngineStatus, LinkState, LocalCopy, Plan, Storage, Survey, directories,
@@ -44,11 +46,14 @@ impl Storage for Disks {
 
     fn open(&self, plan: &Plan, changed: Arc<Notify>) -> Result<Arc<dyn LocalCopy>> {
         preflight::check_engine(plan.engine)?;
-        let copy = DiskCopy::open(plan, changed, |config| match plan.engine {
-            EngineKind::Drbd => Ok(Box::new(Drbd::open(config)?)),
-            EngineKind::Md => Ok(Box::new(Md::open(config)?)),
-        })?;
-        Ok(Arc::new(copy))
+        let open = || {
+            DiskCopy::open(plan, Arc::clone(&changed), |config| match plan.engine {
+                EngineKind::Drbd => Ok(Box::new(Drbd::open(config)?)),
+                EngineKind::Md => Ok(Box::new(Md::open(config)?)),
+            })
+        };
+        let copy = open()?;
+        Ok(Arc::new(if copy.close_if_misaligned()? { open()? } else { copy }))
     }
 }
 
@@ -76,9 +81,27 @@ impl DiskCopy {
             mounts::unmount_all(&root)?;
         }
         let Plan { module, slot, position, size, .. } = plan.clone();
-        let directory = volume.directory.clone();
-        let engine = engine(EngineConfig { module, slot, position, backing, size, directory, changed })?;
+        let (image, directory) = (volume.image(), volume.directory.clone());
+        let engine =
+            engine(EngineConfig { module, slot, position, backing, image, size, directory, changed })?;
         Ok(Self { plan: plan.clone(), volume, backing: device, engine, root })
+    }
+
+    /// On a disk with 4 KiB sectors, an earlier release has created a loop device that works for a secondary, but cannot be
+    /// mounted. A blank volume does not show that, so an idle device is replaced on suspicion.
+    fn close_if_misaligned(&self) -> Result<bool> {
+        let is_misaligned = self.backing.is_inherited_with_cache()
+            && MountTable::read()?.device_at(&self.root).is_none()
+            && (self.engine.state()?.disk == Disk::Detached || self.backing.rejects_sectors());
+        if !is_misaligned {
+            return Ok(false);
+        }
+        self.engine.detach()?;
+        self.backing.detach()?;
+        // The kernel keeps the device while udev reads from it.
+        let image = self.volume.image();
+        retry(|| LoopDevice::find(&image)?.map_or(Ok(()), |_| Err(Errno::EBUSY).at(self.backing.path())))?;
+        Ok(true)
     }
 
     fn attached_disk(&self) -> Result<Disk> {

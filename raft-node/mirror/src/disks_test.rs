@@ -392,6 +392,14 @@ fn unsuitable_directories_and_sizes_are_refused() {
 }
 
 #[test]
+fn drbd_is_refused_on_a_file_system_without_synchronous_files() {
+    let server = Server::new();
+    let on_tmpfs = Plan { home: server.scratch.path().join("farm"), ..server.plan.clone() };
+    assert_eq!(refusals(&on_tmpfs), ["drbd_no_synchronous_writes"]);
+    assert!(refusals(&Plan { engine: EngineKind::Md, ..on_tmpfs }).is_empty());
+}
+
+#[test]
 fn a_directory_in_use_is_not_moved() {
     let server = Server::new();
     let before = server.content();

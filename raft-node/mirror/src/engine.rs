@@ -51,8 +51,8 @@ pub trait Engine: Send + Sync {
     /// Gives up the role, the link and the volume. The device must not be mounted.
     fn detach(&self) -> Result<()>;
 
-    /// Starts to compare all blocks of this primary with its synchronized peer. The next resynchronization repairs the
-    /// differences.
+    /// Starts to compare all blocks of this primary with its synchronized peer, from the first one. The next
+    /// resynchronization repairs the differences.
     fn verify(&self) -> Result<()>;
 
     /// The block device that the primary mounts.
@@ -70,6 +70,8 @@ pub struct EngineConfig {
     pub position: u8,
     /// The loop device of the volume. The file system starts at its first byte.
     pub backing: PathBuf,
+    /// The file behind that device.
+    pub image: PathBuf,
     /// The size of the file system in bytes. The rest of `backing` is for the engine's metadata.
     pub size: u64,
     /// A directory for files that belong to this volume.
@@ -106,6 +108,8 @@ pub struct EngineStatus {
     pub out_of_sync: u64,
     /// The verification, while one runs.
     pub verification: Option<Progress>,
+    /// Whether the last verification is known to have compared every block, and the volumes are equal.
+    pub verified_equal: bool,
 }
 
 /// What an engine knows about its own volume.

@@ -35,6 +35,8 @@ pub struct Observed {
     pub resync: Option<Progress>,
     /// The verification, while one runs.
     pub verification: Option<Progress>,
+    /// Whether the last verification is known to have compared every block, and the volumes are equal.
+    pub verified_equal: bool,
     /// The bytes that are known to differ from the peer.
     pub out_of_sync: u64,
     /// The free bytes in the volume, while it is mounted.
@@ -76,6 +78,7 @@ impl Executor {
                 None
             },
             verification: status.verification,
+            verified_equal: status.verified_equal,
             out_of_sync: status.out_of_sync,
             free: engine.mounted.then(|| copy.free_bytes()).flatten(),
             kept: copy.kept(),

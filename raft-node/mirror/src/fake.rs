@@ -426,7 +426,9 @@ impl Engine for Side {
     fn verify(&self) -> Result<()> {
         let out_of_sync = if self.pair.is_damaged() { 4096 } else { 0 };
         let allows = |server: &Server| server.state.connection == LinkState::Synchronized;
-        self.step("verify", allows, |server| server.state.out_of_sync = out_of_sync)
+        self.step("verify", allows, |server| {
+            (server.state.out_of_sync, server.state.verified_equal) = (out_of_sync, out_of_sync == 0)
+        })
     }
 
     fn device(&self) -> PathBuf {

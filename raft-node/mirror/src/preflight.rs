@@ -98,6 +98,9 @@ pub(crate) fn survey(plan: &Plan) -> Survey {
     if !Volume::exists(&plan.home) {
         survey.problems.extend(volume::ensure_space(&plan.home, plan.size).err());
     }
+    if plan.engine == EngineKind::Drbd {
+        survey.problems.extend(drbd::check_file_system(&plan.home).err());
+    }
     let surveyed = survey_directories(plan, &mut survey);
     survey.problems.extend(surveyed.err());
     survey

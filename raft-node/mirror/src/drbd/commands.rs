@@ -120,21 +120,42 @@ impl Resource {
         }
     }
 
+    /// Converts the metadata instead, if the volume has some in the other format.
     pub fn create_metadata(&self) -> Call {
-        self.meta(match self.version {
-            // Without this size, DRBD splits all requests into 4 KiB until it has met its peer.
-            Version::V8 => "create-md --force --peer-max-bio-size=1048576",
-            Version::V9 => "create-md 1 --force",
-        })
+        self.meta(
+            self.version,
+            match self.version {
+                // Without this size, DRBD splits all requests into 4 KiB until it has met its peer.
+                Version::V8 => "create-md --force --peer-max-bio-size=1048576",
+                Version::V9 => "create-md 1 --force",
+            },
+        )
     }
 
     /// Marks the areas that a crashed primary was writing as out of sync.
-    pub fn apply_activity_log(&self) -> Call {
-        self.meta("apply-al")
+    pub fn apply_activity_log(&self, format: Version) -> Call {
+        self.meta(format, "apply-al")
+    }
+
+    /// Prints `CURRENT:BITMAP:…`.
+    pub fn generations(&self, format: Version) -> Call {
+        self.meta(format, &format!("get-gi --node-id={}", self.peer_slot(format)))
+    }
+
+    pub fn set_bitmap_generation(&self, generation: &str) -> Call {
+        let peer = self.peer_slot(self.version);
+        self.meta(self.version, &format!("set-gi :{generation} --node-id={peer} --force"))
+    }
+
+    fn peer_slot(&self, format: Version) -> u8 {
+        match format {
+            Version::V8 => 0,
+            Version::V9 => self.peer_id,
+        }
     }
 
     pub fn outdate(&self) -> Call {
-        self.meta("outdate")
+        self.meta(self.version, "outdate")
     }
 
     pub fn attach(&self) -> [Call; 3] {
@@ -237,8 +258,8 @@ impl Resource {
         Call { program: if direct { SETUP_84 } else { "drbdsetup" }, arguments }
     }
 
-    fn meta(&self, step: &str) -> Call {
-        let format = match self.version {
+    fn meta(&self, format: Version, step: &str) -> Call {
+        let format = match format {
             Version::V8 => "v08",
             Version::V9 => "v09",
         };

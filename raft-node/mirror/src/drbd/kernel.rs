@@ -18,7 +18,7 @@ const HELPER_PARAMETER: &str = "/sys/module/drbd/parameters/usermode_helper";
 /// Exit code 0 permits a resynchronization, and leaves a frozen primary frozen.
 const NO_HELPER: &str = "/bin/true";
 
-/// The two interfaces of DRBD.
+/// The two interfaces of DRBD, each with its own format of the metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Version {
     V8,

@@ -8,9 +8,11 @@
 //! * **Each role has its own port.** Two secondaries never connect, so a crashed primary cannot overwrite an up-to-date peer.
 //!   Two primaries never connect either.
 //! * **Every disconnect is forced.** A plain one would negotiate with the peer, and let the primary continue alone.
+//! * **A secondary writes synchronously**, because DRBD does not wait for its flushes. See [`image`].
 
 mod commands;
 mod events;
+mod image;
 mod kernel;
 mod status;
 mod superblock;
@@ -25,17 +27,19 @@ use farm_core::{Problem, fact};
 use socket2::{Domain, Socket, Type};
 
 use self::commands::{Call, Endpoints, Resource, Role};
-use self::events::Events;
+use self::events::{Events, Verification};
+pub(crate) use self::image::check_file_system;
 use self::kernel::Version;
 pub(crate) use self::kernel::check;
 use self::status::Status;
 use self::superblock::Superblock;
 use crate::error::{At, Result, failed};
 use crate::retry::retry;
-use crate::{Disk, Engine, EngineConfig, EngineStatus, Link, LinkState, lock, users};
+use crate::{Disk, Engine, EngineConfig, EngineStatus, Link, LinkState, Progress, lock, users};
 
 pub(crate) struct Drbd {
     resource: Resource,
+    image: PathBuf,
     /// The addresses of the link, if this process has created it and not ended it. This saves a process start during a failover.
     endpoints: Mutex<Option<Endpoints>>,
     /// Exists from a disk failure until the metadata says "outdated". DRBD cannot note on a failed disk that the peer has
@@ -53,7 +57,29 @@ impl Drbd {
         let failure_marker = config.directory.join("disk-failed");
         let has_failed = failure_marker.try_exists().at(&failure_marker)?.into();
         let events = Events::new(resource.events(), config.changed);
-        Ok(Self { resource, endpoints: Mutex::default(), failure_marker, has_failed, events })
+        let drbd = Self {
+            resource,
+            image: config.image,
+            endpoints: Mutex::default(),
+            failure_marker,
+            has_failed,
+            events,
+        };
+        drbd.adopt_link()?;
+        Ok(drbd)
+    }
+
+    /// A link outlives the daemon, and that of an earlier release has a secondary that caches writes.
+    fn adopt_link(&self) -> Result<()> {
+        let status = self.status()?;
+        if !status.primary
+            && status.is_linked()
+            && let Err(problem) = image::make_synchronous(&self.image)
+        {
+            tracing::warn!(%problem, resource = self.resource.name, "ending the link to the primary");
+            return self.isolate();
+        }
+        Ok(())
     }
 
     fn status(&self) -> Result<Status> {
@@ -88,6 +114,9 @@ impl Drbd {
             )));
         }
         kernel::disable_helper()?;
+        if role == Role::Secondary {
+            image::make_synchronous(&self.image)?;
+        }
         let (local, peer) = role.addresses(link);
         ensure_can_listen(local)?;
         let endpoints = Endpoints::new(local, peer);
@@ -95,6 +124,24 @@ impl Drbd {
         calls.iter().try_for_each(Call::execute)?;
         *lock(&self.endpoints) = Some(endpoints);
         Ok(())
+    }
+
+    /// Replays the activity log of metadata in the format `stored`, and converts it to the format of the kernel module.
+    fn recover_metadata(&self, stored: Version) -> Result<()> {
+        self.resource.apply_activity_log(stored).execute()?;
+        if stored == self.resource.version {
+            return Ok(());
+        }
+        // The conversion forgets from which generation the bitmap counts. An outdated peer would then seem to have diverged.
+        let generations = self.resource.generations(stored).run()?;
+        let base = generations.split(':').nth(1).unwrap_or_default();
+        tracing::info!(
+            resource = self.resource.name,
+            generations = generations.trim(),
+            "converting DRBD's metadata"
+        );
+        self.resource.create_metadata().execute()?;
+        self.resource.set_bitmap_generation(base).execute()
     }
 
     fn require(&self, condition: bool, step: &str, status: &Status) -> Result<()> {
@@ -115,7 +162,13 @@ impl Drbd {
 impl Engine for Drbd {
     fn state(&self) -> Result<EngineStatus> {
         self.events.ensure_running();
+        // Before the status, so that the status has the result of a verification that has ended.
+        let verification = self.events.verification();
         let mut state = self.status()?.state();
+        if state.verification.is_none() && state.connection == LinkState::Synchronized {
+            state.verification = verification.is_pending().then(Progress::default);
+            state.verified_equal = verification == Verification::Ended;
+        }
         let is_connected = !matches!(state.connection, LinkState::Isolated | LinkState::Waiting);
         if state.disk == Disk::Incomplete
             && !is_connected
@@ -131,12 +184,12 @@ impl Engine for Drbd {
             return Ok(());
         }
         let superblock = Superblock::read(&self.resource.backing)?;
-        let prepare = if superblock.is_blank() {
-            self.resource.create_metadata()
+        if superblock.is_blank() {
+            self.resource.create_metadata().execute()?;
         } else {
-            self.resource.apply_activity_log()
-        };
-        prepare.execute()?;
+            // `drbdmeta` refuses damaged metadata in either format.
+            self.recover_metadata(superblock.format().unwrap_or(self.resource.version))?;
+        }
         if self.has_failed.load(Ordering::SeqCst) {
             if superblock.is_consistent() {
                 self.resource.outdate().execute()?;
@@ -168,6 +221,7 @@ impl Engine for Drbd {
             return Ok(());
         }
         self.require(!status.is_linked(), "primary", &status)?;
+        image::allow_caching(&self.image);
         self.resource.promote(force || status.awaits_fencing()).execute()
     }
 
@@ -206,12 +260,17 @@ impl Engine for Drbd {
         *lock(&self.endpoints) = None;
         if Path::new(&format!("/sys/block/drbd{}", self.resource.minor)).exists() {
             retry(|| self.resource.down().execute())?;
+            image::allow_caching(&self.image);
         }
         Ok(())
     }
 
     fn verify(&self) -> Result<()> {
-        if self.status()?.state().verification.is_some() { Ok(()) } else { self.resource.verify().execute() }
+        if self.state()?.verification.is_some() {
+            return Ok(());
+        }
+        self.events.set_verification(Verification::Requested);
+        self.resource.verify().execute().inspect_err(|_| self.events.set_verification(Verification::Unknown))
     }
 
     fn device(&self) -> PathBuf {

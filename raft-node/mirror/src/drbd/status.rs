@@ -74,6 +74,7 @@ impl Status {
             connection: self.connection(),
             out_of_sync,
             verification,
+            verified_equal: false,
         }
     }
 
@@ -136,7 +137,7 @@ impl fmt::Display for Status {
 }
 
 /// The value of the word `key:value`, or nothing.
-fn field<'a>(line: &'a str, key: &str) -> &'a str {
+pub(super) fn field<'a>(line: &'a str, key: &str) -> &'a str {
     line.split_whitespace().find_map(|word| word.strip_prefix(key)?.strip_prefix(':')).unwrap_or_default()
 }
 

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use nix::libc::O_DIRECT;
 
+use super::kernel::Version;
 use crate::error::{At, Result};
 
 /// The generation identifier of a volume that has never held data.
@@ -28,6 +29,15 @@ impl Superblock {
     /// Whether there is no metadata. Damaged metadata is not blank, so it is never overwritten.
     pub fn is_blank(&self) -> bool {
         self.0 == [0; 4096]
+    }
+
+    /// The format by its magic number. DRBD 8.4 has a second one for a volume whose activity log was not applied.
+    pub fn format(&self) -> Option<Version> {
+        match self.0[60..64] {
+            [0x83, 0x74, 0x02, 0x6b | 0x6c] => Some(Version::V8),
+            [0x83, 0x74, 0x02, 0x6d] => Some(Version::V9),
+            _ => None,
+        }
     }
 
     pub fn is_new(&self) -> bool {

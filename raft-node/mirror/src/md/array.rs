@@ -176,8 +176,18 @@ impl Array {
     }
 
     /// Differences are repaired at once from the local leg, because md does not say where they are.
-    pub fn verify(&self) -> io::Result<()> {
-        while_busy(|| self.set("sync_action", "repair"))
+    pub fn verify(&self, size: u64) -> io::Result<()> {
+        while_busy(|| {
+            // Otherwise md would continue where an interrupted run has ended.
+            self.set("sync_min", "0")?;
+            self.set("sync_max", &(size / SECTOR).to_string())?;
+            self.set("sync_action", "repair")
+        })
+    }
+
+    /// md removes the limit that `verify` has set only if it was not interrupted.
+    pub fn has_verified_everything(&self) -> bool {
+        self.get("last_sync_action") == "repair" && self.get("sync_max") == "max"
     }
 
     pub fn is_verifying(&self) -> bool {

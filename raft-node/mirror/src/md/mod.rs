@@ -132,10 +132,11 @@ impl Md {
             LinkState::Resynchronizing(progress) => state.out_of_sync = progress.left,
             LinkState::Synchronized => {
                 state.verification = self.array.verification(self.config.size);
+                state.verified_equal = state.verification.is_none() && self.array.has_verified_everything();
                 state.out_of_sync = self.array.mismatched_bytes();
                 if !self.array.is_remote_in_sync() || (state.out_of_sync > 0 && state.verification.is_none())
                 {
-                    state.connection = LinkState::Degraded;
+                    (state.connection, state.verified_equal) = (LinkState::Degraded, false);
                 }
             }
         }
@@ -246,7 +247,11 @@ impl Engine for Md {
     fn verify(&self) -> Result<()> {
         let state = self.state()?;
         self.ensure(state.primary && state.connection == LinkState::Synchronized)?;
-        if state.verification.is_some() { Ok(()) } else { self.array.verify().at(self.device()) }
+        if state.verification.is_some() {
+            Ok(())
+        } else {
+            self.array.verify(self.config.size).at(self.device())
+        }
     }
 
     fn device(&self) -> PathBuf {

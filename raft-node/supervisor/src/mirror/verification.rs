@@ -29,14 +29,12 @@ struct Saved {
 pub(super) struct Verifier {
     path: PathBuf,
     saved: Saved,
-    /// No engine was observed yet. A verification that ended before may have been interrupted.
-    is_new: bool,
 }
 
 impl Verifier {
     pub fn load(path: PathBuf) -> Self {
         let saved = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let mut verifier = Self { path, saved: saved.unwrap_or_default(), is_new: true };
+        let mut verifier = Self { path, saved: saved.unwrap_or_default() };
         if verifier.saved.since_ms == 0 {
             verifier.attempted(false);
         }
@@ -73,15 +71,14 @@ impl Verifier {
         if !is_degraded && std::mem::take(&mut self.saved.needs_repair) {
             self.save();
         }
-        let was_away = std::mem::take(&mut self.is_new);
         let running = observed.engine.mounted && observed.verification.is_some();
         if std::mem::replace(&mut self.saved.running, running) == running {
             return None;
         }
-        let interrupted = observed.resync.is_some()
-            || (was_away && observed.out_of_sync == 0)
-            || !matches!(observed.engine.connection, Connection::InSync | Connection::Syncing);
-        let result = (observed.verification.is_none() && !interrupted).then_some(observed.out_of_sync);
+        // A part of the volume is enough to find a difference, but not to prove that there is none.
+        let differs = is_degraded && observed.out_of_sync > 0;
+        let has_result = observed.verification.is_none() && (differs || observed.verified_equal);
+        let result = has_result.then_some(observed.out_of_sync);
         if let Some(bytes) = result {
             (self.saved.finished_ms, self.saved.different_bytes) = (Some(now_ms()), bytes);
             self.saved.needs_repair = bytes > 0;
@@ -133,6 +130,24 @@ mod tests {
         ] {
             daemon().observe(&ended(connection, 4096));
             assert_eq!(daemon().needs_repair(), is_due);
+        }
+    }
+
+    #[test]
+    fn a_verification_that_was_cut_short_does_not_count_as_equal() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut verifier = Verifier::load(directory.path().join("verification.json"));
+        let running =
+            Observed { verification: Some(farm_mirror::Progress::default()), ..ended(Connection::InSync, 0) };
+        let complete = Observed { verified_equal: true, ..ended(Connection::InSync, 0) };
+        // A disk has failed; the link was lost and is back; nothing has interfered.
+        for (end, result) in
+            [(ended(Connection::Syncing, 0), None), (ended(Connection::InSync, 0), None), (complete, Some(0))]
+        {
+            verifier.attempted(true);
+            assert_eq!(verifier.observe(&running), None);
+            assert_eq!(verifier.observe(&end), result);
+            assert_eq!(verifier.last().is_some(), result.is_some());
         }
     }
 

@@ -1,0 +1,68 @@
+//! Makes the writes of a secondary durable before DRBD confirms them.
+//!
+//! DRBD completes a flush without data, such as that of `fdatasync` after an overwrite, before its peer has flushed. So a
+//! secondary must keep nothing in a cache, which the attribute `S` of its image ensures (ADR 33).
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use farm_core::{Problem, fact};
+use nix::errno::Errno;
+use rustix::fs::{IFlags, Mode, OFlags, ioctl_getflags, ioctl_setflags};
+
+use crate::error::{At, Result, quoted};
+
+/// Flushes `image`, and makes each later write wait for the disk. This also affects a loop device that has it open.
+pub(super) fn make_synchronous(image: &Path) -> Result<()> {
+    let file = File::open(image).at(image)?;
+    require_attribute(&file, image)?;
+    file.sync_all().at(image)
+}
+
+/// Lets the disk cache writes again. A failure costs only speed, so it must not stop a failover.
+pub(super) fn allow_caching(image: &Path) {
+    if let Err(error) = File::open(image).and_then(|file| set_attribute(&file, false)) {
+        tracing::warn!(%error, image = %image.display(), "writes to the image remain synchronous");
+    }
+}
+
+/// Checks that an image in `home`, which need not exist yet, can be made synchronous.
+pub(crate) fn check_file_system(home: &Path) -> Result<()> {
+    let directory = home.ancestors().find(|path| path.exists()).unwrap_or(home);
+    let nameless = rustix::fs::open(directory, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR);
+    match nameless.map_err(io::Error::from) {
+        Err(error) if is_unsupported(&error) => Err(unsupported(directory)),
+        nameless => require_attribute(&nameless.at(directory)?.into(), directory),
+    }
+}
+
+fn require_attribute(file: &File, path: &Path) -> Result<()> {
+    match set_attribute(file, true) {
+        Err(error) if is_unsupported(&error) => Err(unsupported(path)),
+        result => result.at(path),
+    }
+}
+
+fn set_attribute(file: &File, synchronous: bool) -> io::Result<()> {
+    let flags = ioctl_getflags(file)?;
+    if flags.contains(IFlags::SYNC) != synchronous {
+        ioctl_setflags(file, flags ^ IFlags::SYNC)?;
+    }
+    // A file system may ignore an attribute that it does not know.
+    let is_set = ioctl_getflags(file)?.contains(IFlags::SYNC);
+    if is_set == synchronous { Ok(()) } else { Err(Errno::EOPNOTSUPP.into()) }
+}
+
+fn is_unsupported(error: &io::Error) -> bool {
+    matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::EOPNOTSUPP | Errno::ENOTTY))
+}
+
+fn unsupported(path: &Path) -> Problem {
+    let fact = fact!(
+        "drbd_no_synchronous_writes",
+        "the file system of {path} lacks the attribute for synchronous writes (chattr +S), so DRBD could lose writes in a power cut; move data_dir to ext4 or XFS, or set engine = \"md\" in module.toml",
+        path = path.display()
+    );
+    Problem::new("mirror_no_engine", fact, format!("findmnt --target {}", quoted(path)))
+}
