@@ -13,8 +13,8 @@ DEMO=("${BUILD[@]}" iproute2 nftables nginx-light)
 # The fuzzer's library is C++; crashes of disks need file systems; stock kernels boot in QEMU; small applications of modules; a browser.
 TEST=("${DEMO[@]}" g++ ethtool e2fsprogs curl openssl iputils-ping bpftool busybox-static apache2-bin qemu-system-x86 cpio kmod
     chromium chromium-driver)
-# The guests of the mirror lab; their applications are installed inside.
-MIRRORS=("${TEST[@]}" debootstrap zstd)
+# The guests of the mirror lab; their applications are installed inside. Some of their disks have XFS.
+MIRRORS=("${TEST[@]}" debootstrap zstd xfsprogs xz-utils)
 # Applications in containers and in Java, a load balancer in front of a farm, a server with systemd.
 TEST_ALL=("${MIRRORS[@]}" media-types podman runc haproxy tomcat10 openssh-client rpm xz-utils zip)
 # Small disks, the API, a supervised application; faults of filters, disks and clocks.

@@ -58,10 +58,10 @@ sum_up() {
 
 # Only a failed build ends it early: `set -e` does not apply in a function whose status is tested.
 run() {
-    # Tests with guests that replicate belong to test-mirrors.sh.
-    local skip=(--skip=keeps_the_engine_contract)
+    # The long tests with guests that replicate belong to test-mirrors.sh.
+    local skip=(--skip=keeps_the_engine_contract --skip=the_cost_of_synchronous_writes)
     if [ "$1" != all ]; then
-        mapfile -t -O 1 skip < <(skipped)
+        mapfile -t -O "${#skip[@]}" skip < <(skipped)
     elif [ -z "${FARM_RELEASED:-}" ]; then
         echo "FARM_RELEASED is not set: the upgrade from an earlier release is not tried"
         skip+=(--skip=an_earlier_release)

@@ -19,7 +19,6 @@ use farm_module::EngineKind;
 pub const PORT: u16 = 7000;
 pub const DATA: &str = "/srv/data";
 pub const IMAGE: &str = "/srv/mirror/volume/data.img";
-pub const SIZE: u64 = 128 << 20;
 
 pub fn address(number: u8) -> IpAddr {
     [192, 0, 2, number].into()
@@ -30,7 +29,7 @@ pub fn record(file: &str, index: usize) -> String {
     blake3::hash(format!("{file} {index}").as_bytes()).to_hex().repeat(8)
 }
 
-pub fn run(number: u8, engine: EngineKind) -> Result<()> {
+pub fn run(number: u8, engine: EngineKind, size: u64) -> Result<()> {
     if let Ok(file) = env::var("FARM_WRITER") {
         return write(&file);
     }
@@ -41,7 +40,7 @@ pub fn run(number: u8, engine: EngineKind) -> Result<()> {
         position: number - 1,
         home: "/srv/mirror".into(),
         directories: vec![DATA.into()],
-        size: SIZE,
+        size,
         engine,
     };
     let link = Link { local: address(number), peer: address(3 - number), port: 7700, secret: [7; 32] };
@@ -52,14 +51,15 @@ pub fn run(number: u8, engine: EngineKind) -> Result<()> {
         if let Some(file) = request.trim_end().strip_prefix("write ") {
             start_writer(file, stream)?;
         } else {
-            let reply = execute(&executor, &link, request.trim_end()).map_err(|error| format!("{error:#}"));
+            let reply =
+                execute(&executor, &link, size, request.trim_end()).map_err(|error| format!("{error:#}"));
             stream.write_all(&serde_json::to_vec(&reply)?)?;
         }
     }
     Ok(())
 }
 
-fn execute(executor: &Executor, link: &Link, request: &str) -> Result<String> {
+fn execute(executor: &Executor, link: &Link, size: u64, request: &str) -> Result<String> {
     if let Some(script) = request.strip_prefix("sh ") {
         let output = Command::new("sh").args(["-ec", script]).output()?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -68,7 +68,7 @@ fn execute(executor: &Executor, link: &Link, request: &str) -> Result<String> {
     let step = match request {
         "state" => return Ok(format!("{:?}", executor.observe()?)),
         "verify" => return Ok(executor.verify().map(|()| String::new())?),
-        "checksum" => return checksum(),
+        "checksum" => return checksum(size),
         "crash" => process::exit(1),
         "attach" => Step::Attach,
         "connect" => Step::Connect,
@@ -87,13 +87,13 @@ fn execute(executor: &Executor, link: &Link, request: &str) -> Result<String> {
 }
 
 /// Of the file system on the disk, whatever the page cache holds.
-fn checksum() -> Result<String> {
+fn checksum(size: u64) -> Result<String> {
     const PIECE: usize = 1 << 20;
     let mut image = File::options().read(true).custom_flags(nix::libc::O_DIRECT).open(IMAGE)?;
     let (mut memory, mut hasher) = (vec![0_u8; 2 * PIECE], blake3::Hasher::new());
     let aligned = memory.as_ptr().align_offset(PIECE);
     let piece = &mut memory[aligned..][..PIECE];
-    while hasher.count() < SIZE {
+    while hasher.count() < size {
         image.read_exact(piece)?;
         hasher.update(piece);
     }

@@ -44,14 +44,21 @@ pub fn eventually<T>(mut check: impl FnMut() -> Result<T>) -> Result<T> {
     }
 }
 
+/// The file system of a machine's disk, and the size of its sectors.
+#[derive(Clone, Copy, Debug)]
+pub enum Disk {
+    Ext4(u32),
+    Xfs(u32),
+}
+
 /// Moves this thread to a new network, and boots both machines. They run the current test.
-pub fn start() -> Result<[Machine; 2]> {
+pub fn start([one, two]: [Disk; 2]) -> Result<[Machine; 2]> {
     run(Command::new(SCRIPT).args(["fetch", CACHE]))?;
     unshare(CloneFlags::CLONE_NEWNET)?;
     ip("link add name switch up address 02:00:00:00:00:09 type bridge")?;
     ip("link set lo up")?;
     ip(&format!("address add {}/24 dev switch", guest::address(9)))?;
-    Ok([Machine::new(1)?, Machine::new(2)?])
+    Ok([Machine::new(1, one)?, Machine::new(2, two)?])
 }
 
 /// Cuts or repairs the cable between the machines. The test still reaches both.
@@ -62,19 +69,26 @@ pub fn cut(cut: bool) -> Result<()> {
 
 pub struct Machine {
     number: u8,
+    sector_size: u32,
     directory: TempDir,
     kernel: Option<Child>,
 }
 
 impl Machine {
-    fn new(number: u8) -> Result<Self> {
-        let mut machine = Self { number, directory: TempDir::new_in("/dev/shm")?, kernel: None };
-        run(Command::new("mkfs.ext4").arg(machine.directory.path().join("disk")).arg("2G"))?;
+    fn new(number: u8, disk: Disk) -> Result<Self> {
+        let (Disk::Ext4(sector_size) | Disk::Xfs(sector_size)) = disk;
+        let mut machine = Self { number, sector_size, directory: TempDir::new_in("/dev/shm")?, kernel: None };
+        let image = machine.directory.path().join("disk");
+        File::create(&image)?.set_len(2 << 30)?;
+        match disk {
+            Disk::Ext4(_) => run(Command::new("mkfs.ext4").arg(image))?,
+            Disk::Xfs(_) => run(Command::new("mkfs.xfs").arg(format!("-ssize={sector_size}")).arg(image))?,
+        }
         machine.boot()?;
         Ok(machine)
     }
 
-    fn boot(&mut self) -> Result<()> {
+    pub fn boot(&mut self) -> Result<()> {
         ip(&format!("tuntap add tap{} mode tap", self.number))?;
         ip(&format!("link set tap{} master switch up", self.number))?;
         let directory = self.directory.path();
@@ -87,18 +101,19 @@ impl Machine {
         command.args(["--cpu-list", &processor.to_string(), SCRIPT]);
         command.args(["boot", CACHE, &self.number.to_string()]).arg(directory.join("disk"));
         command.arg(std::env::current_exe()?).arg(thread::current().name().context("not in a test")?);
+        command.arg(self.sector_size.to_string());
         self.kernel =
             Some(command.stdin(Stdio::null()).stderr(console.try_clone()?).stdout(console).spawn()?);
         Ok(())
     }
 
-    /// Its memory is lost. Its disk keeps every write, also without a flush.
     pub fn power_cycle(&mut self) -> Result<()> {
         self.cut_power()?;
         self.boot()
     }
 
-    fn cut_power(&mut self) -> Result<()> {
+    /// Its memory is lost, and its disk loses the writes that were not flushed.
+    pub fn cut_power(&mut self) -> Result<()> {
         let Some(mut kernel) = self.kernel.take() else { return Ok(()) };
         kernel.kill()?;
         kernel.wait()?;
@@ -110,6 +125,17 @@ impl Machine {
     pub fn throttle(&self) -> Result<()> {
         let limit = format!("qdisc add dev tap{} root tbf rate 16mbit burst 128k latency 100ms", self.number);
         run(Command::new("tc").args(limit.split(' ')))
+    }
+
+    /// Makes each flush of its disk take `milliseconds` longer, until the next boot.
+    pub fn delay_flushes(&self, milliseconds: u32) -> Result<()> {
+        let table = format!(
+            "0 $(cat /sys/block/ubda/size) delay /dev/loop0 0 0 /dev/loop0 0 0 /dev/loop0 0 {milliseconds}"
+        );
+        self.ask(&format!(
+            "sh dmsetup reload disk --table \"{table}\"; dmsetup resume --nolockfs --noudevsync disk"
+        ))
+        .map(drop)
     }
 
     /// Fails all I/O of its disk until the next boot.
@@ -195,7 +221,11 @@ impl Writer {
     }
 
     pub fn wait_for_progress(&self) -> Result<()> {
-        let goal = self.acknowledged() + 20;
+        self.wait_for_records(20)
+    }
+
+    pub fn wait_for_records(&self, count: usize) -> Result<()> {
+        let goal = self.acknowledged() + count;
         eventually(|| (self.acknowledged() >= goal).then_some(()).context("the writer is stuck"))
     }
 

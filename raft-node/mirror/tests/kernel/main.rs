@@ -1,17 +1,22 @@
 //! The contract of an engine, on a real kernel. The test gives the orders that the record would permit. After each fault it
 //! looks up every acknowledged write on the primary.
 
+mod cost;
 mod guest;
 mod lab;
+mod short;
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 use std::{env, mem};
 
 use anyhow::{Context, Result, ensure};
 use farm_module::EngineKind;
 
-use crate::guest::{DATA, IMAGE, SIZE};
-use crate::lab::{Machine, Writer, eventually};
+use crate::guest::{DATA, IMAGE};
+use crate::lab::{Disk, Machine, Writer, eventually};
+
+const SIZE: u64 = 128 << 20;
 
 type Scenario = fn(&mut Mirror) -> Result<()>;
 
@@ -42,21 +47,33 @@ fn md_keeps_the_engine_contract() -> Result<()> {
 
 /// `FARM_SCENARIO=TEXT` selects the scenarios whose names contain the text.
 fn contract(engine: EngineKind) -> Result<()> {
-    if let Ok(number) = env::var("FARM_GUEST") {
-        return guest::run(number.parse()?, engine);
-    }
-    let [primary, secondary] = lab::start()?;
-    let mut mirror = Mirror { engine, primary, secondary, writers: Vec::new() };
     let (began, selection) = (Instant::now(), env::var("FARM_SCENARIO").unwrap_or_default());
-    let mut run = || {
-        the_data_moves_in(&mut mirror)?;
+    in_lab(engine, SIZE, [Disk::Ext4(512); 2], |mirror| {
+        the_data_moves_in(mirror)?;
         for (name, scenario) in SCENARIOS.into_iter().filter(|(name, _)| name.contains(&selection)) {
             println!("{:4} s: {name}", began.elapsed().as_secs());
-            scenario(&mut mirror).and_then(|()| mirror.check()).context(name)?;
+            scenario(mirror).and_then(|()| mirror.check()).context(name)?;
         }
-        two_histories_stay_apart(&mut mirror)
-    };
-    run().inspect_err(|error| {
+        two_histories_stay_apart(mirror)
+    })
+}
+
+/// Runs `test` on two machines with these disks, for a volume of `size`. Inside a machine, it stands in for the daemon.
+fn in_lab(
+    engine: EngineKind,
+    size: u64,
+    disks: [Disk; 2],
+    test: impl FnOnce(&mut Mirror) -> Result<()>,
+) -> Result<()> {
+    // All labs use the same two processors, and the engines drop a peer that does not respond for seconds.
+    static PROCESSORS: Mutex<()> = Mutex::new(());
+    if let Ok(number) = env::var("FARM_GUEST") {
+        return guest::run(number.parse()?, engine, size);
+    }
+    let _alone = PROCESSORS.lock().unwrap_or_else(PoisonError::into_inner);
+    let [primary, secondary] = lab::start(disks)?;
+    let mut mirror = Mirror { engine, primary, secondary, writers: Vec::new() };
+    test(&mut mirror).inspect_err(|error| {
         println!(
             "{error:#}\n\nprimary:\n{}\n\nsecondary:\n{}",
             mirror.primary.console(),

@@ -2,10 +2,11 @@
 # A machine with a real kernel, DRBD and md, as a process: Debian's user-mode Linux. It sees the files of this machine;
 # what it writes stays in its memory, except for its disk.
 #
-#   uml.sh fetch CACHE                           unpacks the kernel and the tools into CACHE, unless they are there
-#   uml.sh boot CACHE NUMBER DISK PROGRAM TEST   boots nodeNUMBER (192.0.2.NUMBER on tapNUMBER), and keeps that test running
+#   uml.sh fetch CACHE                                  unpacks the kernel and the tools into CACHE, unless they are there
+#   uml.sh boot CACHE NUMBER DISK PROGRAM TEST SECTOR   boots nodeNUMBER (192.0.2.NUMBER on tapNUMBER), and keeps that test running
 #
-# DISK is an ext4 image, mounted on /srv. SIGKILL is a power cut; so is the end of the parent process.
+# DISK is an ext4 or XFS image, mounted on /srv, with sectors of SECTOR bytes. SIGKILL is a power cut; so is the end of the
+# parent process. It discards the writes that were not flushed.
 set -euo pipefail
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 
@@ -34,7 +35,7 @@ boot() {
     exec setpriv --pdeathsig KILL unshare --pid --kill-child timeout 1800 \
         "$1/usr/bin/linux.uml" mem=256M "uml_dir=$3.run" con=null con0=null,fd:1 loglevel=7 \
         root=/dev/root rootfstype=hostfs rootflags=/ ro "ubd0=$3" "vec0:transport=tap,ifname=tap$2,depth=128,gro=1,mac=02:00:00:00:00:0$2" \
-        "init=$(realpath "$0")" -- init "$(realpath "$1")" "$2" "$4" "$5"
+        "init=$(realpath "$0")" -- init "$(realpath "$1")" "$2" "$4" "$5" "$6"
 }
 
 init() {
@@ -52,12 +53,14 @@ init() {
     mount -t devtmpfs devtmpfs /dev
     mount -t tmpfs tmpfs /run
     mkdir /run/lock
-    modprobe -a loop dm-mod
+    modprobe -a loop dm-mod dm-delay
     # As Debian's package of mdadm sets it.
     modprobe md-mod start_ro=1
-    # Through the device mapper, so that a test can make it fail.
-    dmsetup create disk --noudevsync --table "0 $(</sys/block/ubda/size) linear /dev/ubda 0"
-    mount -t ext4 -o noinit_itable /dev/dm-0 /srv
+    # The page cache behind a loop device is the disk's write cache.
+    losetup --sector-size "$5" /dev/loop0 /dev/ubda
+    # Through the device mapper, so that a test can make it fail, or slow it down.
+    dmsetup create disk --noudevsync --table "0 $(</sys/block/ubda/size) linear /dev/loop0 0"
+    mount -t ext4 -o noinit_itable /dev/dm-0 /srv 2>/dev/null || mount -t xfs /dev/dm-0 /srv
     echo "node$2" >/proc/sys/kernel/hostname
     printf 'link set lo up\nlink set vec0 up\naddress add 192.0.2.%s/24 dev vec0\n' "$2" | ip -batch -
     while true; do FARM_GUEST=$2 "$3" --exact --nocapture "$4" || sleep 0.1; done
