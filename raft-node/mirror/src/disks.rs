@@ -205,7 +205,9 @@ impl LocalCopy for DiskCopy {
     fn mount(&self) -> Result<()> {
         let directories = directories::seal(&self.plan)?;
         if MountTable::read()?.device_at(&self.root).is_none() {
-            mounts::mount(&self.engine.device(), &self.root)?;
+            let mount =
+                if self.engine.needs_flushes() { mounts::mount } else { mounts::mount_without_flushes };
+            mount(&self.engine.device(), &self.root)?;
         }
         let table = MountTable::read()?;
         let mut missing =

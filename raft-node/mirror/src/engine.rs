@@ -55,6 +55,12 @@ pub trait Engine: Send + Sync {
     /// resynchronization repairs the differences.
     fn verify(&self) -> Result<()>;
 
+    /// Whether a write that this primary has completed may still be in a volatile cache. It does not change before
+    /// [`detach`](Self::detach).
+    fn needs_flushes(&self) -> bool {
+        true
+    }
+
     /// The block device that the primary mounts.
     fn device(&self) -> PathBuf;
 }

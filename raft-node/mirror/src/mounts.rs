@@ -70,8 +70,17 @@ pub(crate) fn format(device: &Path, size: u64) -> Result<()> {
 }
 
 pub(crate) fn mount(device: &Path, point: &Path) -> Result<()> {
+    mount_with(device, point, OPTIONS)
+}
+
+/// Only for a device on which every completed write is durable.
+pub(crate) fn mount_without_flushes(device: &Path, point: &Path) -> Result<()> {
+    mount_with(device, point, &format!("{OPTIONS},nobarrier"))
+}
+
+fn mount_with(device: &Path, point: &Path, options: &str) -> Result<()> {
     farm_files::create_directories(point, farm_files::PRIVATE_DIRECTORY).at(point)?;
-    nix::mount::mount(Some(device), point, Some("ext4"), MsFlags::empty(), Some(OPTIONS)).at(device)
+    nix::mount::mount(Some(device), point, Some("ext4"), MsFlags::empty(), Some(options)).at(device)
 }
 
 pub(crate) fn bind(source: &Path, point: &Path) -> Result<()> {

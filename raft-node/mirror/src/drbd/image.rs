@@ -1,7 +1,9 @@
-//! Makes the writes of a secondary durable before DRBD confirms them.
+//! Makes each write durable before DRBD confirms it, with the attribute `S` of the image (ADR 33).
 //!
-//! DRBD completes a flush without data, such as that of `fdatasync` after an overwrite, before its peer has flushed. So a
-//! secondary must keep nothing in a cache, which the attribute `S` of its image ensures (ADR 33).
+//! DRBD mishandles a flush without data, such as that of `fdatasync` after an overwrite:
+//!
+//! * It completes the flush before its peer has flushed. So a secondary must keep nothing in a cache.
+//! * DRBD 8.4 never completes it if the local disk does so during a freeze. So the primary's file system must send none.
 
 use std::fs::File;
 use std::io;
@@ -20,7 +22,11 @@ pub(super) fn make_synchronous(image: &Path) -> Result<()> {
     file.sync_all().at(image)
 }
 
-/// Lets the disk cache writes again. A failure costs only speed, so it must not stop a failover.
+pub(super) fn is_synchronous(image: &Path) -> bool {
+    File::open(image).is_ok_and(|file| ioctl_getflags(file).is_ok_and(|flags| flags.contains(IFlags::SYNC)))
+}
+
+/// Lets the disk cache writes again, for a copy into the volume. A failure costs only speed, so it must not stop a failover.
 pub(super) fn allow_caching(image: &Path) {
     if let Err(error) = File::open(image).and_then(|file| set_attribute(&file, false)) {
         tracing::warn!(%error, image = %image.display(), "writes to the image remain synchronous");

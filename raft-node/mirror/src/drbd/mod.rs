@@ -8,7 +8,7 @@
 //! * **Each role has its own port.** Two secondaries never connect, so a crashed primary cannot overwrite an up-to-date peer.
 //!   Two primaries never connect either.
 //! * **Every disconnect is forced.** A plain one would negotiate with the peer, and let the primary continue alone.
-//! * **A secondary writes synchronously**, because DRBD does not wait for its flushes. See [`image`].
+//! * **Both servers write synchronously**, because DRBD's flushes are not reliable. See [`image`].
 
 mod commands;
 mod events;
@@ -221,7 +221,10 @@ impl Engine for Drbd {
             return Ok(());
         }
         self.require(!status.is_linked(), "primary", &status)?;
-        image::allow_caching(&self.image);
+        // A primary loses no write without it, so this must not stop a failover.
+        if let Err(problem) = image::make_synchronous(&self.image) {
+            tracing::warn!(%problem, resource = self.resource.name, "the volume needs flushes, which may hang after a freeze");
+        }
         self.resource.promote(force || status.awaits_fencing()).execute()
     }
 
@@ -271,6 +274,10 @@ impl Engine for Drbd {
         }
         self.events.set_verification(Verification::Requested);
         self.resource.verify().execute().inspect_err(|_| self.events.set_verification(Verification::Unknown))
+    }
+
+    fn needs_flushes(&self) -> bool {
+        !image::is_synchronous(&self.image)
     }
 
     fn device(&self) -> PathBuf {

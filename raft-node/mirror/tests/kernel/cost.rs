@@ -1,4 +1,4 @@
-//! What the synchronous writes of a DRBD secondary cost. It prints the table of ADR 33.
+//! What the synchronous writes of a DRBD mirror cost. It prints the table of ADR 33.
 
 use std::time::{Duration, Instant};
 
@@ -14,9 +14,9 @@ const RUNS: usize = 5;
 const FLUSH_MILLISECONDS: [u32; 2] = [0, 10];
 /// The name, the number of processes, and the arguments of their `dd`. All overwrite, as a database does with its log.
 const LOADS: [(&str, u32, &str); 3] = [
-    ("commits of 8 KiB, 1 writer", 1, "bs=8k count=64 oflag=dsync"),
-    ("commits of 8 KiB, 8 writers", 8, "bs=8k count=32 oflag=dsync"),
-    ("2 MiB with one flush", 1, "bs=1M count=2 conv=fdatasync"),
+    ("commits of 8 KiB, 1 writer", 1, "bs=8k count=48 oflag=dsync"),
+    ("commits of 8 KiB, 8 writers", 8, "bs=8k count=12 oflag=dsync"),
+    ("1 MiB with one flush", 1, "bs=1M count=1 conv=fdatasync"),
 ];
 
 #[test]
@@ -31,15 +31,19 @@ fn the_cost_of_synchronous_writes() -> Result<()> {
 fn measure(mirror: &mut Mirror, sector_size: u32) -> Result<()> {
     short::start(mirror)?;
     mirror.writer().stop(&mirror.primary)?;
-    write(mirror, 8, "bs=1M count=2 conv=fsync")?;
+    write(mirror, 8, "bs=1M count=1 conv=fsync")?;
     for delay in FLUSH_MILLISECONDS {
         [&mirror.primary, &mirror.secondary].iter().try_for_each(|machine| machine.delay_flushes(delay))?;
         for (name, writers, arguments) in LOADS {
-            let time = |change| {
-                mirror.secondary.ask(&format!("sh chattr {change} {IMAGE}; sync"))?;
+            let time = |attribute, option| {
+                mirror.secondary.ask(&format!("sh chattr {attribute} {IMAGE}; sync"))?;
+                mirror
+                    .primary
+                    .ask(&format!("sh chattr {attribute} {IMAGE}; mount -o remount,{option} {DATA}; sync"))?;
                 write(mirror, writers, arguments)
             };
-            let ratios = (0..RUNS).map(|_| Ok(time("-S")?.div_duration_f64(time("+S")?)));
+            let ratios =
+                (0..RUNS).map(|_| Ok(time("-S", "barrier")?.div_duration_f64(time("+S", "nobarrier")?)));
             let mut ratios = ratios.collect::<Result<Vec<_>>>()?;
             ratios.sort_by(f64::total_cmp);
             let [lowest, median, highest] = [0, RUNS / 2, RUNS - 1].map(|rank| ratios[rank]);

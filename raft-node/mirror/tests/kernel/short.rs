@@ -22,7 +22,29 @@ fn drbd_loses_no_commit_in_a_blackout() -> Result<()> {
         mirror.secondary.ask(&format!("sh chattr -S {IMAGE}"))?;
         mirror.secondary.crash_daemon()?;
         mirror.primary.shows("InSync")?;
-        blackout(mirror).context("a link of an earlier release")
+        blackout(mirror).context("a link of an earlier release")?;
+        mirror.secondary.cut_power()?;
+        mirror.primary.power_cycle()?;
+        mirror.secondary.boot()?;
+        mirror.primary.run("attach")?;
+        mirror.serve()?;
+        mirror.rejoin()?;
+        mirror.check().context("the primary starts first")
+    })
+}
+
+#[test]
+fn drbd_continues_after_a_freeze_during_a_flush() -> Result<()> {
+    in_lab(Drbd, SIZE, [Ext4(512); 2], |mirror| {
+        start(mirror)?;
+        mirror.primary.delay_flushes(700)?;
+        mirror.writer().wait_for_records(2)?;
+        mirror.secondary.run("detach")?;
+        mirror.expect_freeze()?;
+        mirror.primary.delay_flushes(0)?;
+        mirror.continue_alone()?;
+        mirror.rejoin()?;
+        mirror.check()
     })
 }
 
