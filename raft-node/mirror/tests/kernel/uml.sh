@@ -33,7 +33,7 @@ boot() {
     ulimit -c 0
     rm -rf "$3.run"
     exec setpriv --pdeathsig KILL unshare --pid --kill-child timeout 1800 \
-        "$1/usr/bin/linux.uml" mem=256M "uml_dir=$3.run" con=null con0=null,fd:1 loglevel=7 \
+        "$1/usr/bin/linux.uml" mem=384M "uml_dir=$3.run" con=null con0=null,fd:1 loglevel=7 \
         root=/dev/root rootfstype=hostfs rootflags=/ ro "ubd0=$3" "vec0:transport=tap,ifname=tap$2,depth=128,gro=1,mac=02:00:00:00:00:0$2" \
         "init=$(realpath "$0")" -- init "$(realpath "$1")" "$2" "$4" "$5" "$6"
 }
@@ -56,7 +56,9 @@ init() {
     modprobe -a loop dm-mod dm-delay
     # As Debian's package of mdadm sets it.
     modprobe md-mod start_ro=1
-    # The page cache behind a loop device is the disk's write cache.
+    # The page cache behind a loop device is the write cache of the disk. It fills the memory, and the network driver stops
+    # for good when it finds none.
+    echo 32768 >/proc/sys/vm/min_free_kbytes
     losetup --sector-size "$5" /dev/loop0 /dev/ubda
     # Through the device mapper, so that a test can make it fail, or slow it down.
     dmsetup create disk --noudevsync --table "0 $(</sys/block/ubda/size) linear /dev/loop0 0"
