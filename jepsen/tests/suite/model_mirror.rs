@@ -106,7 +106,7 @@ const PLANTED: [(Bug, Engine, &[Fault], u8); 24] = [
     (Bug::AloneUnable, Md, &[DiskFailure], 1),
     (Bug::NoMark, Md, &[Recover, PowerLoss], 2),
     (Bug::TrustRepaired, Drbd, &[DiskFailure, ForgetFailure], 2),
-    (Bug::CachedOnSecondary, Drbd, &[PowerLoss], 1),
+    (Bug::CachedOnSecondary, Drbd, &[PowerLoss], 2),
 ];
 
 #[test]
