@@ -57,7 +57,7 @@ fn chain_difference(listing: &Value) -> Option<String> {
 }
 
 fn rule_difference(listing: &Value) -> Option<String> {
-    let found: Vec<Value> = objects(listing, "rule").map(|rule| without_counts(&rule["expr"])).collect();
+    let found: Vec<Value> = objects(listing, "rule").map(|rule| comparable(&rule["expr"])).collect();
     let expected = expected_rules();
     if found.len() != expected.len() {
         return Some(format!("{} rules instead of {}", found.len(), expected.len()));
@@ -69,22 +69,30 @@ fn rule_difference(listing: &Value) -> Option<String> {
 fn expected_rules() -> [Value; 7] {
     let field = |protocol: &str, field: &str, is: Value| json!({"match": {"op": "==", "left": {"payload": {"protocol": protocol, "field": field}}, "right": is}});
     let daddr = |protocol: &str, set: &str| field(protocol, "daddr", json!(set));
-    let answer = |ip: &str, set: &str, icmp: &str| {
-        let (kind, id) = (field(icmp, "type", json!("echo-reply")), field(icmp, "id", json!(PROBE_ID)));
-        json!([field(ip, "saddr", json!(set)), kind, id, {"drop": null}])
-    };
+    let answer = |ip: &str, set: &str| json!([field(ip, "saddr", json!(set)), PROBE_ID, {"drop": null}]);
     let source = json!([{"meta": {"key": "iifname"}}, {"payload": {"protocol": "ether", "field": "saddr"}}]);
     let proven = json!({"match": {"op": "==", "left": {"concat": source}, "right": "@proof"}});
     let local = json!({"match": {"op": "==", "left": {"meta": {"key": "iifname"}}, "right": "lo"}});
     [
         json!([local, {"accept": null}]),
-        answer("ip", "@v4", "icmp"),
-        answer("ip6", "@v6", "icmpv6"),
+        answer("ip", "@v4"),
+        answer("ip6", "@v6"),
         json!([daddr("ip", "@v4"), proven, {"accept": null}]),
         json!([daddr("ip6", "@v6"), proven, {"accept": null}]),
         json!([daddr("ip", "@v4"), {"counter": null}, {"drop": null}]),
         json!([daddr("ip6", "@v6"), {"counter": null}, {"drop": null}]),
     ]
+}
+
+/// A rule without the parts that depend on traffic or on the version of nft. In the rules that drop replies to probes, nft
+/// 0.9.8 omits the ICMP type, and lists the ICMPv6 identifier as an offset. Whatever such a rule matches, it opens nothing.
+fn comparable(rule: &Value) -> Value {
+    match rule.as_array().map(Vec::as_slice) {
+        Some([source, .., id, verdict]) if id["match"]["right"] == PROBE_ID => {
+            json!([source, PROBE_ID, verdict])
+        }
+        _ => without_counts(rule),
+    }
 }
 
 fn without_counts(rule: &Value) -> Value {

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::process::Command;
 
+use farm_common::flow::PROBE_ID;
 use farm_dataplane::guard::{Guard, GuardError, GuardState, Rules, draw_proof};
 use farm_dataplane::netns::NetNs;
 
@@ -62,6 +63,13 @@ fn another_order_of_rules_is_found() {
         (0..7).for_each(|_| nft("add rule inet farm guard accept"));
     });
     assert!(matches!(found, GuardState::Altered { what } if what.contains("rule 1")));
+}
+
+#[test]
+fn a_rule_that_accepts_replies_to_probes_is_found() {
+    // Handles 1 to 5 are the chain, the three sets and the first rule.
+    let rule = format!("ip saddr @v4 icmp type echo-reply icmp id {PROBE_ID} accept");
+    assert!(altered(&format!("replace rule inet farm guard handle 6 {rule}")).contains("rule 2"));
 }
 
 #[test]
