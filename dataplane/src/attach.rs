@@ -42,7 +42,7 @@ mod pins;
 mod verify;
 
 pub use error::AttachError;
-pub use inspect::{Attached, Inspected, OtherEnd, inspect};
+pub use inspect::{Attached, Inspected, OtherEnd, Unsupported, inspect};
 pub use link::refuses_native;
 pub use verify::Finding;
 
@@ -324,7 +324,7 @@ impl Filter {
             let _ = self.probe.set(Mutex::new(Probe::load(self.pins.path())?));
         }
         let probe = self.probe.get().expect("set above");
-        probe.lock().unwrap_or_else(PoisonError::into_inner).run(port.config.ifindex, frame)
+        probe.lock().unwrap_or_else(PoisonError::into_inner).run(&self.ports, port.config.ifindex, frame)
     }
 
     /// Closes the table, detaches the filter everywhere and removes all pins: the end of an orderly stop. From here

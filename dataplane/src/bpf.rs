@@ -7,6 +7,8 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use nix::sys::resource::{RLIM_INFINITY, Resource, setrlimit};
+
 const BPF_PROG_LOAD: libc::c_long = 5;
 const BPF_OBJ_GET: libc::c_long = 7;
 const BPF_PROG_TEST_RUN: libc::c_long = 10;
@@ -16,6 +18,7 @@ const BPF_PROG_TYPE_XDP: u32 = 6;
 const BPF_XDP: u32 = 37;
 /// The program takes frames that lie in several buffers.
 const BPF_F_XDP_HAS_FRAGS: u32 = 1 << 5;
+const XDP_FLAGS_SKB_MODE: u32 = 1 << 1;
 const XDP_FLAGS_DRV_MODE: u32 = 1 << 2;
 const BPF_F_TEST_XDP_LIVE_FRAMES: u32 = 1 << 1;
 /// Frames that are prepared and sent on together: the most that the kernel allows (`TEST_XDP_MAX_BATCH`).
@@ -121,7 +124,19 @@ pub fn load_xdp_frags(program: &[u64]) -> io::Result<OwnedFd> {
     load(program, BPF_F_XDP_HAS_FRAGS)
 }
 
+/// Before Linux 5.11, the programs and maps of all processes of a user count against the caller's `RLIMIT_MEMLOCK`, even for
+/// root. A running daemon alone exceeds the limit of a shell.
 fn load(program: &[u64], prog_flags: u32) -> io::Result<OwnedFd> {
+    let lift_limit = || setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY).is_ok();
+    match load_once(program, prog_flags) {
+        Err(error) if error.raw_os_error() == Some(libc::EPERM) && lift_limit() => {
+            load_once(program, prog_flags)
+        }
+        loaded => loaded,
+    }
+}
+
+fn load_once(program: &[u64], prog_flags: u32) -> io::Result<OwnedFd> {
     let mut attr = LoadAttr {
         prog_type: BPF_PROG_TYPE_XDP,
         insn_cnt: u32::try_from(program.len()).map_err(io::Error::other)?,
@@ -163,11 +178,20 @@ pub(crate) fn test_run(program: &OwnedFd, frame: &mut [u8]) -> io::Result<u32> {
 /// # Errors
 /// The driver cannot, or another program is there.
 pub fn attach_native(program: &OwnedFd, ifindex: u32) -> io::Result<OwnedFd> {
+    attach(program, ifindex, XDP_FLAGS_DRV_MODE)
+}
+
+/// As [`attach_native`], in generic mode.
+pub(crate) fn attach_generic(program: &OwnedFd, ifindex: u32) -> io::Result<OwnedFd> {
+    attach(program, ifindex, XDP_FLAGS_SKB_MODE)
+}
+
+fn attach(program: &OwnedFd, ifindex: u32, flags: u32) -> io::Result<OwnedFd> {
     let mut attr = LinkCreateAttr {
         prog_fd: program.as_raw_fd().cast_unsigned(),
         target_ifindex: ifindex,
         attach_type: BPF_XDP,
-        flags: XDP_FLAGS_DRV_MODE,
+        flags,
     };
     // SAFETY: the arm fits the command.
     let fd = unsafe { call(BPF_LINK_CREATE, &mut attr) }?;

@@ -4,12 +4,16 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use aya::maps::Array;
 use aya::programs::{TestRun, TestRunOptions};
+use farm_common::layout::{self, MAP_PORTS};
 use farm_common::verdict::Reason;
 use farm_common::vlan::Vlan;
 
+use crate::attach::Port;
 use crate::guard::Mac;
-use crate::object::Object;
+use crate::interface::LOOPBACK;
+use crate::object::{Object, Raw};
 
 /// What the program returned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,13 +70,36 @@ impl Probe {
     }
 
     /// Runs once. `&mut`: the reason is found as the one counter that grew, so runs must not overlap.
-    pub(crate) fn run(&mut self, ifindex: u32, frame: &[u8]) -> io::Result<Explained> {
+    ///
+    /// Before Linux 5.15, a test run takes no context, and its frame always arrives on `lo`, which then stands in for the
+    /// interface. Only sockets that are bound to a device see a difference.
+    pub(crate) fn run(&mut self, ports: &[Port], ifindex: u32, frame: &[u8]) -> io::Result<Explained> {
+        self.write_ports(ports, ifindex, ifindex)?;
+        self.run_once(frame, Some(&context(ifindex, frame.len())?)).or_else(|_| {
+            self.write_ports(ports, ifindex, LOOPBACK)?;
+            self.run_once(frame, None)
+        })
+    }
+
+    /// Puts the links of the interface `ifindex` on the interface `arrival`, and all other links on none.
+    fn write_ports(&mut self, ports: &[Port], ifindex: u32, arrival: u32) -> io::Result<()> {
+        let map = self.object.map_mut(MAP_PORTS).map_err(io::Error::other)?;
+        let mut cells = Array::try_from(map).map_err(io::Error::other)?;
+        ports.iter().try_for_each(|Port { config, proof }| {
+            let ifindex = if config.ifindex == ifindex { arrival } else { 0 };
+            let (mac, vlan) = (config.mac, config.vlan.number());
+            let cell = layout::Port { mac, proof: *proof, ifindex, vlan, ..layout::Port::default() };
+            cells.set(u32::from(config.link), Raw(cell), 0).map_err(io::Error::other)
+        })
+    }
+
+    fn run_once(&self, frame: &[u8], context: Option<&[u8]>) -> io::Result<Explained> {
         let before = self.object.counters()?;
         let mut out = vec![0; frame.len() + HEADROOM];
         let options = TestRunOptions {
             data_in: Some(frame),
             data_out: Some(&mut out),
-            ctx_in: Some(&context(ifindex, frame.len())?),
+            ctx_in: context,
             ..TestRunOptions::new()
         };
         let result = self.object.program_ref()?.test_run(options).map_err(io::Error::other)?;

@@ -4,11 +4,14 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 
-use netlink_packet_core::{NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::link::{LinkAttribute, LinkMessage, LinkXdp};
+use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage, LinkXdp};
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
+
+/// The index of `lo` in every network namespace.
+pub(crate) const LOOPBACK: u32 = 1;
 
 /// An interface as the kernel describes it now.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -16,6 +19,7 @@ pub(crate) struct Interface {
     pub(crate) ifindex: u32,
     pub(crate) name: String,
     pub(crate) mac: [u8; 6],
+    pub(crate) mtu: u32,
     /// Ids of the XDP programs attached to it, in any mode.
     pub(crate) programs: Vec<u32>,
     /// Those of them that the driver or the card runs.
@@ -56,12 +60,29 @@ impl Netlink {
         self.ask(request)
     }
 
+    pub(crate) fn set_up(&mut self, ifindex: u32) -> io::Result<()> {
+        let mut request = LinkMessage::default();
+        request.header.index = ifindex;
+        (request.header.flags, request.header.change_mask) = (LinkFlags::Up, LinkFlags::Up);
+        match self.exchange(RouteNetlinkMessage::SetLink(request), NLM_F_ACK)? {
+            NetlinkPayload::Error(error) if error.code.is_some() => Err(error.to_io()),
+            _ => Ok(()),
+        }
+    }
+
     /// One question, one answer: nothing else is ever sent on this socket, and it joins no group.
-    fn ask(&mut self, request: LinkMessage) -> io::Result<Option<Interface>> {
-        self.0.send(&encode(request), 0)?;
+    fn exchange(
+        &mut self,
+        request: RouteNetlinkMessage,
+        flags: u16,
+    ) -> io::Result<NetlinkPayload<RouteNetlinkMessage>> {
+        self.0.send(&encode(request, flags), 0)?;
         let (answer, _) = self.0.recv_from_full()?;
-        let answer = NetlinkMessage::<RouteNetlinkMessage>::deserialize(&answer).map_err(io::Error::other)?;
-        match answer.payload {
+        Ok(NetlinkMessage::deserialize(&answer).map_err(io::Error::other)?.payload)
+    }
+
+    fn ask(&mut self, request: LinkMessage) -> io::Result<Option<Interface>> {
+        match self.exchange(RouteNetlinkMessage::GetLink(request), 0)? {
             NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewLink(link)) => Ok(Some(parse(link))),
             NetlinkPayload::Error(error) => absent(error.to_io()),
             other => Err(io::Error::other(format!("unexpected answer to RTM_GETLINK: {other:?}"))),
@@ -73,10 +94,10 @@ fn absent(error: io::Error) -> io::Result<Option<Interface>> {
     if error.raw_os_error() == Some(libc::ENODEV) { Ok(None) } else { Err(error) }
 }
 
-fn encode(request: LinkMessage) -> Vec<u8> {
-    let payload = NetlinkPayload::from(RouteNetlinkMessage::GetLink(request));
+fn encode(request: RouteNetlinkMessage, flags: u16) -> Vec<u8> {
+    let payload = NetlinkPayload::from(request);
     let mut message = NetlinkMessage::new(NetlinkHeader::default(), payload);
-    message.header.flags = NLM_F_REQUEST;
+    message.header.flags = NLM_F_REQUEST | flags;
     message.finalize();
     let mut bytes = vec![0; message.buffer_len()];
     message.serialize(&mut bytes);
@@ -88,6 +109,7 @@ fn parse(link: LinkMessage) -> Interface {
         ifindex: link.header.index,
         name: String::new(),
         mac: [0; 6],
+        mtu: 0,
         programs: Vec::new(),
         native: Vec::new(),
         bound: None,
@@ -97,6 +119,7 @@ fn parse(link: LinkMessage) -> Interface {
         match attribute {
             LinkAttribute::IfName(name) => found.name = name,
             LinkAttribute::Address(bytes) => found.mac = bytes.try_into().unwrap_or_default(),
+            LinkAttribute::Mtu(mtu) => found.mtu = mtu,
             LinkAttribute::Xdp(xdp) => {
                 found.programs = xdp.iter().filter_map(program_id).collect();
                 found.native = xdp.iter().filter_map(native_id).collect();

@@ -9,6 +9,7 @@
 //! | [`fake`] | the same in memory |
 //! | [`clock`], [`realtime`] | boot clock, time namespaces, scheduling |
 //! | [`explain`] | what the loaded program would do with a frame |
+//! | [`kernel`] | what older kernels lack |
 //! | [`bpf`] | programs written by hand |
 //! | [`netns`] | entering network namespaces without losing the pins |
 //!
@@ -24,6 +25,7 @@ pub mod fake;
 pub mod grace;
 pub mod guard;
 mod interface;
+pub mod kernel;
 mod mapping;
 pub mod memory;
 pub mod netns;
@@ -33,3 +35,4 @@ pub mod sink;
 pub mod table;
 
 pub use farm_common::image;
+pub use object::object_file;

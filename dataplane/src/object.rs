@@ -1,5 +1,6 @@
 //! The compiled program with its maps, loaded into the kernel.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -15,6 +16,7 @@ use farm_common::layout::{
 use farm_common::verdict::Reason;
 
 use crate::attach::AttachError;
+use crate::kernel;
 use crate::table::{TableWriter, close_foreign};
 
 /// Every map that is pinned; the identity last.
@@ -30,8 +32,8 @@ pub(crate) const MAPS: [&str; 9] = [
     MAP_IDENTITY,
 ];
 /// Those that decide: a second instance of the program shares them. Of remembered flows it knows nothing: it must not
-/// remember what it is only asked about.
-const DECIDING: [&str; 4] = [MAP_TABLE, MAP_WORD, MAP_PORTS, MAP_IDENTITY];
+/// remember what it is only asked about. It has its own copy of the ports: see [`crate::explain::Probe::run`].
+const DECIDING: [&str; 3] = [MAP_TABLE, MAP_WORD, MAP_IDENTITY];
 
 /// A layout struct as bytes for the kernel.
 #[derive(Clone, Copy)]
@@ -49,6 +51,23 @@ unsafe impl Pod for Raw<Asked> {}
 
 /// The object file that `build.rs` has chosen.
 static BYTES: &[u8] = include_bytes_aligned!(env!("FARM_XDP"));
+
+/// The filter's object file, in the form that this kernel accepts.
+#[must_use]
+pub fn object_file() -> Cow<'static, [u8]> {
+    if kernel::has_frags() { BYTES.into() } else { without_frags(BYTES).into() }
+}
+
+/// Renames the program's section from `xdp.frags` to `xdp`, because aya derives `BPF_F_XDP_HAS_FRAGS` from that name alone.
+/// The name occurs in the string tables of ELF and of BTF. The instructions stay: they read only the first buffer of a frame.
+fn without_frags(object: &[u8]) -> Vec<u8> {
+    const SECTION: &[u8] = b"xdp.frags\0";
+    let mut renamed = object.to_vec();
+    for (at, _) in object.windows(SECTION.len()).enumerate().filter(|(_, name)| *name == SECTION) {
+        renamed[at + "xdp".len()] = 0;
+    }
+    renamed
+}
 
 /// The loaded program and its maps.
 pub(crate) struct Object {
@@ -77,7 +96,7 @@ impl Object {
         for map in pinned {
             loader.map_pin_path(map, directory.join(map));
         }
-        let mut ebpf = loader.load(BYTES)?;
+        let mut ebpf = loader.load(&object_file())?;
         let program = filter(&mut ebpf)?;
         program.load()?;
         let id = program.info()?.id();

@@ -9,6 +9,7 @@ use thiserror::Error;
 
 use super::Finding;
 use crate::bpffs::PinDirError;
+use crate::kernel::SINGLE_BUFFER_MTU;
 
 /// Why the filter is not in force. Leave the virtual IPs down.
 #[derive(Debug, Error)]
@@ -88,6 +89,16 @@ pub enum AttachError {
         /// The bond.
         interface: String,
     },
+    /// Native mode was asked for, the interface has jumbo frames, and the kernel has no multi-buffer XDP.
+    #[error(
+        "{interface} has an MTU of {mtu} bytes, but jumbo frames in native mode need multi-buffer XDP (Linux 5.18), which this kernel lacks; set xdp_mode = \"auto\" in farmd.toml, or an MTU of at most {SINGLE_BUFFER_MTU}"
+    )]
+    NativeJumbo {
+        /// The interface.
+        interface: String,
+        /// Its MTU.
+        mtu: u32,
+    },
     /// A pin could not be made, read or removed.
     #[error("cannot handle the pin {pin}: {error}")]
     Pin {
@@ -119,6 +130,7 @@ impl AttachError {
             | Self::Table(_)
             | Self::Attach { .. }
             | Self::NativeBond { .. }
+            | Self::NativeJumbo { .. }
             | Self::Pin { .. }
             | Self::NotInForce(_) => "farmd doctor".into(),
         }
@@ -135,6 +147,7 @@ impl AttachError {
                 | Self::Links
                 | Self::Netlink(_)
                 | Self::NativeBond { .. }
+                | Self::NativeJumbo { .. }
         )
     }
 }

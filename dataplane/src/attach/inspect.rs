@@ -5,9 +5,10 @@ use std::path::Path;
 
 use aya::programs::links::{FdLink, PinnedLink};
 
-use super::link::{is_native, pin_name, program_name};
+use super::link::{is_native, lacks_native_jumbo, pin_name, program_name};
 use super::{AttachError, XdpMode};
 use crate::interface::{Bound, Interface, Netlink, driver};
+use crate::kernel;
 
 /// An interface as the filter meets it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,6 +21,20 @@ pub struct Inspected {
     pub programs: Vec<Attached>,
     /// For a veth: what is at its other end.
     pub other_end: Option<OtherEnd>,
+    /// What this kernel cannot do on the interface.
+    pub unsupported: Option<Unsupported>,
+}
+
+/// What an older kernel cannot do with the filter.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Unsupported {
+    /// Jumbo frames in native mode: see [`kernel::has_frags`].
+    NativeJumbo {
+        /// The MTU of the interface.
+        mtu: u32,
+    },
+    /// Flood mode with a filter in generic mode: see [`kernel::floods_in_generic_mode`].
+    GenericFlood,
 }
 
 /// An XDP program on an interface.
@@ -67,12 +82,21 @@ pub fn inspect(pin_dir: &Path, name: &str, mode: XdpMode) -> Result<Option<Inspe
     let present = programs.iter().find(|program| program.own).map(|program| program.native);
     let driver = driver(name).unwrap_or_default();
     let other_end = if driver == "veth" { other_end(&mut netlink, &interface) } else { Ok(None) };
+    let native = present.unwrap_or_else(|| is_native(&interface, mode));
     Ok(Some(Inspected {
-        native: present.unwrap_or_else(|| is_native(&interface, mode)),
+        native,
+        unsupported: unsupported(&interface, native, mode),
         driver,
         programs,
         other_end: other_end.map_err(AttachError::Netlink)?,
     }))
+}
+
+fn unsupported(interface: &Interface, native: bool, mode: XdpMode) -> Option<Unsupported> {
+    if mode == XdpMode::Native && lacks_native_jumbo(interface) {
+        return Some(Unsupported::NativeJumbo { mtu: interface.mtu });
+    }
+    (!native && !kernel::floods_in_generic_mode()).then_some(Unsupported::GenericFlood)
 }
 
 /// The program of the pinned link; a pin that cannot be read tells nothing.

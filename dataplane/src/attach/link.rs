@@ -10,6 +10,7 @@ use super::{AttachError, XdpMode};
 use crate::bpf;
 use crate::bpffs::PinDir;
 use crate::interface::{Interface, driver};
+use crate::kernel;
 use crate::object::Object;
 
 /// Name prefix of pinned links.
@@ -156,7 +157,7 @@ fn modes(interface: &Interface, mode: XdpMode) -> &'static [Mode] {
     let is_sound = || driver(&interface.name).is_ok_and(|driver| SOUND.contains(&driver.as_str()));
     match mode {
         XdpMode::Native => &[NATIVE],
-        XdpMode::Auto if is_sound() => &[NATIVE, GENERIC],
+        XdpMode::Auto if is_sound() && !lacks_native_jumbo(interface) => &[NATIVE, GENERIC],
         XdpMode::Auto | XdpMode::Generic => &[GENERIC],
     }
 }
@@ -173,13 +174,23 @@ pub fn refuses_native(driver: &str) -> bool {
     driver == "bonding"
 }
 
+/// Whether the interface has jumbo frames, and the kernel cannot filter those in native mode.
+pub(super) fn lacks_native_jumbo(interface: &Interface) -> bool {
+    interface.mtu > kernel::SINGLE_BUFFER_MTU && !kernel::has_frags()
+}
+
 pub(super) fn check_mode(interfaces: &[Interface], mode: XdpMode) -> Result<(), AttachError> {
-    let is_bond =
-        |interface: &&Interface| driver(&interface.name).is_ok_and(|driver| refuses_native(&driver));
-    match interfaces.iter().find(is_bond).filter(|_| mode == XdpMode::Native) {
-        Some(bond) => Err(AttachError::NativeBond { interface: bond.name.clone() }),
-        None => Ok(()),
+    if mode == XdpMode::Native { interfaces.iter().try_for_each(check_native) } else { Ok(()) }
+}
+
+fn check_native(interface: &Interface) -> Result<(), AttachError> {
+    if driver(&interface.name).is_ok_and(|driver| refuses_native(&driver)) {
+        return Err(AttachError::NativeBond { interface: interface.name.clone() });
     }
+    if lacks_native_jumbo(interface) {
+        return Err(AttachError::NativeJumbo { interface: interface.name.clone(), mtu: interface.mtu });
+    }
+    Ok(())
 }
 
 fn failed(interface: &Interface, mode: &'static str, error: ProgramError) -> AttachError {

@@ -3,7 +3,9 @@
 use crate::attach_support;
 
 use std::fs;
+use std::io::{Read, Write};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use attach_support::*;
 use aya::maps::{Array, Map, MapData};
@@ -14,6 +16,7 @@ use farm_dataplane::attach::{self, AttachError, Filter, Finding, Options, PortCo
 use farm_dataplane::bpffs::{PinDirError, left_behind};
 use farm_dataplane::clock::boot_now;
 use farm_dataplane::guard::{Guard, GuardState, Rules};
+use farm_dataplane::kernel;
 use farm_dataplane::sink::{TableSink, Version};
 
 const MINUTE: u64 = 60_000_000_000;
@@ -196,6 +199,39 @@ fn a_trial_attaches_and_pins_nothing_and_its_program_is_used() {
     drop(filter);
     attach::remove(&options.pin_dir).unwrap();
     assert!(!options.pin_dir.exists() && wire.connect().is_some(), "all of it is gone");
+}
+
+/// `scripts/test-kernel.sh` also runs it on a kernel without multi-buffer XDP.
+#[test]
+fn jumbo_frames_need_multi_buffer_xdp_only_in_native_mode() {
+    let wire = Wire::new();
+    wire.on_node(&format!("ip link set {INTERFACE} mtu 9000"));
+    wire.on_client(&format!("ip link set {INTERFACE} mtu 9000"));
+    wire.serve();
+    let native = Options { mode: XdpMode::Native, ..wire.options(1) };
+    match wire.inside(|| Filter::take_up(&native)) {
+        Ok((filter, _)) if kernel::has_frags() => filter.detach_and_unpin().unwrap(),
+        Err(AttachError::NativeJumbo { mtu: 9000, .. }) if !kernel::has_frags() => {}
+        other => panic!("{:?}", other.map(drop)),
+    }
+
+    let (filter, _) = wire.take_up(1);
+    let mut writer = filter.writer().unwrap();
+    writer.grace().unwrap();
+    writer.publish(&image(1, ME)).unwrap();
+    writer.set_deadline(boot_now() + MINUTE);
+    let mut stream = wire.connect().expect("the table is open");
+    let line = [&[b'x'; 8_000][..], b"\n"].concat();
+    let mut echo = vec![0; line.len()];
+    ping(&mut stream);
+    stream.write_all(&line).unwrap();
+    stream.read_exact(&mut echo).unwrap();
+    assert_eq!(echo, line);
+
+    writer.set_deadline(0);
+    stream.set_read_timeout(Some(Duration::from_millis(700))).unwrap();
+    stream.write_all(&line).unwrap();
+    assert!(stream.read(&mut echo).is_err(), "a jumbo frame passed a closed filter");
 }
 
 #[test]

@@ -277,8 +277,8 @@ fn in_flood_mode_a_request_socket_keeps_its_segments_but_not_its_syn() {
 }
 
 fn drop_on_output(rule: &str) {
-    shell("nft add table inet t && nft add chain inet t out '{ type filter hook output priority 0; }'");
-    shell(&format!("nft add rule inet t out '{rule}' drop"));
+    shell("nft add table inet t && nft add chain inet t sent '{ type filter hook output priority 0; }'");
+    shell(&format!("nft add rule inet t sent '{rule}' drop"));
 }
 
 #[test]

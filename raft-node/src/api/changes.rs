@@ -39,6 +39,7 @@ pub(super) async fn submit(handles: &Handles, command: Command) -> Result<Propos
     if !command.is_allowed_for_witness(handles.cluster.me()) {
         handles.cluster.ensure_server().map_err(|p| refuse::refused(&p))?;
     }
+    check_flood_supported(handles, &command.body).await?;
     if super::dry_run::is_active() {
         let state = &handles.cluster.snapshot().state;
         return Ok(Proposed {
@@ -49,6 +50,24 @@ pub(super) async fn submit(handles: &Handles, command: Command) -> Result<Propos
         });
     }
     handles.proposer.propose_and_learn(command).await.map_err(|e| refuse::not_proposed(&e))
+}
+
+/// Refuses a virtual IP in flood mode if this server could not serve it. `doctor` checks the other servers.
+async fn check_flood_supported(handles: &Handles, body: &Body) -> Result<(), Status> {
+    let floods = match body {
+        Body::ServiceAdd { mode, .. } => *mode == Mode::Flood,
+        Body::ModuleApply { outline, .. } => outline.services.iter().any(|(_, mode)| *mode == Mode::Flood),
+        _ => false,
+    };
+    if floods && let Some(interface) = handles.host.interface_without_flood().await {
+        let fact = fact!(
+            "flood_unsupported",
+            "this server cannot use flood mode on {interface}: with a filter in generic mode, that needs Linux 5.13; use directed mode, or boot a newer kernel",
+            interface
+        );
+        return Err(invalid("flood_unsupported", fact, "farmctl doctor"));
+    }
+    Ok(())
 }
 
 /// Returns when this node has every change that was committed before the call. Fails without a quorum.

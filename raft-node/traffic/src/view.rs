@@ -1,6 +1,7 @@
 //! The shared view of the filter and the host, for status, explain and probes.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use farm_common::layout;
 use farm_core::model::VirtualIp;
 use farm_core::{Fact, fact};
-use farm_dataplane::attach::{Filter, Port, PortConfig};
+use farm_dataplane::attach::{Filter, Port, PortConfig, Unsupported, XdpMode, inspect};
 use farm_dataplane::explain::Explained;
 use farm_host::links::LinkInfo;
 use farm_host::{Netlink, address, links, probe};
@@ -22,6 +23,8 @@ use crate::{Drains, Duplicates, LinkConfig, Settings, SocketlessServices, Spread
 pub struct HostView {
     pub(crate) netlink: Netlink,
     config: Vec<LinkConfig>,
+    pin_dir: PathBuf,
+    mode: XdpMode,
     pub(crate) sound: AtomicBool,
     /// An `RwLock`, because `explain` holds it for a long time while it loads its probe.
     filter: RwLock<Option<Filter>>,
@@ -49,6 +52,8 @@ impl HostView {
         Ok(Self {
             netlink: Netlink::open()?,
             config: settings.links.clone(),
+            pin_dir: settings.pin_dir.clone(),
+            mode: settings.xdp_mode,
             sound: AtomicBool::new(true),
             filter: RwLock::new(None),
             socketless: Arc::new(SocketlessServices::new(settings.pin_dir.clone())),
@@ -94,6 +99,15 @@ impl HostView {
     #[must_use]
     pub fn attached(&self) -> bool {
         self.filter().is_some()
+    }
+
+    /// An interface on which this kernel cannot serve a virtual IP in flood mode.
+    pub async fn interface_without_flood(&self) -> Option<String> {
+        let ports = self.ports(&self.service_links().await.ok()?).await.ok()?;
+        ports.into_iter().map(|port| port.name).find(|name| {
+            let inspected = inspect(&self.pin_dir, name, self.mode).ok().flatten();
+            inspected.is_some_and(|inspected| inspected.unsupported == Some(Unsupported::GenericFlood))
+        })
     }
 
     /// What the loaded program decides about `frame` on `link`; `None` without a filter.

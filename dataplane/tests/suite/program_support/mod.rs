@@ -7,7 +7,7 @@ use std::process::Command;
 
 use aya::maps::{Array, HashMap, Map, MapData, PerCpuArray};
 use aya::programs::{TestRun, TestRunOptions, TestRunResult, Xdp};
-use aya::{Ebpf, EbpfLoader, Pod, include_bytes_aligned};
+use aya::{Ebpf, EbpfLoader, Pod};
 use farm_common::flow::Address;
 use farm_common::fragment::Whole;
 use farm_common::image::{Image, SlotBuilder};
@@ -68,8 +68,7 @@ pub struct Kernel {
 impl Kernel {
     /// Loads it with one port, `lo`, as link 0.
     pub fn load(port: Port) -> Self {
-        let object = include_bytes_aligned!(env!("FARM_XDP"));
-        let mut ebpf = EbpfLoader::new().load(object).unwrap();
+        let mut ebpf = EbpfLoader::new().load(&farm_dataplane::object_file()).unwrap();
         let program: &mut Xdp = ebpf.program_mut(PROGRAM).unwrap().try_into().unwrap();
         program.load().unwrap();
         let mut kernel = Self { ebpf, next: 0 };

@@ -1,7 +1,8 @@
 //! The interfaces that carry virtual IPs.
 
 use farm_core::fact;
-use farm_dataplane::attach::{Inspected, OtherEnd, refuses_native};
+use farm_dataplane::attach::{Inspected, OtherEnd, Unsupported, refuses_native};
+use farm_dataplane::kernel::SINGLE_BUFFER_MTU;
 
 use crate::facts::Link;
 use crate::{Facts, Finding, Level, Mode};
@@ -24,6 +25,7 @@ pub(super) fn judge(link: &Link, facts: &Facts) -> Vec<Finding> {
     };
     let mut findings = vec![foreign(resource, inspected), xdp(resource, inspected, facts.mode)];
     findings.extend(veth(resource, inspected));
+    findings.extend(inspected.unsupported.map(|what| unsupported(resource, what)));
     if inspected.programs.iter().any(|program| program.own) {
         findings.push(arp(link));
     }
@@ -96,6 +98,32 @@ fn xdp(resource: &str, inspected: &Inspected, mode: Mode) -> Finding {
         return Finding::new("xdp_mode", Level::Advice, resource, fact, remedy);
     }
     Finding::ok("xdp_mode", resource, fact)
+}
+
+fn unsupported(resource: &str, what: Unsupported) -> Finding {
+    match what {
+        Unsupported::NativeJumbo { mtu } => {
+            let fact = fact!(
+                "doctor_native_jumbo",
+                "the MTU is {mtu} bytes, but jumbo frames in native mode need multi-buffer XDP (Linux 5.18), which this kernel lacks: Farm refuses to attach the filter",
+                mtu
+            );
+            let remedy = fact!(
+                "doctor_avoid_native_jumbo",
+                "set xdp_mode = \"auto\" in farmd.toml, or an MTU of at most {limit} bytes, or boot a newer kernel",
+                limit = SINGLE_BUFFER_MTU
+            );
+            Finding::new("jumbo_frames", Level::Fault, resource, fact, remedy)
+        }
+        Unsupported::GenericFlood => {
+            let fact = fact!(
+                "doctor_generic_flood",
+                "this server cannot serve a virtual IP in flood mode: with a filter in generic mode, that needs Linux 5.13"
+            );
+            let remedy = fact!("doctor_avoid_generic_flood", "use directed mode, or boot a newer kernel");
+            Finding::new("flood_mode", Level::Warning, resource, fact, remedy)
+        }
+    }
 }
 
 /// What the driver of a veth sends back comes to nothing unless the other end has a program too.

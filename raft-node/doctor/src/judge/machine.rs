@@ -78,7 +78,7 @@ fn filter(facts: &Facts) -> Finding {
         Err(why) => {
             let remedy = fact!(
                 "doctor_newer_kernel",
-                "run farmd doctor as root; if you did, boot a newer kernel (Linux 6.1, 6.12 and 6.18 have been tested)"
+                "run farmd doctor as root; if you did, boot a newer kernel (see Supported systems in docs/operate/install.md)"
             );
             Finding::new("filter", Level::Fault, "kernel", Fact::foreign(why), remedy)
         }

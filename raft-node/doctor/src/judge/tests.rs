@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use farm_dataplane::attach::{Attached, Inspected, OtherEnd};
+use farm_dataplane::attach::{Attached, Inspected, OtherEnd, Unsupported};
 
 use super::judge;
 use crate::{
@@ -14,7 +14,7 @@ const PORTS: Ports = Ports { peer: 7601, lease: 7601, api: 7600, http: 9010 };
 
 fn inspected() -> Inspected {
     let own = Attached { id: 7, name: "name farm".into(), native: true, own: true };
-    Inspected { driver: "ice".into(), native: true, programs: vec![own], other_end: None }
+    Inspected { driver: "ice".into(), native: true, programs: vec![own], other_end: None, unsupported: None }
 }
 
 fn packet() -> Packet {
@@ -128,6 +128,18 @@ const NETWORK: &[Row] = &[
         "asks for native",
     ),
     (|f| link(f).driver = "bonding".into(), "xdp_mode", Level::Fault, "driver bonding"),
+    (
+        |f| link(f).unsupported = Some(Unsupported::NativeJumbo { mtu: 9000 }),
+        "jumbo_frames",
+        Level::Fault,
+        "the MTU is 9000 bytes",
+    ),
+    (
+        |f| link(f).unsupported = Some(Unsupported::GenericFlood),
+        "flood_mode",
+        Level::Warning,
+        "use directed mode",
+    ),
     (|f| veth(f, OtherEnd::Elsewhere), "veth", Level::Warning, "outside of this container"),
     (
         |f| veth(f, OtherEnd::Here { name: "br-port".into(), program: false }),
