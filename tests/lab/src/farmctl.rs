@@ -29,6 +29,8 @@ pub struct Status {
     pub name: String,
     /// Current epoch.
     pub epoch: u64,
+    /// The feature level that the cluster uses.
+    pub feature_level: u32,
     /// Raft term.
     pub term: u64,
     /// Raft id of the leader, 0 if none is known.

@@ -1,5 +1,5 @@
 //! What released versions stored opens whole, and says what it said before. `tests/released` has a folder for each version of
-//! a stored format, named after the commit that introduced it (docs/formats.md).
+//! a stored format, named after the commit that introduced or released it (docs/formats.md).
 
 use std::fs::{read_dir, read_to_string};
 use std::path::{Path, PathBuf};
@@ -13,6 +13,7 @@ use serde_json::Value;
 
 const ONE: Place = Place::Node(1);
 const ALL: [Place; 3] = [ONE, Place::Node(2), Place::Node(3)];
+const LEVEL: u32 = farm_core::apply::LEVEL.0;
 /// What depends on the moment, not on what is stored.
 const MOMENTARY: [&str; 16] = [
     "answered_by",
@@ -96,7 +97,12 @@ fn install(farm: &Farm, release: &Path) -> Result<()> {
         shell::run(Command::new("cp").arg("-a").arg(data).arg(&home))?;
     }
     let secret = farm.directory(ONE)?.with_file_name("secret");
-    shell::run(Command::new("cp").arg("-a").arg(unpacked.path().join("secret")).arg(secret)).map(drop)
+    let released = unpacked.path().join("secret");
+    // A farm that was founded with keys has none.
+    if !released.exists() {
+        return Ok(std::fs::remove_file(secret)?);
+    }
+    shell::run(Command::new("cp").arg("-a").arg(released).arg(secret)).map(drop)
 }
 
 #[test]
@@ -114,8 +120,10 @@ fn servers_go_on_with_what_a_release_stored() -> Result<()> {
         says_the_same(&farm, &release, "services.json", &["service", "list", "--json"])?;
         says_the_same(&farm, &release, "module-shop.json", &["module", "show", "shop", "--json"])?;
         let status: Value = serde_json::from_str(&read_to_string(release.join("status.json"))?)?;
-        if status["feature_level"] == 1 {
-            finalizes(&farm)?;
+        let level = status["feature_level"].as_u64().context("the status has no feature level")?;
+        ensure!(u64::from(farm.status(ONE)?.feature_level) == level, "the level rose by itself");
+        if level < LEVEL.into() {
+            finalizes(&farm, level)?;
         }
         accepts_the_same_credentials(&farm, &release, || Ok(release.join("authority.pem")))?;
         let events = farm.events(ONE)?;
@@ -127,7 +135,7 @@ fn servers_go_on_with_what_a_release_stored() -> Result<()> {
     Ok(())
 }
 
-/// From feature level 3 on, the data includes a certificate authority, a token and a user.
+/// From feature level 3 on, the data includes a certificate authority and a token. If it has a user, `login` is the login form.
 fn accepts_the_same_credentials(
     farm: &Farm,
     release: &Path,
@@ -147,18 +155,24 @@ fn accepts_the_same_credentials(
         status("/metrics", &["--oauth2-bearer", read_to_string(release.join("token"))?.trim()])?,
         "200"
     );
-    assert_eq!(status("/login", &["--data", "name=alice&password=stored-by-the-release"])?, "303");
+    let login = release.join("login");
+    if login.exists() {
+        assert_eq!(status("/login", &["--data", read_to_string(login)?.trim()])?, "303");
+    }
     Ok(())
 }
 
 /// What the release did not know can be used when people say so, and not before.
-fn finalizes(farm: &Farm) -> Result<()> {
-    let rename = ["cluster", "rename", "airport", "--json"];
-    let problem = farmctl_problem(&farm.farmctl_output(ONE, &rename)?)?;
-    ensure!(problem.code == "level_not_final", "{problem:?}");
+fn finalizes(farm: &Farm, level: u64) -> Result<()> {
+    let rename = ["cluster", "rename", "renamed", "--json"];
+    if level == 1 {
+        let problem = farmctl_problem(&farm.farmctl_output(ONE, &rename)?)?;
+        ensure!(problem.code == "level_not_final", "{problem:?}");
+    }
     farm.farmctl(ONE, &["cluster", "finalize"])?;
+    farm.await_status(ALL[2], "it uses the new level", LIMIT, |s| s.feature_level == LEVEL)?;
     farm.farmctl(ALL[2], &rename)?;
-    farm.await_status(ALL[1], "all know the new name", LIMIT, |s| s.name == "airport").map(drop)
+    farm.await_status(ALL[1], "all know the new name", LIMIT, |s| s.name == "renamed").map(drop)
 }
 
 #[test]
