@@ -83,6 +83,7 @@ test-all: setup-test-all ## every test, but only a few faults of mirrors: an hou
 
 test-kernel: setup-test ## the XDP program and a small farm on stock kernels of Debian, in QEMU
 	@scripts/test-kernel.sh load
+	@scripts/test-kernel.sh old
 	@scripts/test-kernel.sh farm
 
 test-mirrors: setup-mirrors ## every fault and scenario of mirror modules, in QEMU: hours

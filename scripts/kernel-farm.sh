@@ -2,10 +2,16 @@
 # A farm of two servers and a witness loses a server and goes on serving. test-kernel.sh runs this on a stock kernel, in a
 # machine that has nothing but the programs it needs.
 #
-#   kernel-farm.sh FARM-LAB
+#   kernel-farm.sh FARM-LAB directed|flood [CHECK...]
+#
+# The checks are those with which `farmd doctor` must name what this kernel lacks: flood_mode, jumbo_frames.
 set -eu
 
 lab=$1
+mode=$2
+shift 2
+lacks=$*
+CONFIG=/var/lib/farm-lab/default/node1/farmd.toml
 REQUESTS=40
 
 # nginx looks up its user, and nodes keep their data on a disk only.
@@ -35,8 +41,43 @@ await_alone() {
     return 1
 }
 
+fail() {
+    echo "$*" && exit 1
+}
+
+on_node1() {
+    "$lab" exec node1 -- "$@"
+}
+
+# The loaded program must give a verdict, and the same as the pure function.
+check_explain() {
+    explained=$(on_node1 farmctl explain 10.77.0.50:40000 10.77.0.100:80/tcp --json 2>&1) || fail "$explained"
+    echo "$explained" | grep -q '"agree":true' || fail "explain: $explained"
+}
+
+# Runs beside the daemon, with the small memory lock limit of a shell. The second run is for jumbo frames in native mode.
+check_doctor() {
+    on_node1 farmd doctor --config "$CONFIG" --json >/findings || true
+    grep -q 'the kernel accepts the filter' /findings || fail "doctor: $(cat /findings)"
+    grep -q 'read the same clock' /findings || fail "doctor: $(cat /findings)"
+    on_node1 "$(which ip)" link set eth0 mtu 9000
+    sed 's/^xdp_mode = .*/xdp_mode = "native"/' "$CONFIG" >/native.toml
+    on_node1 farmd doctor --config /native.toml --json >>/findings || true
+    named=$(grep -Eo 'flood_mode|jumbo_frames' /findings | sort -u | xargs)
+    [ "$named" = "$lacks" ] || fail "doctor names '$named' instead of '$lacks': $(cat /findings)"
+}
+
+check_flood() {
+    answer=$(on_node1 farmctl service add --module web --vip 10.77.0.101 --protocol tcp --port 80 --mode flood 2>&1) && answer=accepted
+    case $lacks in
+    *flood_mode*) expected='error\[flood_unsupported\]' ;;
+    *) expected='^accepted$' ;;
+    esac
+    echo "$answer" | grep -q "$expected" || fail "a virtual IP in flood mode: $answer"
+}
+
 prepare
-"$lab" up --nodes 3 --witness --profile standard >/dev/null
+"$lab" up --nodes 3 --witness --mode "$mode" --profile standard >/dev/null
 both=$(answers)
 case $both in
 *node1*node2*) ;;
@@ -45,4 +86,8 @@ esac
 # By its path: the shell of busybox would take its own ip. A process in the list may have ended meanwhile.
 "$(which ip)" netns pids farm-default-node2 | xargs kill -KILL || true
 await_alone node1
-echo "Linux $(uname -r) serves: requests were answered by$both, and after the death of node2 by$(answers)"
+echo "Linux $(uname -r) serves in $mode mode: requests were answered by$both, and after the death of node2 by$(answers)"
+check_flood
+check_explain
+check_doctor
+echo "Linux $(uname -r) with $(nft --version) lacks: ${lacks:-nothing}"

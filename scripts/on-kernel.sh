@@ -2,9 +2,10 @@
 # Runs a program of this machine on a stock kernel of Debian, in QEMU without KVM. Everything lies in memory: the program
 # and its libraries at their paths, busybox for all else. Nothing is installed here.
 #
-#   on-kernel.sh [--with PROGRAM]... [--module NAME]... 6.1|6.12 PROGRAM [ARGUMENT...]
+#   on-kernel.sh [--with PROGRAM]... [--module NAME]... [--package NAME]... 5.10|6.1|6.12 PROGRAM [ARGUMENT...]
 #
 # --with adds another program with its libraries, or a file; --module loads a module of the kernel first.
+# --package replaces such files with those of a package from the kernel's release of Debian.
 # Prints what the program prints and ends with its exit status.
 set -euo pipefail
 
@@ -36,21 +37,38 @@ apt_settings() {
     printf '#clear %s;\n' APT::Update::Post-Invoke APT::Update::Post-Invoke-Success
 }
 
-# Unpacks the newest kernel of release $1 into $2, unless one is there.
-fetch() {
-    [ ! -d "$2" ] || return 0
-    local work=$2.new package
+# Makes the directory $2, in which apt knows the packages of release $1.
+prepare_apt() {
+    local work=$2
     rm -rf "$work"
     mkdir -p "$work"/{apt/state/lists/partial,apt/cache/archives/partial,files}
     sources "$1" >"$work/apt/sources.list"
     apt_settings "$work/apt" >"$work/apt/apt.conf"
     apt-get -c "$work/apt/apt.conf" update -qq >&2
+}
+
+# Unpacks the newest kernel of release $1 into $2, unless one is there.
+fetch() {
+    [ ! -d "$2" ] || return 0
+    local work=$2.new package
+    prepare_apt "$1" "$work"
     package=$(apt-cache -c "$work/apt/apt.conf" depends linux-image-amd64 | awk '$1 == "Depends:" && $2 ~ /^linux-image-/ { print $2; exit }')
     [ -n "$package" ] || die "the archive has no linux-image-amd64 for $1: see $work/apt/sources.list"
     (cd "$work" && apt-get -c apt/apt.conf download -qq "$package" >&2)
     dpkg-deb -x "$work/$package"_*.deb "$work/files"
     [ -d "$work/files/lib" ] || ln -s usr/lib "$work/files/lib"
     depmod -b "$work/files" "$(ls "$work/files/lib/modules")"
+    mv "$work/files" "$2"
+    rm -r "$work"
+}
+
+# Unpacks the packages $3... of release $1 into $2, unless they are there.
+fetch_packages() {
+    [ ! -d "$2" ] || return 0
+    local work=$2.new package
+    prepare_apt "$1" "$work"
+    (cd "$work" && apt-get -c apt/apt.conf download -qq "${@:3}" >&2)
+    for package in "$work"/*.deb; do dpkg-deb -x "$package" "$work/files"; done
     mv "$work/files" "$2"
     rm -r "$work"
 }
@@ -62,6 +80,7 @@ export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 /bin/busybox --install -s /bin
 mount -t devtmpfs devtmpfs /dev
 mount -t proc proc /proc
+ln -s /proc/self/fd/0 /dev/stdin
 mount -t sysfs sysfs /sys
 mount -t tmpfs run /run
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
@@ -102,20 +121,22 @@ boot() {
         -serial "file:$work/console" -serial stdio -serial "file:$work/status" </dev/null
 }
 
-files=() modules=()
+files=() modules=() packages=()
 while [[ ${1:-} = --* ]]; do
     case $1 in
     --with) files+=("$2") ;;
     --module) modules+=("$2") ;;
-    *) die "unknown argument $1: --with or --module" ;;
+    --package) packages+=("$2") ;;
+    *) die "unknown argument $1: --with, --module or --package" ;;
     esac
     shift 2
 done
-[ $# -ge 2 ] || die "say which kernel, 6.1 or 6.12, and a program"
+[ $# -ge 2 ] || die "say which kernel, 5.10, 6.1 or 6.12, and a program"
 case $1 in
+5.10) release=bullseye ;;
 6.1) release=bookworm ;;
 6.12) release=trixie ;;
-*) die "unknown kernel $1: 6.1 or 6.12" ;;
+*) die "unknown kernel $1: 5.10, 6.1 or 6.12" ;;
 esac
 kernel=$store/$1
 shift
@@ -128,6 +149,13 @@ trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$work"' EXIT
 root=$work/root
 mkdir "$root"
 pack "$1" "${files[@]}"
+if [ "${#packages[@]}" -gt 0 ]; then
+    unpacked=$kernel$(printf '+%s' "${packages[@]}")
+    fetch_packages "$release" "$unpacked" "${packages[@]}"
+    # The loader searches /lib before /usr/lib.
+    cp -a --remove-destination "$unpacked/usr/lib" "$root"
+    cp -a --remove-destination "$unpacked/usr" "$root"
+fi
 install -D "$(command -v busybox)" "$root/bin/busybox"
 module_files "${modules[@]}" >"$root/modules"
 xargs -r -d '\n' cp --parents -t "$root" <"$root/modules"

@@ -1,14 +1,18 @@
 #!/usr/bin/env bash
 # Does Farm work on the stock kernels of Debian? Boots them in QEMU (on-kernel.sh).
 #
-#   test-kernel.sh load   each kernel accepts the XDP program, and its verifier is far from giving up
-#   test-kernel.sh farm   on the oldest one, a farm loses a node and keeps serving
+#   test-kernel.sh load   Linux 6.1 and 6.12 accept the XDP program, and their verifiers are far from giving up
+#   test-kernel.sh old    on Linux 5.10, the tests of the data plane that depend on the version of the kernel or of nft
+#   test-kernel.sh farm   on Linux 5.10 and 6.1, a farm loses a node and keeps serving
 #
 #   BUILT=DIR   a release build of farmd and farmctl; without it, `farm` builds one
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 KERNELS=(6.1 6.12)
+# Debian 11 stands in for systems without multi-buffer XDP. Its nft 0.9.8 lists rules differently from later versions.
+OLD=(--package nftables --package libnftables1 --package libnftnl11 5.10)
+OLD_TESTS=(guard:: sockets::a_syn_cookie attach::jumbo_ attach::the_same_identity attach::a_detached_link table::explaining)
 logs=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$logs"' EXIT
 
@@ -48,6 +52,15 @@ load() {
     return "$failed"
 }
 
+old() {
+    local program file machine=()
+    program=$(tests)
+    for file in sh ip nft ping timeout bpftool; do
+        machine+=(--with "$file")
+    done
+    scripts/on-kernel.sh "${machine[@]}" --module veth --module nf_tables --module nft_counter "${OLD[@]}" "$program" "${OLD_TESTS[@]}"
+}
+
 # Optimised, as it is installed: else its daemons are too slow for a processor that is emulated.
 farm() {
     local target built file machine=()
@@ -64,11 +77,16 @@ farm() {
     for file in loop ext4 veth bridge nf_tables tcp_diag udp_diag; do
         machine+=(--module "$file")
     done
-    scripts/on-kernel.sh "${machine[@]}" "${KERNELS[0]}" "$PWD/scripts/kernel-farm.sh" "$built/farm-lab"
+    local farm=("$PWD/scripts/kernel-farm.sh" "$built/farm-lab")
+    scripts/on-kernel.sh "${machine[@]}" --module nft_counter "${OLD[@]}" "${farm[@]}" directed flood_mode jumbo_frames
+    scripts/on-kernel.sh "${machine[@]}" 6.1 "${farm[@]}" directed
+    # Like Linux 5.15, which has flood mode but no multi-buffer XDP.
+    scripts/on-kernel.sh "${machine[@]}" --with "${farm[0]}" 6.1 env FARM_WITHOUT_XDP_FRAGS=1 "${farm[@]}" flood jumbo_frames
 }
 
 case ${1:-} in
 load) load ;;
+old) old ;;
 farm) farm ;;
-*) echo "say what to test: load or farm" >&2 && exit 2 ;;
+*) echo "say what to test: load, old or farm" >&2 && exit 2 ;;
 esac
