@@ -5,7 +5,8 @@
 #   test.sh        the tests of every change
 #   test.sh all    those of tests/thorough.txt, too: variants, long searches, what needs a browser or another version
 #
-#   FARM_RELEASED=DIR   the farmd of an earlier release, from which `all` tests a rolling upgrade
+#   FARM_RELEASED=DIR   the farmd of an earlier release, from which `all` tests a rolling upgrade; without it, `all` builds
+#                       the latest release
 #   BUILT=DIR           a release build of farmd and farmctl for the tests in QEMU; without it, `all` builds one
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -56,15 +57,19 @@ sum_up() {
         }' status="$1" seconds="$SECONDS" "$log"
 }
 
+# Whether the daemon $1 founds a farm with keys.
+has_keys() {
+    local level
+    level=$("$1" --version | sed -n 's/^feature level //p')
+    [ "${level:-1}" -ge 3 ]
+}
+
 # Only a failed build ends it early: `set -e` does not apply in a function whose status is tested.
 run() {
     # The long tests with guests that replicate belong to test-mirrors.sh.
     local skip=(--skip=keeps_the_engine_contract --skip=the_cost_of_synchronous_writes)
     if [ "$1" != all ]; then
         mapfile -t -O "${#skip[@]}" skip < <(skipped)
-    elif [ -z "${FARM_RELEASED:-}" ]; then
-        echo "FARM_RELEASED is not set: the upgrade from an earlier release is not tried"
-        skip+=(--skip=an_earlier_release)
     fi
     step "the XDP program is that of its sources" scripts/filter.sh --check
     step "the planted bugs fit the sources" scripts/planted.sh --check
@@ -72,6 +77,12 @@ run() {
     step "stock kernels take the XDP program" scripts/test-kernel.sh load
     if [ "$1" = all ]; then
         more
+        [ -n "${FARM_RELEASED:-}" ] || { step "the latest release" scripts/released.sh && FARM_RELEASED=$(scripts/released.sh); }
+        export FARM_RELEASED
+        if has_keys "${FARM_RELEASED:-}/farmd"; then
+            echo "the move to keys is not tried: it needs FARM_RELEASED with a release below feature level 3"
+            skip+=(--skip=a_released_farm_moves_to_keys)
+        fi
         echo "properties: PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
     fi
     step "tests" cargo test "${TESTS[@]}" --no-fail-fast -- "${skip[@]}"
@@ -81,6 +92,7 @@ run() {
 more() {
     # What the fuzzer finds worth keeping is also put to the program in the kernel.
     export FARM_FUZZ_CORPUS=${FARM_FUZZ_CORPUS:-$(realpath -m "${CARGO_TARGET_DIR:-target}")/fuzz-corpus}
+    step "the data plane on Linux 5.10" scripts/test-kernel.sh old
     step "a small farm on a stock kernel" scripts/test-kernel.sh farm
     step "a server with systemd goes down" scripts/test-shutdown.sh
     step "three fresh servers are set up" scripts/test-setup.sh

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod browser;
+pub mod builds;
 pub mod chat;
 pub mod container;
 pub mod download;

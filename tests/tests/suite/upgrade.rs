@@ -1,10 +1,12 @@
 //! A rolling upgrade under load is invisible to clients. New features are used once all members support them.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use farm_core::id::FeatureLevel;
 use farm_lab::witness::Verdict;
 use farm_lab::{FIRST_VIP, Mode, Place, Spec, Status, binaries, shell};
+use farm_tests::builds::{AttachedFilter, Build};
 use farm_tests::farm::{Farm, LIMIT, Service};
 use farm_tests::load::{Load, Seen};
 use farm_tests::planted;
@@ -15,11 +17,22 @@ const ONE: Place = ALL[0];
 const WITNESS: Place = Place::Node(4);
 const PASSWORD: &str = "planted-in-the-release";
 const LEVEL: u32 = farm_core::apply::LEVEL.0;
+/// The feature level of `cluster rename`.
+const RENAME_LEVEL: u32 = 2;
 
-/// Installs another build on `node` and lets its daemon become it.
-fn upgrade(farm: &Farm, node: Place, build: &Path) -> Result<()> {
-    farm.install_farmd(node, build)?;
-    farm.farmctl(node, &["node", "restart"]).map(drop)
+/// Installs another build on `node` and lets its daemon become it. Each build must run the filter that it contains.
+fn replace(farm: &Farm, node: Place, from: &Build, to: &Build) -> Result<()> {
+    let before = AttachedFilter::on(farm, node)?;
+    ensure!(before.tag == from.filter_tag, "{node} runs {before:?} instead of {}", from.filter_tag);
+    farm.install_farmd(node, &to.farmd)?;
+    farm.farmctl(node, &["node", "restart"])?;
+    farm.await_status(node, "it takes part again", LIMIT, Status::at_rest)?;
+    // The id also tells two builds with the same filter apart.
+    let after = shell::await_value(&format!("{node} replaces {before:?}"), LIMIT, || {
+        Ok(Some(AttachedFilter::on(farm, node)?).filter(|now| now.id != before.id))
+    })?;
+    ensure!(after.tag == to.filter_tag, "{node} runs {after:?} instead of {}", to.filter_tag);
+    Ok(())
 }
 
 fn levels(status: &Status) -> Vec<u32> {
@@ -32,48 +45,82 @@ fn unnoticed(seen: &Seen) -> Result<()> {
     Ok(())
 }
 
-/// `FARM_RELEASED` names a directory with the `farmd` of an earlier release, of feature level 1. Returns it and this build.
-fn builds() -> Result<(PathBuf, PathBuf)> {
+/// `FARM_RELEASED` names a directory with the `farmd` of an earlier release (`scripts/released.sh`). Returns it and this build.
+fn builds() -> Result<(Build, Build)> {
     let directory = std::env::var_os("FARM_RELEASED").context("FARM_RELEASED is not set")?;
-    Ok((Path::new(&directory).join("farmd"), binaries::find("farmd")?))
+    Ok((Build::of(Path::new(&directory).join("farmd"))?, Build::of(binaries::find("farmd")?)?))
+}
+
+/// Opens a connection to each server, and keeps them in use.
+fn talk_to_each_server(farm: &Farm, service: Service) -> Result<Talking> {
+    let on_each_server = ALL.iter().map(|node| {
+        let clients = (20_000..20_100).map(|port| (Place::Client.address(), port).into());
+        Talk::open(farm, Place::Client, farm.client_of(*node, service, clients)?, service.at)
+    });
+    Ok(Talking::start(on_each_server.collect::<Result<_>>()?))
 }
 
 #[test]
 fn members_of_an_earlier_release_are_upgraded_one_after_the_other_and_back_until_it_is_final() -> Result<()> {
-    let (released, present) = builds()?;
+    let ((released, present), service) = (builds()?, Service::tcp(FIRST_VIP, 7000));
+    let old = released.level;
     let farm = Farm::unborn("upgrade", Mode::Directed)?;
     // A program of its own, that can be replaced while the daemon runs.
-    ALL.iter().try_for_each(|node| farm.install_farmd(*node, &released))?;
+    ALL.iter().try_for_each(|node| farm.install_farmd(*node, &released.farmd))?;
     farm.run_farm()?;
+    farm.add_service(service, "source-port")?;
+    farm.await_applied()?;
+    let _servers = Servers::echo_tcp(&farm, service.at)?;
+    let talking = talk_to_each_server(&farm, service)?;
     let load = Load::start(&farm, Place::Client)?;
     load.await_answers_of(&ALL)?;
 
-    upgrade(&farm, ALL[1], &present)?;
-    farm.await_status(ONE, "the second is newer", LIMIT, |s| levels(s) == [1, LEVEL, 1])?;
+    replace(&farm, ALL[1], &released, &present)?;
+    farm.await_status(ONE, "the second is newer", LIMIT, |s| levels(s) == [old, LEVEL, old])?;
     // Not all know it.
-    farm.refuses(ALL[1], &["cluster", "rename", "airport"], "level_not_final")?;
+    if old < RENAME_LEVEL {
+        farm.refuses(ALL[1], &["cluster", "rename", "airport"], "level_not_final")?;
+    }
     farm.refuses(ALL[1], &["cluster", "finalize"], "bad_level")?;
-    upgrade(&farm, ALL[1], &released)?;
-    farm.await_status(ONE, "and back", LIMIT, |s| levels(s) == [1, 1, 1])?;
+    replace(&farm, ALL[1], &present, &released)?;
+    farm.await_status(ONE, "and back", LIMIT, |s| levels(s) == [old; 3])?;
 
+    replace_all(&farm, &released, &present)?;
+    replace_all(&farm, &present, &released)?;
+    replace_all(&farm, &released, &present)?;
+    if old < FeatureLevel::KEYS.0 {
+        private_files_need_the_final_level(&farm)?;
+    }
+    if old < LEVEL {
+        finalizing_ends_the_way_back(&farm, &released)?;
+    }
+    farm.farmctl(ALL[2], &["cluster", "rename", "airport"])?;
+    farm.await_status(ALL[1], "all know the new name", LIMIT, |s| s.name == "airport")?;
+    talking.await_rounds(20)?;
+    talking.stop()?;
+    load.await_answers_of(&ALL)?;
+    unnoticed(&load.stop(ONE)?)
+}
+
+fn replace_all(farm: &Farm, from: &Build, to: &Build) -> Result<()> {
     for node in ALL {
-        upgrade(&farm, node, &present)?;
-        farm.await_status(node, "it takes part again", LIMIT, Status::at_rest)?;
+        replace(farm, node, from, to)?;
         // Old and new understand each other, whichever node leads.
         farm.farmctl(node, &["module", "set", "web", "--drain", "20s"])?;
         farm.farmctl(farm.others(node)[0], &["module", "set", "web", "--drain", "30s"])?;
     }
-    farm.await_status(ONE, "all are newer", LIMIT, |s| levels(s) == [LEVEL; 3])?;
-    private_files_need_the_final_level(&farm)?;
-    farm.farmctl(ONE, &["cluster", "finalize"])?;
-    farm.farmctl(ALL[2], &["cluster", "rename", "airport"])?;
-    farm.await_status(ALL[1], "all know the new name", LIMIT, |s| s.name == "airport")?;
+    farm.await_status(ONE, "all are replaced", LIMIT, |s| levels(s) == [to.level; 3]).map(drop)
+}
 
-    farm.install_farmd(ALL[2], &released)?;
-    // There is no way back any more.
+fn finalizing_ends_the_way_back(farm: &Farm, released: &Build) -> Result<()> {
+    farm.farmctl(ONE, &["cluster", "finalize"])?;
+    farm.await_status(ALL[2], "it uses the new level", LIMIT, |s| s.feature_level == LEVEL)?;
+    let before = AttachedFilter::on(farm, ALL[2])?;
+    farm.install_farmd(ALL[2], &released.farmd)?;
     farm.refuses(ALL[2], &["node", "restart"], "restart_failed")?;
-    load.await_answers_of(&ALL)?;
-    unnoticed(&load.stop(ONE)?)
+    let after = AttachedFilter::on(farm, ALL[2])?;
+    ensure!(after.id == before.id, "the refused build replaced the filter: {before:?}, then {after:?}");
+    Ok(())
 }
 
 /// The release cannot read the key `files`, and a node may still go back to it.
@@ -107,19 +154,13 @@ fn released_farm(released: &Path, service: Service) -> Result<Farm> {
 #[test]
 fn a_released_farm_moves_to_keys_without_losing_a_connection() -> Result<()> {
     let ((released, present), service) = (builds()?, Service::tcp(FIRST_VIP, 7000));
-    let farm = released_farm(&released, service)?;
+    ensure!(released.level < FeatureLevel::KEYS.0, "void: FARM_RELEASED must name a release without keys");
+    let farm = released_farm(&released.farmd, service)?;
     let _servers = Servers::echo_tcp(&farm, service.at)?;
-    let on_each_server = ALL.iter().map(|node| {
-        let clients = (20_000..20_100).map(|port| (Place::Client.address(), port).into());
-        Talk::open(&farm, Place::Client, farm.client_of(*node, service, clients)?, service.at)
-    });
-    let talking = Talking::start(on_each_server.collect::<Result<_>>()?);
+    let talking = talk_to_each_server(&farm, service)?;
     let load = Load::start(&farm, Place::Client)?;
     load.await_answers_of(&ALL)?;
-    for node in ALL {
-        upgrade(&farm, node, &present)?;
-        farm.await_status(node, "it takes part again", LIMIT, Status::at_rest)?;
-    }
+    ALL.iter().try_for_each(|node| replace(&farm, *node, &released, &present))?;
     farm.farmctl(ONE, &["cluster", "finalize"])?;
 
     farm.start_farmd(WITNESS)?;
