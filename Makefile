@@ -24,6 +24,8 @@ HOURS ?= 2
 SEEDS ?= 500
 CHAOS = target/debug/farm-chaos
 FIRST_SEED = $(if $(SEED),--seed $(SEED))
+# Scripts from before `make verify` ran shellcheck.
+UNLINTED = $(patsubst %,scripts/%.sh,container debian filter machine mirror-disk on-kernel packages planted system-shutdown test-mirrors test-packages test-setup)
 
 .PHONY: help build install packages release build-lab build-chaos filter test test-all test-kernel test-mirrors mirror-campaign mirror-bench chaos soak sim planted leaks fuzz bench crash splits verify advisories fix demo demo-table figures pages lab-up lab-down lab-status
 
@@ -135,6 +137,7 @@ splits: setup-test ## every way to split a cluster, and the table of their outco
 verify: setup-verify ## format, dependencies, lints, documentation; changes nothing
 	$(CARGO) fmt --all --check
 	$(CARGO) fmt --check --manifest-path dataplane/ebpf/Cargo.toml
+	shellcheck -x $(filter-out $(UNLINTED),$(wildcard scripts/*.sh))
 	$(CARGO) deny --locked check bans licenses sources
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" $(CARGO) doc --locked --workspace --no-deps

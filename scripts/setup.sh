@@ -111,7 +111,8 @@ mount_bpffs() {
 
 need_rust
 case ${1:-} in
-build | verify) packages=("${BUILD[@]}") ;;
+build) packages=("${BUILD[@]}") ;;
+verify) packages=("${BUILD[@]}" shellcheck) ;;
 packages | release) packages=("${PACKAGES[@]}") ;;
 demo) packages=("${DEMO[@]}") ;;
 test) packages=("${TEST[@]}") ;;

@@ -97,7 +97,7 @@ more() {
     step "a server with systemd goes down" scripts/test-shutdown.sh
     step "three fresh servers are set up" scripts/test-setup.sh
     step "packages on Debian 12 and 13" scripts/test-packages.sh
-    step "a mirror on two servers" scripts/test-mirrors.sh bookworm drbd ledger kill-primary swap verify remove
+    step "a mirror on two servers" scripts/test-mirrors.sh bookworm drbd ledger kill-primary blackout-secondary-first swap verify remove
     step "fuzzing" env FARM_FUZZ_SECONDS="${FARM_FUZZ_SECONDS:-60}" scripts/fuzz.sh
 }
 
