@@ -19,6 +19,8 @@ impl Daemon {
             let since_ms = began.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
             self.set_rejoining(Some(v1::Condition {
                 since_ms,
+                // `farmctl events` needs a member.
+                next: "farmd doctor".into(),
                 ..rejoining(&displaced.name, &displaced.cause(), &last)
             }));
         };
@@ -32,7 +34,7 @@ impl Daemon {
                 },
                 Ok(Original::Unknown) => fact!(
                     "original_unknown",
-                    "it may be a clone, so it waits until it reaches another member. If none is left at its address, stop farmd and run farmctl recover"
+                    "it may be a clone, so it waits until it reaches another member. If a member runs at a new address, run farmctl node join with that address. If none is left, stop farmd and run farmctl recover"
                 ),
                 Err(problem) => problem.observed(),
             });
@@ -60,7 +62,7 @@ impl Daemon {
             name = displaced.name,
             why = displaced.cause()
         );
-        self.journal.note_about("machine_changed", &displaced.name, text, "");
+        self.journal.of(member_id.node).note_about("machine_changed", &displaced.name, text, "");
         Ok(())
     }
 

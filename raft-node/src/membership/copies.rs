@@ -40,7 +40,7 @@ pub struct Displaced {
     former: Vec<SocketAddr>,
     /// Where the other members are.
     peers: BTreeSet<SocketAddr>,
-    /// It could serve without any peer, so it must not wait for one.
+    /// It does not wait until it reaches a peer.
     needs_no_peer: bool,
 }
 
@@ -52,7 +52,8 @@ impl Displaced {
             return None;
         }
         // Raft reports a store that cannot be read.
-        let StoredState { me, state, voters, overruled, .. } = StoredState::read(store).ok()??;
+        let StoredState { me, state, voters, overruled, generation, .. } =
+            StoredState::read(store).ok()??;
         let member = state.nodes.get(&me)?;
         let has_moved = !here.shares_address(member);
         if !has_moved && (here.shares_mac(member) || member.links.is_empty()) {
@@ -60,13 +61,18 @@ impl Displaced {
         }
         let is_alone = voters.iter().all(|id| *id == me || overruled.contains(id));
         let starts_alone = state.tie_break.as_ref().is_some_and(|tie_break| tie_break.start_alone.is_some());
+        let is_just_recovered = generation > state.generation && generation.is_by_hand() && is_alone;
         let others = state.nodes.values().filter(|node| node.id != me);
+        let peers: BTreeSet<SocketAddr> = others.flat_map(|node| Endpoint::of(node).0).collect();
         Some(Self {
             name: member.name.clone(),
             has_moved,
             former: Endpoint::of(member).0,
-            peers: others.flat_map(|node| Endpoint::of(node).0).collect(),
-            needs_no_peer: is_alone || (starts_alone && !has_moved),
+            // New MAC addresses can come with an ordinary reboot, which must not stop a server that could serve alone.
+            needs_no_peer: peers.is_empty()
+                || is_just_recovered
+                || (!has_moved && (is_alone || starts_alone)),
+            peers,
         })
     }
 

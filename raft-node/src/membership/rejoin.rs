@@ -122,7 +122,7 @@ pub fn rejoining(name: &str, why: &str, last: &str) -> v1::Condition {
 pub fn refusal(name: &str) -> Fact {
     fact!(
         "copy_refused",
-        "this machine has a copy of the data directory of {name}, which was running elsewhere. To add it to the farm, give it its own name and addresses in farmd.toml, restart farmd, and invite it on a member",
+        "this machine has a copy of the data directory of {name}, which was running elsewhere. It stays out until a member invites it, which needs its own name and addresses in its farmd.toml",
         name
     )
 }

@@ -107,6 +107,27 @@ fn a_clone_of_the_leader_that_boots_without_a_network_waits_and_is_refused_by_th
 }
 
 #[test]
+fn a_clone_of_the_only_voter_does_not_lead_while_it_has_no_network() -> Result<()> {
+    let farm = Farm::bare("clone-sole", 4)?;
+    [ONE, TWO].iter().try_for_each(|node| farm.start_farmd(*node).map(drop))?;
+    farm.farmctl(ONE, &["cluster", "init", "--profile", "standard"])?;
+    farm.join(TWO, ONE)?;
+    let before = record_of(&farm.await_members(ONE, 2)?, ONE);
+    farm.terminate_farmd(TWO)?;
+    farm.await_status(ONE, "one voter", LIMIT, |s| s.nodes.iter().filter(|n| n.voter).count() == 1)?;
+    farm.configure(SPARE)?;
+    clone(&farm, ONE)?;
+    farm.cut(SPARE)?;
+    farm.start_farmd(SPARE)?;
+    await_outside(&farm, SPARE, "rejoining", "waits until it reaches")?;
+    farm.heal(SPARE)?;
+    await_outside(&farm, SPARE, "copy_refused", "node1")?;
+    farm.start_farmd(TWO)?;
+    assert_eq!(record_of(&farm.await_members(TWO, 2)?, ONE), before);
+    Ok(())
+}
+
+#[test]
 fn a_clone_with_the_address_of_its_original_is_refused() -> Result<()> {
     let farm = farm_with_spare("clone-same")?;
     let (before, address) = (record_of(&farm.status(ONE)?, THREE), THREE.address().to_string());
