@@ -143,6 +143,18 @@ fn a_clone_with_the_address_of_its_original_is_refused() -> Result<()> {
 }
 
 #[test]
+fn a_clone_without_the_key_of_a_member_is_told_nothing_and_causes_no_event() -> Result<()> {
+    let farm = farm_with_spare("clone-keyless")?;
+    clone(&farm, THREE)?;
+    fs::remove_file(farm.directory(SPARE)?.join("data/node.key"))?;
+    farm.start_farmd(SPARE)?;
+    await_outside(&farm, SPARE, "rejoining", "does not have the node.key")?;
+    let events = farm.events(ONE)?;
+    ensure!(events.iter().all(|event| event.kind != "copy_refused"), "{events:?}");
+    Ok(())
+}
+
+#[test]
 fn a_server_that_has_moved_returns_and_its_former_machine_stays_out() -> Result<()> {
     let farm = farm_with_spare("moved")?;
     let id = record_of(&farm.status(ONE)?, THREE).context("node3")?.0;

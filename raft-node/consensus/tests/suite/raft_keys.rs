@@ -137,7 +137,7 @@ async fn every_call_is_tried_with_every_kind_of_key() {
         ("a removed key", removed, of(removed), Some(Disconnected)),
         ("the shared secret", server, with_secret(SECRET), Some(Disconnected)),
     ];
-    assert_eq!(methods("Admission"), ["Admit", "GetRoster"], "any key can call these");
+    assert_eq!(methods("Admission"), ["Admit", "GetRoster", "FindOriginal"], "any key can call these");
     for (who, id, credentials, expected) in callers {
         let mut link = link(&group, id, credentials.clone());
         for method in methods("Peer") {
