@@ -184,7 +184,10 @@ fn servers_that_all_boot_with_new_mac_addresses_do_not_wait_for_each_other() -> 
             .ip(&format!("link set dev eth0 address 02:00:00:00:77:0{index}\nneigh flush all\n"))?;
     }
     ALL.iter().try_for_each(|node| farm.power_on(*node))?;
-    ALL.iter().try_for_each(|node| farm.await_event(*node, "machine_changed", 0).map(drop))?;
+    for node in ALL {
+        farm.await_members(node, 3)?;
+        farm.await_event(node, "machine_changed", 0)?;
+    }
     farm.await_shared_by(&ALL)?;
     assert_eq!(farm.names(ONE)?, before);
     Ok(())
