@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use prost::Message;
 use protox::prost_reflect::{
     DescriptorPool, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor,
+    ServiceDescriptor,
 };
 use tonic_prost_build::Builder;
 
@@ -67,6 +68,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut schema = all.values().map(describe).collect::<Result<String, _>>()?;
     schema.extend(pool.all_enums().map(|values| describe_enum(&values)));
     fs::write(out.join("schema.rs"), schema)?;
+    fs::write(out.join("rpc.rs"), list_calls(&api))?;
     all.values().fold(builder, format_fields).compile_fds(set)?;
     Ok(())
 }
@@ -77,6 +79,28 @@ fn sources() -> std::io::Result<Vec<PathBuf>> {
     files.retain(|file| file.extension().is_some_and(|extension| extension == "proto"));
     files.sort();
     Ok(files)
+}
+
+/// Defines `Rpc` of `src/lib.rs`.
+fn list_calls(api: &ServiceDescriptor) -> String {
+    let (mut variants, mut names) = (String::new(), String::new());
+    for call in api.methods() {
+        let separated = |c: char| c.is_uppercase().then_some('_').into_iter().chain(c.to_lowercase());
+        let name: String = call.name().chars().flat_map(separated).skip(1).collect();
+        variants += &format!("/// `{}`\n{name},\n", call.name());
+        names += &format!("Self::{name} => {name:?},\n");
+    }
+    format!(
+        "/// A call of `farm.v1.Farm`. It is spelled like its method, so that a macro needs one name for both.
+        #[allow(non_camel_case_types)]
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Rpc {{ {variants} }}
+        impl Rpc {{
+            /// The name of its method.
+            #[must_use]
+            pub const fn name(self) -> &'static str {{ match self {{ {names} }} }}
+        }}"
+    )
 }
 
 /// Adds `message` and all messages that appear in its JSON.

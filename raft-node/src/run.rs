@@ -29,7 +29,7 @@ use tokio::task::JoinHandle;
 use tonic::service::RoutesBuilder;
 
 use crate::api::standard::Standard;
-use crate::api::{Api, LEVELS, socket};
+use crate::api::{Api, LEVELS, offers_dry_run, socket};
 use crate::config::{Config, RoleName};
 use crate::daemon::Daemon;
 use crate::handles::Lifecycle;
@@ -195,7 +195,8 @@ fn network_servers(
     let authority = move || usable_authority(&member.handles()?.cluster);
     let certificates = Arc::new(Certificates::new(daemon.console().watch(), &config.data_dir, authority));
     let console = daemon.console();
-    let settings = farm_web::Settings { names: Box::new(move || console.dns_names()), levels: LEVELS };
+    let settings =
+        farm_web::Settings { names: Box::new(move || console.dns_names()), levels: LEVELS, offers_dry_run };
     let web = farm_web::router(
         Arc::new(api.clone()),
         daemon.journal(),

@@ -59,12 +59,8 @@ struct Fake {
 type Streamed<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl Fake {
-    async fn answer<R: std::fmt::Debug, T>(
-        &self,
-        request: Request<R>,
-        good: T,
-    ) -> Result<Response<T>, Status> {
-        self.asked.lock().unwrap().push(format!("{:?}", request.into_inner()));
+    async fn answer<T>(&self, request: &impl std::fmt::Debug, good: T) -> Result<Response<T>, Status> {
+        self.asked.lock().unwrap().push(format!("{request:?}"));
         match &self.answers {
             Answers::Good | Answers::Steady | Answers::Changing(_) => Ok(Response::new(good)),
             Answers::Refusal(status) => Err(status.clone()),
@@ -74,9 +70,7 @@ impl Fake {
             }
         }
     }
-}
 
-impl Fake {
     fn streamed<T: Send + 'static>(
         &self,
         some: impl Stream<Item = Result<T, Status>> + Send + 'static,
@@ -125,337 +119,213 @@ fn event(id: &str) -> v1::Event {
     }
 }
 
-/// Calls that are recorded and get an empty answer. They have the form that `async_trait` gives to the others.
-macro_rules! empty_answers {
-    ($($call:ident($input:ident) -> $output:ident;)+) => { $(
-        fn $call<'a: 'b, 'b>(&'a self, r: Request<v1::$input>)
-            -> Pin<Box<dyn Future<Output = Result<Response<v1::$output>, Status>> + Send + 'b>> {
-            Box::pin(self.answer(r, v1::$output::default()))
+/// Implements [`Farm`] from rows of the form `call(REQUEST) -> RESPONSE [= ANSWER];`, where `[RESPONSE]` is a stream of the
+/// items of the answer. Without an answer, the response is empty.
+macro_rules! answers {
+    (@type [$item:ident]) => { Streamed<v1::$item> };
+    (@type $message:ident) => { v1::$message };
+    (@good $fake:ident, [$item:ident], $items:expr) => { $fake.streamed(iter($items).map(Ok)) };
+    (@good $fake:ident, $message:ident, $answer:expr) => { $answer };
+    (@good $fake:ident, $message:ident) => { v1::$message::default() };
+    (|$fake:ident, $request:ident| $($call:ident($input:ident) -> $output:tt $(= $answer:expr)?;)*) => {
+        #[tonic::async_trait]
+        impl Farm for Fake {
+            type BackupStream = Streamed<v1::BackupPart>;
+            type CollectStream = Streamed<v1::CollectedPart>;
+            type EventsStream = Streamed<v1::Event>;
+            type ModuleApplogStream = Streamed<v1::ModuleLogLines>;
+            type WatchStream = Streamed<v1::StatusResponse>;
+
+            async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
+                let is_outside = matches!(self.answers, Answers::Outside);
+                if is_outside { Ok(Response::new(Default::default())) } else { self.answer(request.get_ref(), green()).await }
+            }
+
+            $(async fn $call(&self, request: Request<v1::$input>) -> Result<Response<answers!(@type $output)>, Status> {
+                let ($fake, $request) = (self, request.get_ref());
+                $fake.answer($request, answers!(@good $fake, $output $(, $answer)?)).await
+            })*
         }
-    )+ };
+    };
 }
 
-#[tonic::async_trait]
-impl Farm for Fake {
-    type BackupStream = Streamed<v1::BackupPart>;
-    type CollectStream = Streamed<v1::CollectedPart>;
-    type EventsStream = Streamed<v1::Event>;
-    type ModuleApplogStream = Streamed<v1::ModuleLogLines>;
-    type WatchStream = Streamed<v1::StatusResponse>;
+const DONE: v1::Done = v1::Done { epoch: 43, index: 0 };
 
-    empty_answers! {
-        invite(InviteRequest) -> InviteResponse;
-        cluster_secure(ClusterSecureRequest) -> Done;
-        module_templates(ModuleTemplatesRequest) -> ModuleTemplatesResponse;
-        module_probe(ModuleProbeRequest) -> ModuleProbeResponse;
-        module_history(ModuleHistoryRequest) -> ModuleHistoryResponse;
-        module_import(ModuleImportRequest) -> ModuleImportResponse;
-        module_prim(ModulePrimRequest) -> PrimaryChange;
-        preview(PreviewRequest) -> Consequences;
-        tie_break_suggest(TieBreakSuggestRequest) -> TieBreakSuggestion;
-        firewall_check(FirewallCheckRequest) -> FirewallCheckResponse;
-        firewall_open(FirewallOpenRequest) -> NodeFirewall;
-        module_weights(ModuleWeightsRequest) -> Done;
-        unit_disable(UnitDisableRequest) -> ModuleProbeResponse;
-        password_link(PasswordLinkRequest) -> PasswordLinkResponse;
-        password_choose(PasswordChooseRequest) -> LoginResponse;
-        console_show(ConsoleShowRequest) -> ConsoleSettings;
-        console_set(ConsoleSetRequest) -> ConsoleSettings;
-        console_confirm(ConsoleConfirmRequest) -> ConsoleSettings;
-        login(LoginRequest) -> LoginResponse;
-        login_renew(LoginRenewRequest) -> LoginResponse;
-        logout(LogoutRequest) -> Done;
-        who_am_i(WhoAmIRequest) -> Identity;
-        password_change(PasswordChangeRequest) -> LoginResponse;
-        setup_code(SetupCodeRequest) -> SetupCodeResponse;
-        first_user(FirstUserRequest) -> LoginResponse;
-        user_list(UserListRequest) -> UserListResponse;
-        user_add(UserAddRequest) -> Done;
-        user_set(UserSetRequest) -> Done;
-        user_remove(UserRemoveRequest) -> Done;
-        token_list(TokenListRequest) -> TokenListResponse;
-        token_create(TokenCreateRequest) -> TokenCreateResponse;
-        token_revoke(TokenRevokeRequest) -> Done;
-        access_show(AccessShowRequest) -> AccessShowResponse;
-        access_set(AccessSetRequest) -> Done;
-        authority(AuthorityRequest) -> AuthorityResponse;
-    }
+answers! {
+    |fake, r|
+    invite(InviteRequest) -> InviteResponse;
+    cluster_secure(ClusterSecureRequest) -> Done;
+    module_templates(ModuleTemplatesRequest) -> ModuleTemplatesResponse;
+    module_probe(ModuleProbeRequest) -> ModuleProbeResponse;
+    module_history(ModuleHistoryRequest) -> ModuleHistoryResponse;
+    module_import(ModuleImportRequest) -> ModuleImportResponse;
+    module_prim(ModulePrimRequest) -> PrimaryChange;
+    preview(PreviewRequest) -> Consequences;
+    tie_break_suggest(TieBreakSuggestRequest) -> TieBreakSuggestion;
+    firewall_check(FirewallCheckRequest) -> FirewallCheckResponse;
+    firewall_open(FirewallOpenRequest) -> NodeFirewall;
+    module_weights(ModuleWeightsRequest) -> Done;
+    unit_disable(UnitDisableRequest) -> ModuleProbeResponse;
+    password_link(PasswordLinkRequest) -> PasswordLinkResponse;
+    password_choose(PasswordChooseRequest) -> LoginResponse;
+    console_show(ConsoleShowRequest) -> ConsoleSettings;
+    console_set(ConsoleSetRequest) -> ConsoleSettings;
+    console_confirm(ConsoleConfirmRequest) -> ConsoleSettings;
+    login(LoginRequest) -> LoginResponse;
+    login_renew(LoginRenewRequest) -> LoginResponse;
+    logout(LogoutRequest) -> Done;
+    who_am_i(WhoAmIRequest) -> Identity;
+    password_change(PasswordChangeRequest) -> LoginResponse;
+    setup_code(SetupCodeRequest) -> SetupCodeResponse;
+    first_user(FirstUserRequest) -> LoginResponse;
+    user_list(UserListRequest) -> UserListResponse;
+    user_add(UserAddRequest) -> Done;
+    user_set(UserSetRequest) -> Done;
+    user_remove(UserRemoveRequest) -> Done;
+    token_list(TokenListRequest) -> TokenListResponse;
+    token_create(TokenCreateRequest) -> TokenCreateResponse;
+    token_revoke(TokenRevokeRequest) -> Done;
+    access_show(AccessShowRequest) -> AccessShowResponse;
+    access_set(AccessSetRequest) -> Done;
+    authority(AuthorityRequest) -> AuthorityResponse;
 
-    async fn init(&self, r: Request<v1::InitRequest>) -> Result<Response<v1::InitResponse>, Status> {
-        let (profile, reasons) = (v1::Profile::Fast.into(), vec!["stalls stay below 5 ms".into()]);
-        self.answer(r, v1::InitResponse { cluster: vec![1; 16].into(), node: 1, profile, reasons }).await
-    }
-    async fn join(
-        &self,
-        r: Request<v1::JoinClusterRequest>,
-    ) -> Result<Response<v1::JoinClusterResponse>, Status> {
-        let answer = v1::JoinClusterResponse { node: 4, cluster: vec![1; 16].into(), name: "prod".into() };
-        self.answer(r, answer).await
-    }
-    async fn leave(&self, r: Request<v1::LeaveRequest>) -> Result<Response<v1::Done>, Status> {
-        self.answer(r, v1::Done { epoch: 43, index: 0 }).await
-    }
-    async fn status(&self, r: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
-        match self.answers {
-            Answers::Outside => Ok(Response::new(v1::StatusResponse::default())),
-            Answers::Good | Answers::Steady | Answers::Changing(_) | Answers::Never | Answers::Refusal(_) => {
-                self.answer(r, green()).await
-            }
-        }
-    }
-    async fn node_set(&self, r: Request<v1::NodeSetRequest>) -> Result<Response<v1::Done>, Status> {
-        self.answer(r, v1::Done { epoch: 43, index: 0 }).await
-    }
-    async fn service_add(&self, r: Request<v1::ServiceAddRequest>) -> Result<Response<v1::Done>, Status> {
-        self.answer(r, v1::Done { epoch: 43, index: 0 }).await
-    }
-    async fn service_remove(
-        &self,
-        r: Request<v1::ServiceRemoveRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        self.answer(r, v1::Done { epoch: 43, index: 0 }).await
-    }
-    async fn module_weight(&self, r: Request<v1::ModuleWeightRequest>) -> Result<Response<v1::Done>, Status> {
-        self.answer(r, v1::Done { epoch: 43, index: 0 }).await
-    }
-    async fn cluster_finalize(
-        &self,
-        r: Request<v1::ClusterFinalizeRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        self.answer(r, v1::Done { epoch: 43, index: 0 }).await
-    }
-    async fn cluster_rename(
-        &self,
-        r: Request<v1::ClusterRenameRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        self.answer(r, v1::Done { epoch: 43, index: 0 }).await
-    }
-    async fn module_apply(
-        &self,
-        r: Request<v1::ModuleApplyRequest>,
-    ) -> Result<Response<v1::ModuleApplyResponse>, Status> {
-        let change = v1::ModuleChange {
-            text: "drain: as usual → 1m".into(),
-            effect: v1::ChangeEffect::AtOnce.into(),
-            ..Default::default()
-        };
-        let wrong = v1::Finding {
-            file: "module.toml".into(),
-            line: Some(2),
-            fact: "unknown field `kolor`".into(),
-            remedy: "take it out".into(),
-            ..Default::default()
-        };
-        let said = r.get_ref().files.iter().any(|f| f.content.windows(5).any(|w| w == b"kolor"));
-        let answer = match said {
-            true => v1::ModuleApplyResponse { findings: vec![wrong], ..Default::default() },
-            false => v1::ModuleApplyResponse { changes: vec![change], revision: 17, ..Default::default() },
-        };
-        self.answer(r, answer).await
-    }
-    async fn module_rollback(
-        &self,
-        r: Request<v1::ModuleRollbackRequest>,
-    ) -> Result<Response<v1::ModuleApplyResponse>, Status> {
-        self.answer(r, v1::ModuleApplyResponse { revision: 18, ..Default::default() }).await
-    }
-    async fn module_export(
-        &self,
-        r: Request<v1::ModuleExportRequest>,
-    ) -> Result<Response<v1::ModuleFiles>, Status> {
-        self.answer(r, files()).await
-    }
-    async fn module_template(
-        &self,
-        r: Request<v1::ModuleTemplateRequest>,
-    ) -> Result<Response<v1::ModuleFiles>, Status> {
-        self.answer(r, files()).await
-    }
-    async fn module_remove(&self, r: Request<v1::ModuleRemoveRequest>) -> Result<Response<v1::Done>, Status> {
-        self.answer(r, v1::Done { epoch: 43, index: 0 }).await
-    }
-    async fn module_control(
-        &self,
-        r: Request<v1::ModuleControlRequest>,
-    ) -> Result<Response<v1::ModuleControlResponse>, Status> {
-        let node = |node, name: &str, failed: &str| v1::ModuleControlled {
-            node,
-            name: name.into(),
-            failed: failed.into(),
-            ..Default::default()
-        };
-        let nodes = vec![node(1, "node1", ""), node(2, "node2", "it does not answer")];
-        self.answer(r, v1::ModuleControlResponse { nodes }).await
-    }
-    async fn module_swap(
-        &self,
-        r: Request<v1::ModuleSwapRequest>,
-    ) -> Result<Response<v1::PrimaryChange>, Status> {
-        self.answer(r, mirror::change("")).await
-    }
-    async fn module_force(
-        &self,
-        r: Request<v1::ModuleForceRequest>,
-    ) -> Result<Response<v1::PrimaryChange>, Status> {
-        self.answer(r, mirror::change("node2 is outdated")).await
-    }
-    async fn module_verify(
-        &self,
-        r: Request<v1::ModuleVerifyRequest>,
-    ) -> Result<Response<v1::ModuleVerifyResponse>, Status> {
-        self.answer(r, v1::ModuleVerifyResponse { node: "node1".into(), previous: None }).await
-    }
-    async fn module_applog(
-        &self,
-        r: Request<v1::ModuleApplogRequest>,
-    ) -> Result<Response<Self::ModuleApplogStream>, Status> {
-        let lines = |line: &str| v1::ModuleLogLines { lines: vec![line.into()], ..Default::default() };
-        // As long as a log can be that a node reads at once.
-        let more = if r.get_ref().module == "big" { "x".repeat(8 << 20) } else { "more".into() };
-        let two = iter([Ok(lines("start_both: hello")), Ok(lines(&format!("start_both: {more}")))]);
-        self.answer(r, self.streamed(two)).await
-    }
-    async fn script(&self, r: Request<v1::ScriptRequest>) -> Result<Response<v1::ScriptResponse>, Status> {
-        self.answer(r, v1::ScriptResponse { limit_reached: true, loops: 3 }).await
-    }
-    async fn module_set(&self, r: Request<v1::ModuleSetRequest>) -> Result<Response<v1::Done>, Status> {
-        self.answer(r, v1::Done { epoch: 43, index: 0 }).await
-    }
-    async fn node_restart(&self, r: Request<v1::NodeRestartRequest>) -> Result<Response<v1::Done>, Status> {
-        self.answer(r, v1::Done { epoch: 43, index: 0 }).await
-    }
-    async fn maintenance_on(
-        &self,
-        r: Request<v1::MaintenanceOnRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        self.answer(r, v1::Done { epoch: 43, index: 0 }).await
-    }
-    async fn maintenance_off(
-        &self,
-        r: Request<v1::MaintenanceOffRequest>,
-    ) -> Result<Response<v1::Done>, Status> {
-        self.answer(r, v1::Done { epoch: 43, index: 0 }).await
-    }
-    async fn profile_set(&self, r: Request<v1::ProfileSetRequest>) -> Result<Response<v1::Done>, Status> {
-        self.answer(r, v1::Done { epoch: 43, index: 0 }).await
-    }
-    async fn explain(&self, r: Request<v1::ExplainRequest>) -> Result<Response<v1::ExplainResponse>, Status> {
-        // A client of port 1 is the one that the two verdicts disagree about; of port 2, nothing can be asked.
-        let program = match r.get_ref().client_port {
-            1 => Some("not_owner"),
-            2 => None,
-            _ => Some("accept_owner"),
-        };
-        let decided = program.map(|_| "accept_owner".to_owned());
-        let program = program.map(str::to_owned);
-        let agree = program.as_ref().map(|_| program == decided);
-        self.answer(r, v1::ExplainResponse { owner: 2, decided, program, agree, ..Default::default() }).await
-    }
-    async fn counters(
-        &self,
-        r: Request<v1::CountersRequest>,
-    ) -> Result<Response<v1::CountersResponse>, Status> {
-        self.answer(r, counters()).await
-    }
-    async fn backup(&self, _: Request<v1::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
-        let parts = [&b"farm "[..], b"backup"].map(|content| Ok(v1::BackupPart { content: content.into() }));
-        Ok(Response::new(Box::pin(tokio_stream::iter(parts))))
-    }
-    async fn collect(&self, r: Request<v1::CollectRequest>) -> Result<Response<Self::CollectStream>, Status> {
-        let part = |path: &str, missing: &str| v1::CollectedPart {
-            node: "node2".into(),
-            path: path.into(),
-            content: vec![7; 3].into(),
-            missing: missing.into(),
-            ..Default::default()
-        };
-        let parts: Streamed<v1::CollectedPart> =
-            Box::pin(iter([Ok(part("events.jsonl", "")), Ok(part("machine/dmesg.txt", "not permitted"))]));
-        self.answer(r, parts).await
-    }
-    async fn notify_test(
-        &self,
-        r: Request<v1::NotifyTestRequest>,
-    ) -> Result<Response<v1::NotifyTestResponse>, Status> {
-        let ways = vec![v1::NotifyWay { way: "smtp".into(), failed: String::new() }];
-        self.answer(r, v1::NotifyTestResponse { ways }).await
-    }
-    async fn drill(&self, r: Request<v1::DrillRequest>) -> Result<Response<v1::DrillResponse>, Status> {
-        let answer = v1::DrillResponse { node: 2, name: "node2".into(), begins_in_ms: 0, for_ms: 10_000 };
-        self.answer(r, answer).await
-    }
-    async fn why(&self, r: Request<v1::WhyRequest>) -> Result<Response<v1::WhyResponse>, Status> {
-        let lines = vec!["Cause: node3 does not renew its lease".into(), "Next: farmctl status".into()];
-        let silent = vec!["node3".into()];
-        let next = "farmctl status".into();
-        let answer = v1::WhyResponse { lines, next, events: vec![event("a")], silent, unknown: false };
-        self.answer(r, answer).await
-    }
+    leave(LeaveRequest) -> Done = DONE;
+    node_set(NodeSetRequest) -> Done = DONE;
+    service_add(ServiceAddRequest) -> Done = DONE;
+    service_remove(ServiceRemoveRequest) -> Done = DONE;
+    module_weight(ModuleWeightRequest) -> Done = DONE;
+    cluster_finalize(ClusterFinalizeRequest) -> Done = DONE;
+    cluster_rename(ClusterRenameRequest) -> Done = DONE;
+    module_remove(ModuleRemoveRequest) -> Done = DONE;
+    module_set(ModuleSetRequest) -> Done = DONE;
+    node_restart(NodeRestartRequest) -> Done = DONE;
+    maintenance_on(MaintenanceOnRequest) -> Done = DONE;
+    maintenance_off(MaintenanceOffRequest) -> Done = DONE;
+    profile_set(ProfileSetRequest) -> Done = DONE;
 
-    async fn tie_break_set(
-        &self,
-        r: Request<v1::TieBreakRequest>,
-    ) -> Result<Response<v1::TieBreakResponse>, Status> {
-        self.answer(r, v1::TieBreakResponse { tie_break: Some(tie_break()) }).await
-    }
+    init(InitRequest) -> InitResponse = v1::InitResponse {
+        cluster: vec![1; 16].into(), node: 1, profile: v1::Profile::Fast.into(), reasons: vec!["stalls stay below 5 ms".into()],
+    };
+    join(JoinClusterRequest) -> JoinClusterResponse =
+        v1::JoinClusterResponse { node: 4, cluster: vec![1; 16].into(), name: "prod".into() };
+    module_apply(ModuleApplyRequest) -> ModuleApplyResponse = applied(r);
+    module_rollback(ModuleRollbackRequest) -> ModuleApplyResponse = v1::ModuleApplyResponse { revision: 18, ..Default::default() };
+    module_export(ModuleExportRequest) -> ModuleFiles = files();
+    module_template(ModuleTemplateRequest) -> ModuleFiles = files();
+    module_control(ModuleControlRequest) -> ModuleControlResponse = controlled();
+    module_swap(ModuleSwapRequest) -> PrimaryChange = mirror::change("");
+    module_force(ModuleForceRequest) -> PrimaryChange = mirror::change("node2 is outdated");
+    module_verify(ModuleVerifyRequest) -> ModuleVerifyResponse = v1::ModuleVerifyResponse { node: "node1".into(), previous: None };
+    script(ScriptRequest) -> ScriptResponse = v1::ScriptResponse { limit_reached: true, loops: 3 };
+    explain(ExplainRequest) -> ExplainResponse = explained(r);
+    counters(CountersRequest) -> CountersResponse = counters();
+    notify_test(NotifyTestRequest) -> NotifyTestResponse =
+        v1::NotifyTestResponse { ways: vec![v1::NotifyWay { way: "smtp".into(), ..Default::default() }] };
+    drill(DrillRequest) -> DrillResponse = v1::DrillResponse { node: 2, name: "node2".into(), begins_in_ms: 0, for_ms: 10_000 };
+    why(WhyRequest) -> WhyResponse = incident();
+    tie_break_set(TieBreakRequest) -> TieBreakResponse = v1::TieBreakResponse { tie_break: Some(tie_break()) };
+    tie_break_rehearse(TieBreakRehearseRequest) -> TieBreakResponse = v1::TieBreakResponse { tie_break: Some(tie_break()) };
+    cluster_check(ClusterCheckRequest) -> ClusterCheckResponse = losses();
+    doctor(DoctorRequest) -> DoctorResponse = examined(r);
 
-    async fn tie_break_rehearse(
-        &self,
-        r: Request<v1::TieBreakRehearseRequest>,
-    ) -> Result<Response<v1::TieBreakResponse>, Status> {
-        self.answer(r, v1::TieBreakResponse { tie_break: Some(tie_break()) }).await
-    }
+    backup(BackupRequest) -> [BackupPart] = ["farm ", "backup"].map(|content| v1::BackupPart { content: content.into() });
+    collect(CollectRequest) -> [CollectedPart] = [part("events.jsonl", ""), part("machine/dmesg.txt", "not permitted")];
+    events(EventsRequest) -> [Event] = [event("a"), event("b")];
+    module_applog(ModuleApplogRequest) -> [ModuleLogLines] = output(r);
+    watch(StatusRequest) -> [StatusResponse] = match &fake.answers {
+        Answers::Changing(states) => states.clone(),
+        _ => vec![green(), v1::StatusResponse { epoch: 43, leader: 1, ..green() }],
+    };
+}
 
-    async fn cluster_check(
-        &self,
-        r: Request<v1::ClusterCheckRequest>,
-    ) -> Result<Response<v1::ClusterCheckResponse>, Status> {
-        let loss = |node: &str, room: &str, reason: &str, cure: &str| v1::Loss {
-            node: node.into(),
-            room: room.into(),
-            reasons: Some(reason.to_owned()).filter(|r| !r.is_empty()).into_iter().collect(),
-            cure: cure.into(),
-            gone: false,
-            ..Default::default()
-        };
-        let dark = loss("", "east", "without room east 1 of 3 voters is left", "farmctl doctor");
-        let losses = vec![loss("node1", "", "", ""), dark];
-        self.answer(
-            r,
-            v1::ClusterCheckResponse { losses, notes: vec!["ask again".into()], ..Default::default() },
-        )
-        .await
+fn applied(request: &v1::ModuleApplyRequest) -> v1::ModuleApplyResponse {
+    let change = v1::ModuleChange {
+        text: "drain: as usual → 1m".into(),
+        effect: v1::ChangeEffect::AtOnce.into(),
+        ..Default::default()
+    };
+    let wrong = v1::Finding {
+        file: "module.toml".into(),
+        line: Some(2),
+        fact: "unknown field `kolor`".into(),
+        remedy: "take it out".into(),
+        ..Default::default()
+    };
+    match request.files.iter().any(|f| f.content.windows(5).any(|w| w == b"kolor")) {
+        true => v1::ModuleApplyResponse { findings: vec![wrong], ..Default::default() },
+        false => v1::ModuleApplyResponse { changes: vec![change], revision: 17, ..Default::default() },
     }
+}
 
-    async fn doctor(&self, r: Request<v1::DoctorRequest>) -> Result<Response<v1::DoctorResponse>, Status> {
-        let finding = |level: v1::DoctorLevel, node: &str, remedy: &str| v1::DoctorFinding {
-            check: "disk".into(),
-            level: level.into(),
-            node: node.into(),
-            resource: "/var/lib/farm".into(),
-            fact: "it is there".into(),
-            remedy: remedy.into(),
-            ..v1::DoctorFinding::default()
-        };
-        // Of node2 alone something is wrong.
-        let (fault, ok) = (v1::DoctorLevel::Fault, v1::DoctorLevel::Ok);
-        let wrong = (r.get_ref().node == "node2").then(|| finding(fault, "node2", "df"));
-        let findings = wrong.into_iter().chain([finding(ok, "node1", "")]).collect();
-        self.answer(r, v1::DoctorResponse { findings }).await
-    }
+fn controlled() -> v1::ModuleControlResponse {
+    let node = |node, name: &str, failed: &str| v1::ModuleControlled {
+        node,
+        name: name.into(),
+        failed: failed.into(),
+        ..Default::default()
+    };
+    v1::ModuleControlResponse { nodes: vec![node(1, "node1", ""), node(2, "node2", "it does not answer")] }
+}
 
-    async fn events(&self, r: Request<v1::EventsRequest>) -> Result<Response<Self::EventsStream>, Status> {
-        let two = iter([Ok(event("a")), Ok(event("b"))]);
-        self.answer(r, self.streamed(two)).await
-    }
-    async fn watch(&self, r: Request<v1::StatusRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        if let Answers::Changing(states) = self.answers.clone() {
-            return self.answer(r, self.streamed(iter(states).map(Ok))).await;
-        }
-        let later = v1::StatusResponse { epoch: 43, leader: 1, ..green() };
-        let two = iter([Ok(green()), Ok(later)]);
-        self.answer(r, self.streamed(two)).await
-    }
+fn output(request: &v1::ModuleApplogRequest) -> [v1::ModuleLogLines; 2] {
+    // As long as a log can be that a node reads at once.
+    let more = if request.module == "big" { "x".repeat(8 << 20) } else { "more".into() };
+    ["hello", &more]
+        .map(|line| v1::ModuleLogLines { lines: vec![format!("start_both: {line}")], ..Default::default() })
+}
+
+fn explained(request: &v1::ExplainRequest) -> v1::ExplainResponse {
+    // A client of port 1 is the one that the two verdicts disagree about; of port 2, nothing can be asked.
+    let program = match request.client_port {
+        1 => Some("not_owner"),
+        2 => None,
+        _ => Some("accept_owner"),
+    };
+    let decided = program.map(|_| "accept_owner".to_owned());
+    let program = program.map(str::to_owned);
+    let agree = program.as_ref().map(|_| program == decided);
+    v1::ExplainResponse { owner: 2, decided, program, agree, ..Default::default() }
+}
+
+fn part(path: &str, missing: &str) -> v1::CollectedPart {
+    let (path, content, missing) = (path.into(), vec![7; 3].into(), missing.into());
+    v1::CollectedPart { node: "node2".into(), path, content, missing, ..Default::default() }
+}
+
+fn incident() -> v1::WhyResponse {
+    let lines = vec!["Cause: node3 does not renew its lease".into(), "Next: farmctl status".into()];
+    let (silent, next) = (vec!["node3".into()], "farmctl status".into());
+    v1::WhyResponse { lines, next, events: vec![event("a")], silent, unknown: false }
+}
+
+fn losses() -> v1::ClusterCheckResponse {
+    let loss = |node: &str, room: &str, reason: &str, cure: &str| v1::Loss {
+        node: node.into(),
+        room: room.into(),
+        reasons: Some(reason.to_owned()).filter(|r| !r.is_empty()).into_iter().collect(),
+        cure: cure.into(),
+        gone: false,
+        ..Default::default()
+    };
+    let dark = loss("", "east", "without room east 1 of 3 voters is left", "farmctl doctor");
+    let losses = vec![loss("node1", "", "", ""), dark];
+    v1::ClusterCheckResponse { losses, notes: vec!["ask again".into()], ..Default::default() }
+}
+
+fn examined(request: &v1::DoctorRequest) -> v1::DoctorResponse {
+    let finding = |level: v1::DoctorLevel, node: &str, remedy: &str| v1::DoctorFinding {
+        check: "disk".into(),
+        level: level.into(),
+        node: node.into(),
+        resource: "/var/lib/farm".into(),
+        fact: "it is there".into(),
+        remedy: remedy.into(),
+        ..v1::DoctorFinding::default()
+    };
+    // Of node2 alone something is wrong.
+    let (fault, ok) = (v1::DoctorLevel::Fault, v1::DoctorLevel::Ok);
+    let wrong = (request.node == "node2").then(|| finding(fault, "node2", "df"));
+    v1::DoctorResponse { findings: wrong.into_iter().chain([finding(ok, "node1", "")]).collect() }
 }
 
 /// A fake daemon behind a socket in a scratch directory; ends with the runtime of its test.

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Status};
 
-use super::actions::Action;
+use super::audit::Action;
 use super::refuse::{denied, status};
 use super::{Api, Streamed};
 

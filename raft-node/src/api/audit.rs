@@ -1,5 +1,6 @@
 //! Records who changed what, and from where, in the journal of the node that was called.
 
+use std::any::Any;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use farm_auth::access::Origin;
@@ -11,13 +12,22 @@ use farm_telemetry::journal::{Record, now_ms};
 use tonic::Status;
 
 use super::access::Call;
-use super::actions::{Action, failure_in, revision_in};
 use super::refuse::CODE;
 use crate::handles::Lifecycle;
 
 /// Rejections that become events in each period. More would let a stranger push the history of an incident out of the journal.
 const REJECTIONS_MAX: u32 = 20;
 const REJECTIONS_PERIOD: Span = Span::seconds(3600);
+
+/// A change, or the download of something secret.
+pub(super) struct Action {
+    /// What the caller did, if the call succeeds.
+    pub(super) done: Fact,
+    /// The same, if it fails.
+    pub(super) tried: Fact,
+    /// The module in whose log it appears.
+    pub(super) module: Option<String>,
+}
 
 /// Writes the audit events of this node.
 pub(super) struct Audit {
@@ -44,7 +54,7 @@ impl Drop for Pending<'_> {
             lock(&audit.last_failure).clear();
             let authorship =
                 revision.map(|revision| v1::Authorship { revision, author: author(call).into() });
-            let record = Record { authorship, ..Record::saying(done(&subject(call), &action.done())) };
+            let record = Record { authorship, ..Record::saying(done(&subject(call), &action.done)) };
             return audit.note("audit", action.module.as_deref(), record);
         };
         let text = tried(call, action, failure);
@@ -131,7 +141,7 @@ fn tried(call: &Call, action: &Action, failure: &Fact) -> Fact {
         "audit_tried",
         "{subject} {action} ({failure})",
         subject = subject(call),
-        action = action.tried(),
+        action = action.tried,
         failure
     )
 }
@@ -154,6 +164,25 @@ fn subject(call: &Call) -> Fact {
             fact!("subject_anonymous", "an anonymous client ({origin})", origin)
         }
     }
+}
+
+/// The failure that two calls report in their response instead of their status.
+fn failure_in(response: &dyn Any) -> Option<Fact> {
+    if let Some(applied) = response.downcast_ref::<v1::ModuleApplyResponse>() {
+        return (!applied.findings.is_empty()).then(|| fact!("files_have_errors", "its files have errors"));
+    }
+    let nodes = &response.downcast_ref::<v1::ModuleControlResponse>()?.nodes;
+    let failed: Vec<&str> =
+        nodes.iter().filter(|node| !node.failed.is_empty()).map(|node| &*node.name).collect();
+    (!failed.is_empty()).then(|| fact!("failed_on", "failed on {nodes}", nodes = failed.join(", ")))
+}
+
+/// The revision that a call has stored.
+fn revision_in(response: &dyn Any) -> Option<u64> {
+    response
+        .downcast_ref::<v1::ModuleApplyResponse>()
+        .map(|applied| applied.revision)
+        .filter(|revision| *revision != 0)
 }
 
 fn code_of(status: &Status) -> &str {

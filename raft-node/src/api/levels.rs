@@ -30,8 +30,3 @@ pub(super) async fn finalize(handles: &Handles) -> Result<v1::Done, Status> {
     }
     propose(handles, Body::FinalizeLevel(FeatureLevel(lowest))).await
 }
-
-/// Gives the cluster another name.
-pub(super) async fn rename(handles: &Handles, request: v1::ClusterRenameRequest) -> Result<v1::Done, Status> {
-    propose(handles, Body::ClusterRename(request.name)).await
-}

@@ -35,6 +35,7 @@ use axum::routing::MethodFilter;
 pub use cached::Cached;
 pub use client::Daemon;
 use farm_auth::access::Level;
+use farm_proto::Rpc;
 use farm_telemetry::journal::Journal;
 pub use guard::readers_only;
 pub use server::*;
@@ -52,7 +53,9 @@ pub struct Settings {
     /// The DNS names by which browsers may reach it now.
     pub names: Box<dyn Fn() -> Vec<String> + Send + Sync>,
     /// The access level of each call, for the description of the API.
-    pub levels: &'static [(&'static str, Level)],
+    pub levels: &'static [(Rpc, Level)],
+    /// Whether the daemon offers a dry run of a call. Its routes then accept `?dry_run=true`.
+    pub offers_dry_run: fn(Rpc) -> bool,
 }
 
 /// What all requests share.
@@ -67,6 +70,7 @@ struct Site {
 
 /// All routes, with those of `more`, which are public unless they use [`readers_only`].
 pub fn router(daemon: Arc<Daemon>, journal: Journal, settings: Settings, more: Router) -> Router {
+    let api = api::routes(&settings);
     let streams = Arc::new(Semaphore::new(STREAMS_MAX));
     let site = Arc::new(Site {
         daemon,
@@ -80,7 +84,7 @@ pub fn router(daemon: Arc<Daemon>, journal: Journal, settings: Settings, more: R
         .merge(more)
         .layer(from_fn(with_timeout))
         .merge(pages::routes())
-        .merge(api::routes())
+        .merge(api)
         .layer(from_fn_with_state(site, guard::identify))
         .layer(from_fn(guard::security_headers))
 }

@@ -29,16 +29,16 @@ use route::Route;
 
 use crate::client::Client;
 use crate::problem::{Problem, Result};
-use crate::{cookie, guard};
+use crate::{Settings, cookie, guard};
 
 const PREFIX: &str = "/api/v1";
 /// Timeout for the start of an answer. The slowest calls wait for several rounds of all members, or for a mail server.
 const ANSWER_WITHIN: Duration = Duration::from_secs(120);
 const SEE_DESCRIPTION: &str = "/api/v1/openapi.json lists all paths and methods";
 
-pub(crate) fn routes() -> Router {
+pub(crate) fn routes(settings: &Settings) -> Router {
     let mut router = Router::new();
-    for route in table::routes().into_iter().map(Arc::new) {
+    for route in table::routes(settings.offers_dry_run).into_iter().map(Arc::new) {
         let path = format!("{PREFIX}{}", route.path);
         let method =
             MethodFilter::try_from(route.method.clone()).expect("the table has only standard methods");

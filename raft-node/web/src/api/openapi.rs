@@ -12,8 +12,8 @@ use super::operations::{BEGUN, PREFER};
 use super::output::{EVENT_STREAM, Format, JSON, JSON_LINES, Output};
 use super::route::{Call, Location, Route};
 use super::{PREFIX, table};
-use crate::cookie;
 use crate::problem::{self, Problem, Result};
+use crate::{Settings, cookie};
 
 const ABOUT: &str = "Responses have the fields of `farmctl --json`, including `schema`. Within v1, fields and words are added, but \
                      never changed. Omit `node` and `module` instead of sending empty strings. `x-access` is the lowest role for \
@@ -41,13 +41,14 @@ impl IntoResponse for Description {
 
 pub(super) async fn serve(call: Call, _: v1::AccessShowRequest) -> Result<Description> {
     call.client.ensure_reader().await?;
-    Ok(describe(call.client.site.settings.levels))
+    Ok(describe(&call.client.site.settings))
 }
 
-fn describe(levels: &[(&str, Level)]) -> Description {
+fn describe(settings: &Settings) -> Description {
     let (mut schemas, mut paths) = (Schemas::default(), json!({}));
-    for route in table::routes() {
-        let level = levels.iter().find(|(call, _)| *call == route.label.calls[0]).map(|(_, level)| *level);
+    for route in table::routes(settings.offers_dry_run) {
+        let level =
+            settings.levels.iter().find(|(call, _)| *call == route.label.calls[0]).map(|(_, level)| *level);
         paths[route.path][route.method.as_str().to_lowercase()] = schemas.operation(&route, level);
     }
     let problem = json!({ problem::MEDIA_TYPE: { "schema": schemas.reference(Problem::OBJECT) } });
@@ -80,7 +81,7 @@ impl Schemas {
             "operationId": route.label.id,
             "summary": route.label.summary.trim(),
             "x-access": level.map(Level::name),
-            "x-calls": route.label.calls,
+            "x-calls": route.label.calls.iter().map(|call| call.name()).collect::<Vec<_>>(),
             "parameters": self.parameters(route),
             "responses": { route.status.as_str(): success, "default": { "$ref": "#/components/responses/Problem" } },
         });

@@ -2,6 +2,7 @@
 
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
+use farm_proto::Rpc;
 use farm_proto::schema::{Described, Field, Object};
 use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
@@ -58,7 +59,7 @@ pub(super) struct Label {
     pub(super) id: &'static str,
     pub(super) summary: &'static str,
     /// The calls of `farm.v1` behind the route. The first one determines who may use it.
-    pub(super) calls: &'static [&'static str],
+    pub(super) calls: &'static [Rpc],
 }
 
 type Handler = Box<dyn Fn(Call, Value) -> BoxFuture<'static, Result<Response>> + Send + Sync>;
@@ -72,6 +73,7 @@ pub(super) struct Route {
     /// Fields of `input` that the client cannot set.
     hidden: Vec<&'static str>,
     pub(super) fixed: Option<(&'static str, i32)>,
+    /// It accepts `?dry_run=true`, which other routes refuse.
     pub(super) has_dry_run: bool,
     pub(super) is_conditional: bool,
     pub(super) body_bytes: usize,
@@ -85,6 +87,7 @@ impl Route {
         method: Method,
         path: &'static str,
         label: Label,
+        offers_dry_run: fn(Rpc) -> bool,
         handler: fn(Call, I) -> F,
     ) -> Self
     where
@@ -98,6 +101,8 @@ impl Route {
                 handler(call, input).await.map(O::into_response)
             })
         });
+        let has_dry_run =
+            offers_dry_run(label.calls[0]) || I::OBJECT.fields.iter().any(|field| field.name == DRY_RUN);
         Self {
             method,
             path,
@@ -106,7 +111,7 @@ impl Route {
             required: &[],
             hidden: vec![DRY_RUN],
             fixed: None,
-            has_dry_run: false,
+            has_dry_run,
             is_conditional: false,
             body_bytes: BODY_BYTES,
             status: if matches!(O::FORMAT, Format::Accepted(_)) {
@@ -135,8 +140,8 @@ impl Route {
         Self { fixed: Some((field, value.into())), ..self }.without(&[field])
     }
 
-    /// Accepts `?dry_run=true`, which other routes refuse.
-    pub(super) fn dry_run(self) -> Self {
+    /// Has a dry run although its call has none, because its handler then calls only `Preview`.
+    pub(super) fn previewed(self) -> Self {
         Self { has_dry_run: true, ..self }
     }
 
@@ -178,7 +183,7 @@ mod tests {
 
     #[test]
     fn the_table_names_only_fields_that_exist() {
-        for route in crate::api::table::routes() {
+        for route in crate::api::table::routes(|_| false) {
             let in_path = route.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
             let named = route.required.iter().chain(&route.hidden).copied().chain(in_path);
             for name in named.filter(|name| *name != DRY_RUN) {

@@ -1,6 +1,7 @@
-//! Every route of `/api/v1`. It has no roles, because the daemon decides who may make each call.
+//! Every route of `/api/v1`. Roles and dry runs are those of the calls, which the daemon declares.
 
 use axum::http::Method;
+use farm_proto::Rpc;
 use farm_proto::v1::ModuleAction;
 
 use super::output::Json;
@@ -22,11 +23,11 @@ macro_rules! routes {
         $method:ident $path:literal $id:ident: $call:ident $(+ $more:ident)* $(=> $handler:path)?
         $(, $option:ident($($argument:expr),*))*;
     )*) => {
-        pub(super) fn routes() -> Vec<Route> {
+        pub(super) fn routes(offers_dry_run: fn(Rpc) -> bool) -> Vec<Route> {
             vec![$({
-                let calls = &[stringify!($call) $(, stringify!($more))*];
+                let calls = &[Rpc::$call $(, Rpc::$more)*];
                 let label = Label { id: stringify!($id), summary: $summary, calls };
-                Route::new(Method::$method, $path, label, routes!(@handler $call $($handler)?))
+                Route::new(Method::$method, $path, label, offers_dry_run, routes!(@handler $call $($handler)?))
                     $(.$option($($argument),*))*
             }),*]
         }
@@ -64,11 +65,11 @@ routes! {
     /// Returns the set-up code. Only the Unix socket allows this: use `farmctl access setup-link`.
     GET "/setup" show_setup_code: setup_code;
     /// Changes the name or the timing profile.
-    PATCH "/farm" set_farm: cluster_rename + profile_set => farm::set, dry_run();
+    PATCH "/farm" set_farm: cluster_rename + profile_set => farm::set;
     /// Reports what would happen if a node or a room failed now.
     GET "/farm/survival" check_survival: cluster_check;
     /// Completes an upgrade. This cannot be undone.
-    POST "/farm/finalize" finalize_farm: cluster_finalize, dry_run();
+    POST "/farm/finalize" finalize_farm: cluster_finalize;
     /// Replaces the shared secret by a key for each node. This cannot be undone.
     POST "/farm/secure" secure_farm: cluster_secure;
     /// Shows whether the farm can be read without a login.
@@ -101,16 +102,15 @@ routes! {
     /// Returns the status of a node.
     GET "/servers/{node}" show_server: status => farm::server;
     /// Changes the addresses or the room of a node.
-    PATCH "/servers/{node}" set_server: node_set, dry_run();
+    PATCH "/servers/{node}" set_server: node_set;
     /// Removes a node from the farm for good.
-    DELETE "/servers/{node}" remove_server: leave + preview => long_actions::remove, dry_run();
+    DELETE "/servers/{node}" remove_server: leave + preview => long_actions::remove;
     /// Moves the clients of a server to the other servers.
-    PUT "/servers/{node}/maintenance" begin_maintenance: maintenance_on + preview => previews::maintenance,
-        dry_run();
+    PUT "/servers/{node}/maintenance" begin_maintenance: maintenance_on + preview => previews::maintenance;
     /// Ends the maintenance.
-    DELETE "/servers/{node}/maintenance" end_maintenance: maintenance_off, dry_run();
+    DELETE "/servers/{node}/maintenance" end_maintenance: maintenance_off;
     /// Restarts the daemon of a node, which keeps its clients.
-    POST "/servers/{node}/restart" restart_server: node_restart => long_actions::restart_daemon, dry_run();
+    POST "/servers/{node}/restart" restart_server: node_restart => long_actions::restart_daemon;
     /// Opens the ports of Farm, or the services of a module, in firewalld or ufw.
     POST "/servers/{node}/firewall" open_firewall: firewall_open;
     /// Returns the packet counters. Send the request to that node.
@@ -134,7 +134,7 @@ routes! {
     GET "/modules/{module}" export_module: module_export => definitions::export, without(&["revision"]);
     /// Creates a module, or replaces all its files.
     PUT "/modules/{module}" apply_module: module_apply => definitions::apply,
-        require(&["files"]), dry_run(), conditional(), body_limit(definitions::BODY_BYTES);
+        require(&["files"]), conditional(), body_limit(definitions::BODY_BYTES);
     /// Runs the health checks of a draft once on every server, and looks whether its ports are free.
     POST "/modules/{module}/probe" probe_module: module_probe => definitions::probe,
         require(&["files"]), body_limit(definitions::BODY_BYTES);
@@ -145,7 +145,7 @@ routes! {
     POST "/imports/safekit" import_module: module_import => definitions::import,
         require(&["module"]), body_limit(definitions::BODY_BYTES);
     /// Sets the drain timeout.
-    PATCH "/modules/{module}" set_module: module_set, require(&["drain_ms"]), dry_run();
+    PATCH "/modules/{module}" set_module: module_set, require(&["drain_ms"]);
     /// Removes a stopped module.
     DELETE "/modules/{module}" remove_module: module_remove;
     /// Returns the shares of a module, and the state of its application on each server.
@@ -155,43 +155,43 @@ routes! {
     /// Returns the files of a revision.
     GET "/modules/{module}/versions/{revision}" export_version: module_export => definitions::export;
     /// Applies an earlier revision again.
-    POST "/modules/{module}/rollback" roll_back_module: module_rollback => definitions::rollback, dry_run();
+    POST "/modules/{module}/rollback" roll_back_module: module_rollback => definitions::rollback;
     /// Starts the application.
     POST "/modules/{module}/start" start_module: module_control => long_actions::start,
         fix("action", ModuleAction::Start), without(CHECK_FIELDS), without(&["no_drain"]);
     /// Stops the application.
     POST "/modules/{module}/stop" stop_module: module_control + preview => long_actions::stop,
-        fix("action", ModuleAction::Stop), without(CHECK_FIELDS), dry_run();
+        fix("action", ModuleAction::Stop), without(CHECK_FIELDS), previewed();
     /// Restarts the application.
     POST "/modules/{module}/restart" restart_module: module_control + preview => long_actions::stop,
-        fix("action", ModuleAction::Restart), without(CHECK_FIELDS), dry_run();
+        fix("action", ModuleAction::Restart), without(CHECK_FIELDS), previewed();
     /// Stops the module completely, and starts it again.
     POST "/modules/{module}/stopstart" stop_and_start_module: module_control + preview => long_actions::stop,
-        fix("action", ModuleAction::Stopstart), without(CHECK_FIELDS), dry_run();
+        fix("action", ModuleAction::Stopstart), without(CHECK_FIELDS), previewed();
     /// Moves the application of a mirror to its secondary.
-    POST "/modules/{module}/swap" swap_mirror: module_swap => long_actions::swap, dry_run();
+    POST "/modules/{module}/swap" swap_mirror: module_swap => long_actions::swap;
     /// Makes a server the primary of a mirror, if that loses no acknowledged write.
     POST "/modules/{module}/prim" set_primary: module_prim => long_actions::prim,
-        require(&["node"]), dry_run();
+        require(&["node"]);
     /// Makes a server the primary of a mirror, even if its data is outdated. A dry run must come first.
     POST "/modules/{module}/force" force_primary: module_force => long_actions::force,
-        require(&["node"]), dry_run();
+        require(&["node"]);
     /// Starts to compare both copies of a mirror. The status of the module has the progress and the result.
-    POST "/modules/{module}/verify" verify_mirror: module_verify => long_actions::verify, dry_run();
+    POST "/modules/{module}/verify" verify_mirror: module_verify => long_actions::verify;
     /// Disables or enables a health check.
     PATCH "/modules/{module}/checks/{check}" set_check: module_control => modules::set_check, require(&["off"]);
     /// Sets the weight of one server.
     PUT "/modules/{module}/weights" set_weight: module_weight + preview => previews::weight,
-        require(&["node", "weight"]), dry_run();
+        require(&["node", "weight"]);
     /// Sets the weights of several servers: all of them, or none.
     PATCH "/modules/{module}/weights" set_weights: module_weights + preview => previews::weights,
-        require(&["weights"]), dry_run();
+        require(&["weights"]);
     /// Adds a service to a module without files, and creates the module if necessary.
     POST "/modules/{module}/services" add_service: service_add => modules::add_service,
-        require(&["vip", "port"]), dry_run();
+        require(&["vip", "port"]);
     /// Removes a service from a module without files.
     DELETE "/modules/{module}/services" remove_service: service_remove => modules::remove_service,
-        require(&["vip", "port"]), without(&["criterion", "mode"]), dry_run();
+        require(&["vip", "port"]), without(&["criterion", "mode"]);
     /// Explains which server serves a client.
     GET "/modules/{module}/owner" explain_owner: explain => modules::owner, require(&["client"]);
     /// Streams the events of a module, from all nodes by default.
@@ -212,7 +212,7 @@ routes! {
     /// Reports what an action would do to clients, and changes nothing.
     POST "/previews" preview: preview, require(&["action"]);
     /// Causes a failure on purpose, if the farm would survive it now.
-    POST "/drills" start_drill: drill => long_actions::drill, dry_run();
+    POST "/drills" start_drill: drill => long_actions::drill;
     /// Sends a test notification through every channel of the answering node.
     POST "/notifications/test" test_notifications: notify_test;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use farm_auth::access::Level;
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 
 use super::{Page, Visit, layout};
 use crate::language::Language;
@@ -12,26 +12,26 @@ use crate::language::Language;
 /// Text that becomes an element or an attribute wherever it is not escaped.
 pub(crate) const HOSTILE: &str = "\"><hostile onclick=\"x\">";
 
-const LEVELS: &[(&str, Level)] = &[
-    ("module_applog", Level::Monitor),
-    ("password_change", Level::Monitor),
-    ("collect", Level::Control),
-    ("drill", Level::Control),
-    ("maintenance_on", Level::Control),
-    ("maintenance_off", Level::Control),
-    ("module_control", Level::Control),
-    ("module_weight", Level::Control),
-    ("node_restart", Level::Control),
-    ("backup", Level::Admin),
-    ("invite", Level::Admin),
-    ("leave", Level::Admin),
-    ("module_apply", Level::Admin),
-    ("module_export", Level::Admin),
-    ("tie_break_set", Level::Admin),
-    ("node_set", Level::Admin),
-    ("firewall_open", Level::Admin),
-    ("cluster_finalize", Level::Admin),
-    ("user_list", Level::Admin),
+const LEVELS: &[(Rpc, Level)] = &[
+    (Rpc::module_applog, Level::Monitor),
+    (Rpc::password_change, Level::Monitor),
+    (Rpc::collect, Level::Control),
+    (Rpc::drill, Level::Control),
+    (Rpc::maintenance_on, Level::Control),
+    (Rpc::maintenance_off, Level::Control),
+    (Rpc::module_control, Level::Control),
+    (Rpc::module_weight, Level::Control),
+    (Rpc::node_restart, Level::Control),
+    (Rpc::backup, Level::Admin),
+    (Rpc::invite, Level::Admin),
+    (Rpc::leave, Level::Admin),
+    (Rpc::module_apply, Level::Admin),
+    (Rpc::module_export, Level::Admin),
+    (Rpc::tie_break_set, Level::Admin),
+    (Rpc::node_set, Level::Admin),
+    (Rpc::firewall_open, Level::Admin),
+    (Rpc::cluster_finalize, Level::Admin),
+    (Rpc::user_list, Level::Admin),
 ];
 
 /// A visit to node1 of a farm in which `booking` is UP on node1 and node2. The farm, the user and the rooms have hostile names.

@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use farm_auth::access::{Credential, Origin};
 use farm_core::fact;
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 
 use super::layout::{self, LOGIN_PREFIX};
 use super::{Answer, Form, Kind, Page, Reply, Route, Visit, redirect, updates, url};
@@ -89,7 +89,7 @@ async fn answer(route: &Route, client: &mut Client, visit: &mut Visit, head: &Pa
     }
     if is_change {
         visit.host = guard::host(&head.headers).into();
-        let limit = if visit.may("module_apply") { ADMIN_FORM_BYTES } else { FORM_BYTES };
+        let limit = if visit.may(Rpc::module_apply) { ADMIN_FORM_BYTES } else { FORM_BYTES };
         let form = Form::parse(&read_body(body, limit).await?);
         visit.form = form.ok_or_else(|| {
             Problem::new("too_large", fact!("form_too_large", "the form has too many fields"), "")

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::http::{StatusCode, Uri};
 use farm_auth::access::Level;
 use farm_core::fact;
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 
 use super::Form;
 use super::updates::Recent;
@@ -32,13 +32,13 @@ pub(crate) struct Visit {
     /// The page is rendered for all viewers with this role and language, so it must contain nothing personal.
     pub(crate) is_update: bool,
     pub(crate) recent: Recent,
-    pub(crate) levels: &'static [(&'static str, Level)],
+    pub(crate) levels: &'static [(Rpc, Level)],
 }
 
 impl Visit {
     /// Whether to offer the action that makes this call. The daemon checks the call itself.
-    pub(crate) fn may(&self, call: &str) -> bool {
-        let level = self.levels.iter().find(|(name, _)| *name == call).map(|(_, level)| level);
+    pub(crate) fn may(&self, call: Rpc) -> bool {
+        let level = self.levels.iter().find(|(known, _)| *known == call).map(|(_, level)| level);
         match level {
             Some(Level::Public | Level::Read) => true,
             Some(Level::Monitor) => self.identity.role() >= v1::UserRole::Monitor,

@@ -11,6 +11,7 @@ use axum::Router;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::IntoResponse;
 use farm_core::fact;
+use farm_proto::Rpc;
 use farm_proto::v1::{self, UserRole};
 use maud::{Markup, html};
 use texts::Texts;
@@ -38,7 +39,7 @@ impl Access {
     async fn read(client: &Client, visit: &Visit) -> Result<Self> {
         let mut access =
             Self { reading: rpc!(client, access_show, v1::AccessShowRequest {})?, ..Self::default() };
-        if visit.may("user_list") {
+        if visit.may(Rpc::user_list) {
             access.users = rpc!(client, user_list, v1::UserListRequest {})?.users;
             access.tokens = rpc!(client, token_list, v1::TokenListRequest {})?.tokens;
         }
@@ -103,7 +104,7 @@ async fn certificate(client: Client, _: Visit) -> Answer {
 }
 
 fn page(visit: &Visit, access: &Access, problem: Option<&Problem>) -> Page {
-    let (t, is_admin) = (Texts(visit.language), visit.may("user_list"));
+    let (t, is_admin) = (Texts(visit.language), visit.may(Rpc::user_list));
     let authority = html! {
         p { (t.authority_about()) }
         div.buttons { a.button href="/access/farm.crt" download { (t.download()) } }

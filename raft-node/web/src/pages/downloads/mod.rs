@@ -1,6 +1,7 @@
 //! The support file and the backup. The pages explain them, and the API delivers them.
 
 use axum::Router;
+use farm_proto::Rpc;
 use maud::{Markup, html};
 
 use crate::client::Client;
@@ -64,9 +65,9 @@ fn support(visit: &Visit, latest: Option<Progress>) -> Page {
             div #missing .stack data-live {
                 @for (node, _) in visit.nodes().filter(|(_, status)| !status.heard) { (ui::notice(Tone::Wait, t.missing(&node.name))) }
             }
-            (download(visit, "collect", "/api/v1/farm/support", &t.download_support()))
+            (download(visit, Rpc::collect, "/api/v1/farm/support", &t.download_support()))
             div #progress .stack data-live {
-                @if let Some(latest) = latest.filter(|_| visit.may("collect")) {
+                @if let Some(latest) = latest.filter(|_| visit.may(Rpc::collect)) {
                     p.small.soft { (t.latest()) " " (ui::time(latest.began_ms)) }
                     @for (node, _) in visit.nodes() { (progress(t, &latest, &node.name)) }
                 }
@@ -101,14 +102,14 @@ fn backup(visit: &Visit) -> Page {
             p { (t.daily()) }
             p { (t.scope()) }
             (ui::notice(Tone::Wait, t.secrets()))
-            (download(visit, "backup", "/api/v1/farm/backup", &t.download_backup()))
+            (download(visit, Rpc::backup, "/api/v1/farm/backup", &t.download_backup()))
         }
         div.narrow { (ui::card(t.restoring(), html! { p { (ui::with_code(&t.restore())) } })) }
     };
     Page::new(Section::Overview, t.backup(), content)
 }
 
-fn download(visit: &Visit, call: &str, path: &str, name: &str) -> Markup {
+fn download(visit: &Visit, call: Rpc, path: &str, name: &str) -> Markup {
     html! {
         @if visit.may(call) { div.buttons { a.button.first href=(path) download { (name) } } }
         @else { p.soft { (Texts(visit.language).not_allowed()) } }

@@ -1,5 +1,6 @@
 //! The tests that do not affect clients: the doctor, and a test notification.
 
+use farm_proto::Rpc;
 use farm_proto::v1::{self, DoctorLevel};
 use maud::{Markup, html};
 
@@ -34,7 +35,7 @@ texts! {
 }
 
 pub(super) async fn show(_: Client, visit: Visit) -> Answer {
-    Ok(if visit.may("doctor") { page(&visit, None, None) } else { super::not_allowed(&visit) }.into())
+    Ok(if visit.may(Rpc::doctor) { page(&visit, None, None) } else { super::not_allowed(&visit) }.into())
 }
 
 pub(super) async fn run(client: Client, visit: Visit) -> Answer {

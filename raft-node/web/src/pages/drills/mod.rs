@@ -5,7 +5,7 @@ mod diagnosis;
 mod report;
 
 use axum::Router;
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 use farm_telemetry::journal::now_ms;
 use maud::{Markup, html};
 
@@ -122,7 +122,7 @@ pub(super) fn routes() -> Router {
 }
 
 async fn show(client: Client, visit: Visit) -> Answer {
-    if !visit.may("drill") {
+    if !visit.may(Rpc::drill) {
         return Ok(not_allowed(&visit).into());
     }
     let target = Target::chosen(&visit);

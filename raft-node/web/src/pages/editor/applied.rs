@@ -1,6 +1,6 @@
 //! The result of an apply, on the page of the module.
 
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 use farm_view::mirror::runs_application;
 use maud::{Markup, html};
 
@@ -17,7 +17,7 @@ pub(crate) fn applied(visit: &Visit, module: &v1::Module, status: &v1::ModuleSta
     html! {
         @if let Ok(epoch) = visit.query.value("applied").parse() { (progress(visit, epoch, module, status)) }
         @if visit.query.has("unstarted") && is_unstarted { (ui::notice(Tone::Wait, t.unstarted())) }
-        @if visit.query.has("firewall") && visit.may("firewall_open") {
+        @if visit.query.has("firewall") && visit.may(Rpc::firewall_open) {
             (ui::notice(Tone::Wait, html! {
                 (t.firewall_active(name)) " "
                 a href=(url(&["firewall"], &[("module", name)])) { (t.open_firewall()) }

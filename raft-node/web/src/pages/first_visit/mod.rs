@@ -4,7 +4,7 @@
 mod setup;
 
 use axum::Router;
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 use maud::{Markup, html};
 
 use super::servers::{self, invitation, tie_break};
@@ -84,8 +84,8 @@ fn application(visit: &Visit, is_next: bool) -> Markup {
             (heading(t, &t.application(), is_done))
             p { (t.module_about()) }
             div.buttons {
-                @if visit.may("module_apply") { a.button.first[is_next && !is_done] href="/new-module" { (t.add_module()) } }
-                @if is_done && visit.may("drill") { a.button.first[is_next] href="/drills" { (t.drill()) } }
+                @if visit.may(Rpc::module_apply) { a.button.first[is_next && !is_done] href="/new-module" { (t.add_module()) } }
+                @if is_done && visit.may(Rpc::drill) { a.button.first[is_next] href="/drills" { (t.drill()) } }
                 @for (module, _) in visit.modules() { a href=(url(&["modules", &module.name], &[])) { (module.name) } }
             }
         }

@@ -5,6 +5,7 @@ pub(super) mod timeline;
 use axum::Router;
 use axum::http::header::CONTENT_DISPOSITION;
 use axum::response::IntoResponse;
+use farm_proto::Rpc;
 use farm_telemetry::journal::{KEPT, now_ms};
 use maud::{Markup, html};
 use timeline::{Entry, Timeline};
@@ -91,7 +92,7 @@ fn filters(visit: &Visit) -> Markup {
             div.buttons.wide {
                 button.button.first { (t.filter()) }
                 button.button name="save" { (t.save()) }
-                @if !visit.may("module_applog") { p.small.soft { (t.events_only()) } }
+                @if !visit.may(Rpc::module_applog) { p.small.soft { (t.events_only()) } }
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::client::{Client, rpc};
@@ -205,7 +205,7 @@ impl Entry {
 fn sources(visit: &Visit, module: &str, node: &str) -> Vec<(String, u64)> {
     let modules = visit
         .modules()
-        .filter(|(known, _)| visit.may("module_applog") && (module.is_empty() || known.name == module));
+        .filter(|(known, _)| visit.may(Rpc::module_applog) && (module.is_empty() || known.name == module));
     let all =
         modules.flat_map(|(module, status)| status.lives.iter().map(|life| (module.name.clone(), life.node)));
     all.filter(|(_, id)| node.is_empty() || visit.node_name(*id) == node).collect()

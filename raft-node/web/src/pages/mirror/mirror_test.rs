@@ -10,7 +10,7 @@ use crate::language::Language::{self, English, French};
 /// node1 is the primary of `booking`. node2 is up to date, unless it is being resynchronized.
 fn visit(language: Language, role: UserRole, resync: Option<v1::ReplicaProgress>) -> Visit {
     let path = [("module", "booking"), ("node", "node2")].into_iter().collect();
-    let levels = &[("module_prim", Level::Control), ("module_verify", Level::Control)];
+    let levels = &[(Rpc::module_prim, Level::Control), (Rpc::module_verify, Level::Control)];
     let mut visit = Visit { path, levels, ..fake::visit(language, role) };
     let module = &mut fake::status(&mut visit).modules[0];
     let servers = vec!["node1".to_owned(), "node2".to_owned()];

@@ -6,7 +6,7 @@ mod primary;
 mod texts;
 
 use axum::Router;
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 use farm_view::mirror::{DataState, MirrorServer, MirrorView, percent_done};
 use maud::{Markup, html};
 use texts::Texts;
@@ -100,7 +100,7 @@ fn buttons(visit: &Visit, mirror: &MirrorView) -> Markup {
     let t = Texts(visit.language);
     let link = |server: MirrorServer, name: String| {
         html! {
-            @if visit.may("module_prim") {
+            @if visit.may(Rpc::module_prim) {
                 a.button href=(url(&["modules", mirror.name, "primary", server.name], &[])) { (name) "…" }
             }
         }
@@ -109,7 +109,7 @@ fn buttons(visit: &Visit, mirror: &MirrorView) -> Markup {
         form.buttons method="post" action=(url(&["modules", mirror.name, "verify"], &[])) {
             @if let Some(standby) = mirror.standby() {
                 (link(standby, t.swap(standby.name)))
-                @if visit.may("module_verify") && mirror.verifying().is_none() { button.button { (t.verify()) } }
+                @if visit.may(Rpc::module_verify) && mirror.verifying().is_none() { button.button { (t.verify()) } }
             } @else if mirror.active().is_none() || mirror.agreed.in_doubt {
                 @for server in mirror.servers {
                     @if server.is_started() || mirror.data(server) == DataState::New { (link(server, t.make_primary(server.name))) }

@@ -2,7 +2,7 @@
 //! refer to the loss that the user has read.
 
 use axum::http::StatusCode;
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 use farm_view::mirror::MirrorView;
 use maud::{Markup, html};
 
@@ -36,7 +36,7 @@ pub(super) async fn change(client: Client, visit: Visit) -> Answer {
 }
 
 async fn dry_run(client: &Client, visit: &Visit) -> Result<v1::PrimaryChange> {
-    request(client, visit, visit.may("module_force"), true).await
+    request(client, visit, visit.may(Rpc::module_force), true).await
 }
 
 async fn request(client: &Client, visit: &Visit, force: bool, dry_run: bool) -> Result<v1::PrimaryChange> {

@@ -1,5 +1,6 @@
 //! The health checks of a module on one server. The console disables them only for a limited time.
 
+use farm_proto::Rpc;
 use farm_proto::v1::{self, ResourceState};
 use farm_telemetry::journal::now_ms;
 use maud::{Markup, html};
@@ -19,7 +20,7 @@ pub(super) fn until_ms(form: &Form) -> u64 {
 }
 
 pub(super) fn card(visit: &Visit, life: &v1::ModuleLife) -> Markup {
-    let (t, may) = (Texts(visit.language), visit.may("module_control"));
+    let (t, may) = (Texts(visit.language), visit.may(Rpc::module_control));
     let durations = MINUTES.map(|minutes| (minutes.to_string(), t.0.duration(minutes * 60_000)));
     html! {
         @if !life.resources.is_empty() {

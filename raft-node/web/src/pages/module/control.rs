@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use farm_core::fact;
+use farm_proto::Rpc;
 use farm_proto::v1::{self, ModuleAction, PreviewAction};
 use maud::{Markup, html};
 
@@ -40,7 +41,7 @@ impl Background {
 }
 
 async fn preview(client: &Client, visit: &Visit, action: PreviewAction) -> Result<v1::Consequences> {
-    if !visit.may("module_control") {
+    if !visit.may(Rpc::module_control) {
         return Ok(v1::Consequences::default());
     }
     let (module, node) = (visit.path.value("module"), visit.path.value("node"));
@@ -128,7 +129,7 @@ pub(super) fn page(visit: &Visit, background: &Background, error: Option<&str>) 
             div #control .stack data-live {
                 section.card { @if let Some(one) = single { (state(t, one)) } @else { h2 { (t.servers()) } (servers(t, &instances)) } }
                 (draining(t, status))
-                @if visit.may("module_control") { (actions(visit, &instances, background)) }
+                @if visit.may(Rpc::module_control) { (actions(visit, &instances, background)) }
                 @if let Some(one) = single {
                     @if let Some(life) = one.life { (checks::card(visit, life)) }
                     @if !background.output.is_empty() { (output(t, &t.last_lines(), &module.name, &one.node.name, &background.output)) }

@@ -9,7 +9,7 @@ mod texts;
 mod weights;
 
 use axum::Router;
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 pub(super) use instance::Instance;
 use instance::has_application;
 use maud::{Markup, html};
@@ -112,14 +112,14 @@ fn page(visit: &Visit, background: &Background, outcome: &weights::Outcome) -> R
             section.card {
                 h2 { (t.servers()) }
                 (servers(t, &instances))
-                @if visit.may("firewall_check") && !module.services.is_empty() {
+                @if visit.may(Rpc::firewall_check) && !module.services.is_empty() {
                     p.foot.small { a href=(url(&["firewall"], &[("module", &module.name)])) { (t.firewalls()) } }
                 }
             }
             (draining(t, status))
             @if let Some((node, lines)) = &background.failure { (output(t, &t.failed_on(node), &module.name, node, lines)) }
         }
-        @if visit.may("module_weight") && module.kind() != v1::ModuleKind::Light && status.mirror.is_none() { (weights::form(visit, module, outcome)) }
+        @if visit.may(Rpc::module_weight) && module.kind() != v1::ModuleKind::Light && status.mirror.is_none() { (weights::form(visit, module, outcome)) }
     };
     Ok(Page::new(Section::Overview, &module.name, content).with_asset("weights.js"))
 }
@@ -141,7 +141,7 @@ fn links(module: &v1::Module) -> Markup {
 
 fn buttons(visit: &Visit, module: &v1::Module, instances: &[Instance]) -> Markup {
     let (t, name) = (Texts(visit.language), &module.name);
-    let offers = |can: fn(&Instance) -> bool| visit.may("module_control") && instances.iter().any(can);
+    let offers = |can: fn(&Instance) -> bool| visit.may(Rpc::module_control) && instances.iter().any(can);
     html! {
         @if offers(|one| one.can_start()) {
             form.buttons method="post" action=(control_url(name, None)) {
@@ -149,7 +149,7 @@ fn buttons(visit: &Visit, module: &v1::Module, instances: &[Instance]) -> Markup
             }
         }
         a.button href=(url(&["logs"], &[("module", name)])) { (t.log()) }
-        @if visit.may("module_apply") && module.definition.is_some() { a.button href=(url(&["modules", name, "edit"], &[])) { (t.edit()) } }
+        @if visit.may(Rpc::module_apply) && module.definition.is_some() { a.button href=(url(&["modules", name, "edit"], &[])) { (t.edit()) } }
         @if offers(|one| one.can_stop() || one.is_draining()) { a.button href=(control_url(name, None)) { (t.stop_or_restart()) } }
     }
 }

@@ -4,7 +4,7 @@ mod summary;
 mod texts;
 
 use axum::Router;
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 use farm_telemetry::journal::KEPT;
 use farm_view::{Level, State};
 use maud::{Markup, Render, html};
@@ -117,7 +117,7 @@ fn modules(visit: &Visit) -> Markup {
         @if visit.status.modules.is_empty() {
             div.foot.stack {
                 p { (t.no_modules()) }
-                @if visit.may("module_apply") {
+                @if visit.may(Rpc::module_apply) {
                     div.buttons { a.button.first href="/new-module" { (t.add_module()) } a.button href="/welcome" { (t.welcome()) } }
                 }
             }
@@ -185,14 +185,14 @@ fn events(visit: &Visit, events: &[v1::Event]) -> Markup {
 fn tasks(visit: &Visit) -> Markup {
     let t = Texts(visit.language);
     let mut tasks = vec![
-        ("module_apply", "/new-module", t.add_module(), t.add_module_about()),
-        ("maintenance_on", "/servers", t.maintenance(), t.maintenance_about()),
-        ("drill", "/drills", t.drill(), t.drill_about()),
-        ("doctor", "/doctor", t.doctor(), t.doctor_about()),
-        ("backup", "/backup", t.backup(), t.backup_about()),
-        ("collect", "/support", t.support(), t.support_about()),
+        (Rpc::module_apply, "/new-module", t.add_module(), t.add_module_about()),
+        (Rpc::maintenance_on, "/servers", t.maintenance(), t.maintenance_about()),
+        (Rpc::drill, "/drills", t.drill(), t.drill_about()),
+        (Rpc::doctor, "/doctor", t.doctor(), t.doctor_about()),
+        (Rpc::backup, "/backup", t.backup(), t.backup_about()),
+        (Rpc::collect, "/support", t.support(), t.support_about()),
     ];
-    tasks.retain(|(call, ..)| visit.may(call));
+    tasks.retain(|(call, ..)| visit.may(*call));
     html! {
         @if !tasks.is_empty() {
             section.card {

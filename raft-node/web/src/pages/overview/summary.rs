@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use farm_proto::Rpc;
 use farm_view::Open;
 use maud::{Markup, html};
 
@@ -63,7 +64,7 @@ fn explain(visit: &Visit, open: &Open, is_first: bool) -> Markup {
         .iter()
         .flat_map(|status| &status.lives)
         .filter(|life| node.is_none_or(|node| node == visit.node_name(life.node)));
-    let can_start = visit.may("module_control")
+    let can_start = visit.may(Rpc::module_control)
         && STOPPED.contains(&open.word.as_str())
         && lives.any(|life| life.failed || !life.wanted);
     let details = match (module, node) {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 use maud::{Markup, html};
 
 use super::heading;
@@ -81,7 +81,7 @@ pub(super) fn card(visit: &Visit, firewall: &v1::NodeFirewall, blocked: &[v1::Bl
     // Several nodes may report the same port.
     let faults: BTreeSet<_> =
         blocked.iter().filter(|port| port.node == *node).map(|port| fault(t, port)).collect();
-    let can_open = !firewall.manager.is_empty() && visit.may("firewall_open");
+    let can_open = !firewall.manager.is_empty() && visit.may(Rpc::firewall_open);
     let content = html! {
         @if visit.query.get("opened") == Some(node) { (ui::notice(Tone::Up, t.opened(node))) }
         @for fault in &faults { (ui::notice(Tone::Failed, fault)) }

@@ -1,6 +1,6 @@
 //! Adds a node: shows the line to paste, until the node has joined.
 
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 use farm_telemetry::journal::now_ms;
 use farm_view::State;
 use maud::{Markup, html};
@@ -44,12 +44,12 @@ pub(in crate::pages) async fn create(client: &Client, visit: &Visit, role: v1::N
 }
 
 pub(in crate::pages) fn button(visit: &Visit, is_first: bool) -> Markup {
-    html! { @if visit.may("invite") { button.button.first[is_first] { (Texts(visit.language).add()) } } }
+    html! { @if visit.may(Rpc::invite) { button.button.first[is_first] { (Texts(visit.language).add()) } } }
 }
 
 pub(in crate::pages) fn progress(client: &Client, visit: &Visit) -> Markup {
     let t = Texts(visit.language);
-    let mut nodes: Vec<_> = visit.nodes().filter(|_| visit.is_update && visit.may("invite")).collect();
+    let mut nodes: Vec<_> = visit.nodes().filter(|_| visit.is_update && visit.may(Rpc::invite)).collect();
     nodes.sort_by_key(|(node, _)| node.id);
     html! {
         @for (place, (node, status)) in nodes.into_iter().enumerate() {

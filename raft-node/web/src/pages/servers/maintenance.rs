@@ -1,6 +1,6 @@
 //! The maintenance of a server: its consequences before, and the remaining connections during it.
 
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 use farm_telemetry::journal::now_ms;
 use maud::{Markup, html};
 
@@ -42,7 +42,7 @@ const MINUTES: [u64; 4] = [30, 2 * 60, 8 * 60, 24 * 60];
 const UNCHANGED: &str = "unchanged";
 
 pub(super) async fn preview(client: &Client, visit: &Visit) -> Result<v1::Consequences> {
-    if !visit.may("maintenance_on") {
+    if !visit.may(Rpc::maintenance_on) {
         return Ok(v1::Consequences::default());
     }
     let action = v1::PreviewAction::Maintenance.into();

@@ -13,7 +13,7 @@ mod upgrade;
 
 use axum::Router;
 use farm_core::fact;
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 pub(crate) use join_check::JoinCheck;
 use maud::{Markup, html};
 
@@ -80,8 +80,8 @@ fn page(visit: &Visit, losses: &[v1::Loss], invitation: &Markup) -> Page {
     let buttons = html! {
         form.buttons method="post" {
             (invitation::button(visit, true))
-            @if visit.may("invite") { button.button name="witness" { (t.add_witness()) } }
-            @if visit.may("firewall_check") { a.button href="/firewall" { (t.firewall()) } }
+            @if visit.may(Rpc::invite) { button.button name="witness" { (t.add_witness()) } }
+            @if visit.may(Rpc::firewall_check) { a.button href="/firewall" { (t.firewall()) } }
         }
     };
     let content = html! {
@@ -89,7 +89,7 @@ fn page(visit: &Visit, losses: &[v1::Loss], invitation: &Markup) -> Page {
         (invitation)
         section #servers .card data-live {
             (table(visit))
-            @if visit.may("maintenance_on") { p.foot.small.soft { (t.choose()) } }
+            @if visit.may(Rpc::maintenance_on) { p.foot.small.soft { (t.choose()) } }
         }
         div #outlook .two data-live {
             div.sections {

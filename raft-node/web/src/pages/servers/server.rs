@@ -1,6 +1,6 @@
 //! One server or witness.
 
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 use farm_view::Open;
 use maud::{Markup, html};
 
@@ -89,15 +89,15 @@ pub(super) fn page(visit: &Visit, background: &Background, problem: Option<&Prob
         div.two {
             div.sections {
                 (state(visit, node, status))
-                @if visit.may("maintenance_on") && node.role() != v1::NodeRole::Witness {
+                @if visit.may(Rpc::maintenance_on) && node.role() != v1::NodeRole::Witness {
                     (maintenance::form(visit, &node.name, status, &background.maintenance, problem))
                 }
                 (events(t, node, &background.events))
             }
             div.sections {
-                @if visit.may("node_restart") { (daemon(visit, problem)) }
-                @if visit.may("node_set") { (room(visit, node, problem)) }
-                @if visit.may("leave") {
+                @if visit.may(Rpc::node_restart) { (daemon(visit, problem)) }
+                @if visit.may(Rpc::node_set) { (room(visit, node, problem)) }
+                @if visit.may(Rpc::leave) {
                     div.buttons { a.button href=(url(&["servers", &node.name, "remove"], &[])) { (t.remove(&node.name)) } }
                 }
             }
@@ -108,7 +108,7 @@ pub(super) fn page(visit: &Visit, background: &Background, problem: Option<&Prob
 
 fn state(visit: &Visit, node: &v1::Node, status: &v1::NodeStatus) -> Markup {
     let t = Texts(visit.language);
-    let has_card = |open: &Open| open.word == "node_maintenance" && visit.may("maintenance_on");
+    let has_card = |open: &Open| open.word == "node_maintenance" && visit.may(Rpc::maintenance_on);
     let instances = visit.modules().flat_map(|(module, status)| Instance::all(visit, module, status));
     html! {
         section #server .card data-live {

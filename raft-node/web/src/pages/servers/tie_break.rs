@@ -1,6 +1,7 @@
 //! What decides which of two servers continues when they lose contact.
 
 use axum::http::StatusCode;
+use farm_proto::Rpc;
 use farm_proto::v1::{self, TieBreakKind};
 use farm_view::Open;
 use maud::{Markup, html};
@@ -75,7 +76,7 @@ const RISKS: [&str; 2] = ["tie_break_plain", "tie_break_lonely"];
 
 pub(super) async fn show(client: Client, visit: Visit) -> Answer {
     let mut initial = current(&visit);
-    if initial.address.is_empty() && !visit.is_update && visit.may("tie_break_suggest") {
+    if initial.address.is_empty() && !visit.is_update && visit.may(Rpc::tie_break_suggest) {
         let suggested = rpc!(client, tie_break_suggest, v1::TieBreakSuggestRequest {})?;
         initial.address = suggested.address;
         initial.routers.extend(initial.routers.is_empty().then_some(suggested.router));
@@ -167,11 +168,11 @@ pub(super) fn page(
             p { (t.about()) }
             section #decision .card.pad.stack data-live {
                 (state(visit))
-                @if current(visit).kind() == TieBreakKind::Exclusive && visit.may("tie_break_rehearse") {
+                @if current(visit).kind() == TieBreakKind::Exclusive && visit.may(Rpc::tie_break_rehearse) {
                     form.buttons method="post" { button.button name="test" { (t.test()) } }
                 }
             }
-            @if visit.may("tie_break_set") { (form(visit, initial, result)) }
+            @if visit.may(Rpc::tie_break_set) { (form(visit, initial, result)) }
             (invitation)
         }
     };
@@ -222,7 +223,7 @@ pub(in crate::pages) fn summary(visit: &Visit) -> Markup {
     html! {
         (state(visit))
         @if visit.servers().count() > 1 {
-            @if !is_decided(visit) && visit.may("tie_break_set") {
+            @if !is_decided(visit) && visit.may(Rpc::tie_break_set) {
                 div.buttons { a.button.first href=(url(&["tie-break"], &[("next", visit.here())])) { (t.choose()) } }
             } @else {
                 p { a href="/tie-break" { (t.show()) } }

@@ -1,6 +1,6 @@
 //! The next step of an upgrade.
 
-use farm_proto::v1;
+use farm_proto::{Rpc, v1};
 use maud::{Markup, html};
 
 use super::{CONFIRMED, unconfirmed};
@@ -52,7 +52,7 @@ pub(super) fn card(visit: &Visit) -> Markup {
             p { (t.how()) }
         } @else if first.feature_level > status.feature_level {
             (ui::notice(Tone::Wait, t.unfinished()))
-            @if visit.may("cluster_finalize") {
+            @if visit.may(Rpc::cluster_finalize) {
                 form.stack method="post" action="/upgrade" {
                     (ui::checkbox(CONFIRMED, t.accept(), false))
                     div.buttons { button.button.first { (t.finish()) } }
@@ -67,7 +67,7 @@ pub(super) fn card(visit: &Visit) -> Markup {
         } @else {
             p { (t.current(&first.version)) }
             p.small.soft { (t.how()) }
-            @if recommends("access_open") && visit.may("access_set") { p { (t.still_open()) " " a href="/access#reading" { (t.close()) } } }
+            @if recommends("access_open") && visit.may(Rpc::access_set) { p { (t.still_open()) " " a href="/access#reading" { (t.close()) } } }
         }
     };
     ui::card(t.title(), step)
