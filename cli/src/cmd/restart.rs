@@ -5,12 +5,13 @@ use std::time::Duration;
 use farm_proto::v1;
 use tokio::time::{Instant, sleep};
 
-use super::{ask_status, status};
+use super::ask_status;
 use crate::args::Global;
 use crate::client::{Daemon, LONG, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::output::Output;
+use crate::view::goal::{Goal, Progress, Reason, member};
 
 /// Interval at which the state of the node is read until it is back.
 const EVERY: Duration = Duration::from_millis(100);
@@ -26,12 +27,9 @@ pub(super) async fn run(
     let status = ask_status(global).await?;
     let mut last = v1::Done::default();
     for node in chosen(&status, name.as_deref(), all)? {
-        // Its daemon may have been replaced while the others were restarted.
-        let now = look(global).await?;
-        let node = Before { run: run_of(&now, node.id).unwrap_or_default(), ..node };
         last = restart(&node, global).await?;
         if !out.json {
-            out.line(&format!("{}: farmd has been restarted", node.name))?;
+            out.line(&format!("{node}: farmd has been restarted"))?;
         }
     }
     if out.json {
@@ -40,70 +38,58 @@ pub(super) async fn run(
     Ok(Exit::Done)
 }
 
-/// A daemon before its restart.
-struct Before {
-    id: u64,
-    name: String,
-    run: Vec<u8>,
-}
-
-/// The run of the daemon of node `id`; `None` if it does not respond.
-fn run_of(status: &v1::StatusResponse, id: u64) -> Option<Vec<u8>> {
-    let entry = status.nodes.iter().find(|entry| entry.node.as_ref().is_some_and(|n| n.id == id))?;
-    (!entry.run.is_empty()).then(|| entry.run.to_vec())
-}
-
 /// The nodes to restart; the one that answers comes last.
-fn chosen(status: &v1::StatusResponse, name: Option<&str>, all: bool) -> Result<Vec<Before>, Problem> {
-    let known = status.nodes.iter().filter_map(|entry| {
-        let node = entry.node.as_ref()?;
-        Some(Before { id: node.id, name: node.name.clone(), run: entry.run.to_vec() })
-    });
-    let is_meant = |node: &Before| match name {
+fn chosen(status: &v1::StatusResponse, name: Option<&str>, all: bool) -> Result<Vec<String>, Problem> {
+    let known = status.nodes.iter().filter_map(|entry| Some((entry.node.as_ref()?, entry)));
+    let is_meant = |node: &v1::Node| match name {
         Some(name) => node.name == name,
         None => all || node.id == status.answered_by,
     };
-    let mut meant: Vec<Before> = known.filter(is_meant).collect();
-    meant.sort_by_key(|node| node.id == status.answered_by);
-    if let Some(deaf) = meant.iter().find(|node| node.run.is_empty()) {
+    let mut meant: Vec<_> = known.filter(|(node, _)| is_meant(node)).collect();
+    meant.sort_by_key(|(node, _)| node.id == status.answered_by);
+    if let Some((deaf, _)) = meant.iter().find(|(_, entry)| entry.run.is_empty()) {
         return Err(silent(&deaf.name));
     }
     if meant.is_empty() {
         let fact = format!("no node is called {}", name.unwrap_or_default());
         return Err(Problem::new(Exit::Refused, "unknown_node", fact, "farmctl node list"));
     }
-    Ok(meant)
+    Ok(meant.into_iter().map(|(node, _)| node.name.clone()).collect())
 }
 
-async fn restart(node: &Before, global: &Global) -> Result<v1::Done, Error> {
-    if node.run.is_empty() {
-        return Err(silent(&node.name).into());
+async fn restart(node: &str, global: &Global) -> Result<v1::Done, Error> {
+    // Its daemon may have been replaced while the others were restarted.
+    let before = ask_status(global).await?;
+    if member(&before, node).is_none_or(|entry| entry.run.is_empty()) {
+        return Err(silent(node).into());
     }
     let begun = begin(node, global).await?;
+    let goal = Goal::restart_daemon(&before, node, begun.index);
     let end = Instant::now() + global.timeout.unwrap_or(LONG);
     loop {
         sleep(EVERY).await;
         // The daemon that answers may be the one that is being restarted.
-        let now = match look(global).await {
+        let now = match ask_status(global).await {
             Ok(now) => now,
             Err(Error::Problem(_)) if Instant::now() < end => continue,
             Err(error) => return Err(error),
         };
-        match outcome(node, begun.index, &now) {
-            Some(true) => return Ok(begun),
-            Some(false) => return Err(failed(&node.name).into()),
-            None if Instant::now() >= end => return Err(lost(&node.name).into()),
-            None => {}
+        let step = goal.check(&now);
+        match (step.progress, step.reason) {
+            (Progress::Done, _) => return Ok(begun),
+            (_, Reason::NotRestarted) => return Err(failed(node).into()),
+            _ if Instant::now() >= end => return Err(lost(node).into()),
+            _ => {}
         }
     }
 }
 
 /// Starts the restart. The previous one ends a moment after its node is back, so this one may have to be retried.
-async fn begin(node: &Before, global: &Global) -> Result<v1::Done, Error> {
+async fn begin(node: &str, global: &Global) -> Result<v1::Done, Error> {
     let mut tries = 0;
     loop {
         let daemon = Daemon::connect(global).await?;
-        let request = v1::NodeRestartRequest { node: node.name.clone() };
+        let request = v1::NodeRestartRequest { node: node.into() };
         match daemon.call(ORDINARY, async |mut c| c.node_restart(request).await).await {
             Err(Error::Problem(problem)) if problem.code == "restart_open" && tries < TRIES => {
                 tries += 1;
@@ -112,22 +98,6 @@ async fn begin(node: &Before, global: &Global) -> Result<v1::Done, Error> {
             answer => return answer,
         }
     }
-}
-
-async fn look(global: &Global) -> Result<v1::StatusResponse, Error> {
-    status(&Daemon::connect(global).await?).await
-}
-
-/// Whether the restart that began with entry `begun` of the log has succeeded; `None` while it is in progress, or if the
-/// answering daemon does not know that entry yet because it has just been restarted itself.
-fn outcome(before: &Before, begun: u64, status: &v1::StatusResponse) -> Option<bool> {
-    if status.commit_index < begun {
-        return None;
-    }
-    let is_it = |entry: &&v1::NodeStatus| entry.node.as_ref().is_some_and(|n| n.id == before.id);
-    let entry = status.nodes.iter().find(is_it)?;
-    let over = !entry.restarting && !entry.run.is_empty();
-    over.then(|| entry.run.as_ref() != before.run.as_slice())
 }
 
 fn silent(name: &str) -> Problem {

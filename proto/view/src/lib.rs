@@ -7,6 +7,7 @@
 
 mod archive;
 pub mod firewall;
+pub mod goal;
 mod live;
 pub mod mirror;
 mod state;

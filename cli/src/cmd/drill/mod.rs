@@ -20,7 +20,7 @@ use crate::exit::Exit;
 use crate::output::Output;
 use crate::probe::{self, Probe};
 use crate::values::{limit, module_name, name};
-use crate::view::Open;
+use crate::view::goal::{Goal, Progress, Reason};
 use crate::view::mirror::MirrorView;
 use report::{Clients, Report};
 
@@ -28,8 +28,6 @@ use report::{Clients, Report};
 const MEASURE_AROUND: Duration = Duration::from_secs(1);
 /// Interval at which the status is read until the farm has recovered.
 const EVERY: Duration = Duration::from_millis(100);
-/// Conditions that do not count: they may be left by single connections or by earlier events.
-const HARMLESS: [&str; 3] = ["change_open", "unsteady", "node_unproven"];
 /// New connections to a service that a killed application may refuse before Farm detects the failure: those of 0.2 s.
 const UNDETECTED_MAX: usize = 10;
 /// Limit on measured services, so that the measurement is no load of its own.
@@ -113,7 +111,7 @@ pub async fn run(drill: Drill, global: &Global, out: &mut Output<'_>) -> Result<
     let out_at = Instant::now() + outage;
     sleep(outage + MEASURE_AROUND).await;
     probes.iter_mut().for_each(Probe::let_go);
-    let back = await_recovery(&before, &ordered, &request.module, out_at, global).await;
+    let back = await_recovery(&Goal::drill(&before, &request.module, &ordered.name), out_at, global).await;
     sleep(MEASURE_AROUND).await;
     let clients = probes.into_iter().map(|probe| Clients::of(probe.at(), &probe.finish())).collect();
     let about = if request.module.is_empty() { &ordered.name } else { &request.module };
@@ -168,54 +166,27 @@ fn services(status: &v1::StatusResponse, module: &str) -> Vec<SocketAddr> {
     at.take(SERVICES_MAX).collect()
 }
 
-fn life<'a>(status: &'a v1::StatusResponse, module: &str, node: u64) -> Option<&'a v1::ModuleLife> {
-    let of = status.modules.iter().find(|m| m.module.as_ref().is_some_and(|m| m.name == module))?;
-    of.lives.iter().find(|life| life.node == node)
-}
-
-/// Time from the end of the outage until the farm has recovered, or what has not recovered within the limit. An
-/// application that is up since before the drill does not count yet, because its failure has not been detected.
-async fn await_recovery(
-    before: &v1::StatusResponse,
-    ordered: &v1::DrillResponse,
-    module: &str,
-    out_at: Instant,
-    global: &Global,
-) -> Result<Duration, String> {
-    let limit = global.timeout.unwrap_or(LONG);
-    let since = life(before, module, ordered.node).map_or(0, |life| life.since_ms);
-    let enough = buckets(before, ordered.node) * 9 / 10;
+/// Time from the end of the outage until the farm has recovered, or what has not recovered within the limit.
+async fn await_recovery(goal: &Goal, out_at: Instant, global: &Global) -> Result<Duration, String> {
+    let (limit, node) = (global.timeout.unwrap_or(LONG), &goal.nodes[0]);
     let mut left = "no daemon responds".to_owned();
     while out_at.elapsed() < limit {
         // The daemon that answers may be the one that was frozen.
         if let Ok(now) = ask_status(global).await {
-            let again =
-                |life: &v1::ModuleLife| life.since_ms > since && life.status() == v1::LifeStatus::Ready;
-            let is_back = module.is_empty() || life(&now, module, ordered.node).is_some_and(again);
-            let open = Open::all(&now)
-                .into_iter()
-                .filter(|open| !open.chosen && !HARMLESS.contains(&open.word.as_str()));
-            let open: Vec<String> = open.map(|open| format!("{}: {}", open.resource, open.word)).collect();
-            let has_its_share = buckets(&now, ordered.node) >= enough;
-            if is_back && has_its_share && open.is_empty() && now.member {
-                return Ok(out_at.elapsed());
-            }
-            left = match (is_back, has_its_share) {
-                (false, _) => format!("{module} has not started again on {}", ordered.name),
-                (true, false) => format!("{} has not got its share of the clients back", ordered.name),
-                (true, true) => open.join(", "),
+            let step = goal.check(&now);
+            left = match step.reason {
+                _ if step.progress == Progress::Done => return Ok(out_at.elapsed()),
+                Reason::Application(_) | Reason::Undetected => {
+                    format!("{} has not started again on {node}", goal.module)
+                }
+                Reason::NoShare => format!("{node} has not got its share of the clients back"),
+                Reason::NotGreen(_) => step.to_string(),
+                _ => format!("{node}: {step}"),
             };
         }
         sleep(EVERY).await;
     }
     Err(left)
-}
-
-/// Buckets that a node owns. Mirrors do not count, because they stay on the server that took over.
-fn buckets(status: &v1::StatusResponse, id: u64) -> u32 {
-    let shares =
-        status.modules.iter().filter(|module| module.mirror.is_none()).flat_map(|module| &module.shares);
-    shares.filter(|share| share.node == id).map(|share| share.buckets).sum()
 }
 
 /// The incident, as `farmctl why` describes it; empty if it cannot be read.

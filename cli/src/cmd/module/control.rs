@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use farm_proto::v1::{self, ModuleAction, Place};
+use farm_proto::v1::{self, ModuleAction};
 use tokio::time::timeout;
 
 use crate::args::Global;
@@ -14,7 +14,7 @@ use crate::exit::Exit;
 use crate::output::Output;
 use crate::render;
 use crate::values::{module_name, name};
-use crate::view::mirror::{MirrorView, ends_a_start, in_transition};
+use crate::view::goal::{Goal, Progress, Reason};
 
 /// Timeout of `--wait`: twice that of a script.
 pub(super) const WAIT: Duration = Duration::from_secs(10 * 60);
@@ -67,10 +67,15 @@ pub(super) async fn run(
     let answer = daemon.call(ORDINARY, async |mut c| c.module_control(request).await).await?;
     let failed = answer.nodes.iter().any(|node| !node.failed.is_empty());
     if wait {
-        // By name, because a node that rejoins meanwhile gets a new id.
-        let nodes: Vec<String> =
-            answer.nodes.iter().filter(|n| n.failed.is_empty()).map(|n| n.name.clone()).collect();
-        let arrived = |status: &_| Ok(has_arrived(status, &module, &nodes, action)?.then_some(()));
+        let goal = Goal::control(action, &module, &answer.nodes);
+        let arrived = |status: &v1::StatusResponse| {
+            let step = goal.check(status);
+            match (step.progress, step.reason) {
+                (Progress::Done, _) => Ok(Some(())),
+                (Progress::Failed, Reason::Application(life)) => Err(elsewhere(&module, life, status).into()),
+                (Progress::Failed | Progress::Running, _) => Ok(None),
+            }
+        };
         wait_for(&daemon, global.timeout.or(Some(WAIT)), arrived).await?;
     }
     out.show(&answer, || render::controlled(&module, action, &answer))?;
@@ -97,34 +102,6 @@ pub(super) async fn wait_for<T>(
         Some(limit) => timeout(limit, waiting).await.map_err(|_| Problem::timeout(limit))?,
         None => waiting.await,
     }
-}
-
-/// Whether the module has started or stopped on `nodes`. It is an error if it ends in another state.
-fn has_arrived(
-    status: &v1::StatusResponse,
-    module: &str,
-    nodes: &[String],
-    action: ModuleAction,
-) -> Result<bool, Problem> {
-    let lives = lives(status, module, nodes);
-    if lives.len() < nodes.len() || lives.iter().any(|life| in_transition(life)) {
-        return Ok(false);
-    }
-    let is_there = |life: &v1::ModuleLife| match action {
-        ModuleAction::Stop => life.place() == Place::Stop,
-        _ => ends_a_start(life),
-    };
-    // A secondary waits because its primary has failed, so the failure is the better explanation.
-    if let Some(life) = lives.iter().filter(|life| !is_there(life)).min_by_key(|life| !life.failed) {
-        return Err(elsewhere(module, life, status));
-    }
-    let has_primary = |mirror: MirrorView<'_>| mirror.active().is_some();
-    Ok(action == ModuleAction::Stop || MirrorView::named(status, module).is_none_or(has_primary))
-}
-
-fn lives<'a>(status: &'a v1::StatusResponse, module: &str, nodes: &[String]) -> Vec<&'a v1::ModuleLife> {
-    let (names, lives) = (render::Names::of(status), status.modules.iter().flat_map(|m| &m.lives));
-    lives.filter(|life| life.module == module && nodes.contains(&names.name(life.node))).collect()
 }
 
 pub(super) fn elsewhere(module: &str, life: &v1::ModuleLife, status: &v1::StatusResponse) -> Problem {

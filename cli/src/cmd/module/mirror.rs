@@ -12,7 +12,8 @@ use crate::input::confirm;
 use crate::output::Output;
 use crate::render::mirror::{progress, verified};
 use crate::values::{module_name, name};
-use crate::view::mirror::{MirrorView, has_all_clients, in_transition, percent_done};
+use crate::view::goal::{Goal, LongAction, Progress, Reason};
+use crate::view::mirror::{MirrorView, percent_done};
 
 /// The arguments of all three commands.
 #[derive(Debug, Args)]
@@ -101,10 +102,8 @@ async fn report(
     let said = if args.dry_run {
         format!("{to} would be the primary of {module}\ndry run: nothing was changed\n")
     } else if args.wait {
-        wait_for(daemon, global.timeout.or(Some(WAIT)), |status| {
-            Ok(has_taken_over(status, module, change)?.then_some(()))
-        })
-        .await?;
+        let goal = Goal::on(LongAction::Primary, module, to);
+        wait_for(daemon, global.timeout.or(Some(WAIT)), |status| Ok(takeover(&goal, status)?)).await?;
         format!("{to} is the primary of {module}\n")
     } else {
         format!("requested {to} as the primary of {module}\n")
@@ -113,28 +112,18 @@ async fn report(
     Ok(Exit::Done)
 }
 
-/// Whether the application serves its clients on the new primary. It is an error if that will not happen.
-fn has_taken_over(
-    status: &v1::StatusResponse,
-    module: &str,
-    change: &v1::PrimaryChange,
-) -> Result<bool, Problem> {
-    let mirror = find(status, module)?;
-    let life = mirror.server(&change.to).and_then(|server| server.life);
-    let serving = mirror.active().filter(|server| server.is_ready());
-    match (serving, life) {
-        (Some(server), Some(life)) if server.name == change.to => Ok(has_all_clients(status, life)),
-        (_, Some(life)) if !in_transition(life) && (life.failed || !life.wanted) => {
-            Err(elsewhere(module, life, status))
-        }
-        _ if mirror.agreed.primary != change.to && !mirror.agreed.handover => {
-            let fact = format!(
-                "{} did not take over: the primary of {module} is {}",
-                change.to, mirror.agreed.primary
-            );
+/// `None` while the takeover is in progress.
+fn takeover(goal: &Goal, status: &v1::StatusResponse) -> Result<Option<()>, Problem> {
+    let (step, module) = (goal.check(status), &goal.module);
+    let primary = &find(status, module)?.agreed.primary;
+    match (step.progress, step.reason) {
+        (Progress::Running, _) => Ok(None),
+        (Progress::Done, _) => Ok(Some(())),
+        (Progress::Failed, Reason::Application(life)) => Err(elsewhere(module, life, status)),
+        (Progress::Failed, _) => {
+            let fact = format!("{} did not take over: the primary of {module} is {primary}", goal.nodes[0]);
             Err(Problem::new(Exit::Refused, "module_failed", fact, format!("farmctl module log {module}")))
         }
-        _ => Ok(false),
     }
 }
 
@@ -151,7 +140,7 @@ pub(super) async fn verify(args: MirrorArgs, global: &Global, out: &mut Output<'
         out.show(&begun, || said)?;
         return Ok(Exit::Done);
     }
-    let mut shown = 0;
+    let (goal, mut shown) = (Goal::verify(&module, &begun), 0);
     // A large volume takes hours, so only `--timeout` limits the wait.
     let result = wait_for(&daemon, global.timeout, |status| {
         let mirror = find(status, &module)?;
@@ -159,33 +148,21 @@ pub(super) async fn verify(args: MirrorArgs, global: &Global, out: &mut Output<'
             shown = percent_done(done);
             out.hint(&progress(done))?;
         }
-        Ok(result_of(&mirror, &begun)?)
+        let step = goal.check(status);
+        match (step.progress, step.reason) {
+            (_, Reason::Verified(result)) => Ok(Some(result)),
+            (Progress::Running, _) => Ok(None),
+            (Progress::Done | Progress::Failed, _) => Err(interrupted(&module).into()),
+        }
     });
     let result = result.await?;
     out.show(&result, || format!("{module}: {}\n", verified(result)))?;
     Ok(if result.different_bytes == 0 { Exit::Done } else { Exit::Failed })
 }
 
-/// `None` while the verification runs.
-fn result_of(
-    mirror: &MirrorView<'_>,
-    begun: &v1::ModuleVerifyResponse,
-) -> Result<Option<v1::Verification>, Problem> {
-    match mirror.server(&begun.node).and_then(|server| server.life).map(|life| life.replica.as_ref()) {
-        Some(Some(replica)) if replica.verified != begun.previous => Ok(replica.verified),
-        Some(Some(replica)) if replica.verify.is_some() => Ok(None),
-        // A busy server can miss one status.
-        None if mirror.agreed.primary == begun.node => Ok(None),
-        _ => {
-            let fact = format!("the verification of {} ended without a result", mirror.name);
-            Err(Problem::new(
-                Exit::Unknown,
-                "verify_interrupted",
-                fact,
-                format!("farmctl module log {}", mirror.name),
-            ))
-        }
-    }
+fn interrupted(module: &str) -> Problem {
+    let fact = format!("the verification of {module} ended without a result");
+    Problem::new(Exit::Unknown, "verify_interrupted", fact, format!("farmctl module log {module}"))
 }
 
 fn find<'a>(status: &'a v1::StatusResponse, module: &str) -> Result<MirrorView<'a>, Problem> {

@@ -2,8 +2,8 @@
 
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
+use farm_view::goal::{Goal, LongAction};
 
-use super::goal::{Goal, LongAction, id_of, life, member, run_of};
 use super::operations::Accepted;
 use super::previews::{self, Changed, Controlled};
 use super::route::Call;
@@ -17,23 +17,16 @@ pub(super) async fn start(
 ) -> Result<Accepted<v1::ModuleControlResponse>> {
     let module = request.module.clone();
     let response = modules::control(&call.client, request).await?;
-    let goal = on_servers(LongAction::Start, module, &response.nodes);
+    let goal = Goal::control(v1::ModuleAction::Start, &module, &response.nodes);
     Ok(Accepted::new(&call, response, Some(goal)).await)
 }
 
 /// Stops or restarts an application.
 pub(super) async fn stop(call: Call, request: v1::ModuleControlRequest) -> Result<Accepted<Controlled>> {
-    let action =
-        if request.action() == v1::ModuleAction::Stop { LongAction::Stop } else { LongAction::Restart };
-    let module = request.module.clone();
+    let (action, module) = (request.action(), request.module.clone());
     let response = previews::stop(&call.client, request).await?;
-    let goal = (!call.client.dry_run).then(|| on_servers(action, module, response.nodes()));
+    let goal = (!call.client.dry_run).then(|| Goal::control(action, &module, response.nodes()));
     Ok(Accepted::new(&call, response, goal).await)
-}
-
-fn on_servers(action: LongAction, module: String, servers: &[v1::ModuleControlled]) -> Goal {
-    let nodes = servers.iter().map(|server| server.name.clone()).collect();
-    Goal { action, module, nodes, index: 0, mark: 0 }
 }
 
 pub(super) async fn swap(call: Call, request: v1::ModuleSwapRequest) -> Result<Accepted<v1::PrimaryChange>> {
@@ -69,8 +62,7 @@ pub(super) async fn verify(
     request: v1::ModuleVerifyRequest,
 ) -> Result<Accepted<v1::ModuleVerifyResponse>> {
     let begun = rpc!(call.client, module_verify, request.clone())?;
-    let mark = begun.previous.map_or(0, |result| result.at_ms);
-    let goal = Goal { mark, ..Goal::on(LongAction::Verify, &request.module, &begun.node) };
+    let goal = Goal::verify(&request.module, &begun);
     Ok(Accepted::new(&call, begun, (!request.dry_run).then_some(goal)).await)
 }
 
@@ -79,29 +71,26 @@ pub(super) async fn restart_daemon(
     request: v1::NodeRestartRequest,
 ) -> Result<Accepted<v1::Done>> {
     let status = before(&call).await;
-    let mark = member(&status, &request.node).map_or(0, run_of);
     let done = rpc!(call.client, node_restart, request.clone())?;
-    let goal = Goal { index: done.index, mark, ..Goal::on(LongAction::RestartDaemon, "", &request.node) };
+    let goal = Goal::restart_daemon(&status, &request.node, done.index);
     Ok(Accepted::with_status(&call, done, (!call.client.dry_run).then_some(goal), &status).await)
 }
 
 pub(super) async fn remove(call: Call, request: v1::LeaveRequest) -> Result<Accepted<Changed>> {
-    let mark = member(&before(&call).await, &request.node).map_or(0, id_of);
-    let goal = Goal { mark, ..Goal::on(LongAction::Remove, "", &request.node) };
-    let response = previews::leave(&call.client, request).await?;
-    let goal = (!call.client.dry_run).then(|| Goal { index: response.index(), ..goal });
+    let status = before(&call).await;
+    let response = previews::leave(&call.client, request.clone()).await?;
+    let goal = (!call.client.dry_run).then(|| Goal::remove(&status, &request.node, response.index()));
     Ok(Accepted::new(&call, response, goal).await)
 }
 
 pub(super) async fn drill(call: Call, request: v1::DrillRequest) -> Result<Accepted<v1::DrillResponse>> {
     let (status, module) = (before(&call).await, &request.module);
     let drill = farm::drill(&call.client, request.clone()).await?;
-    let (action, mark) = if module.is_empty() {
-        (LongAction::Freeze, now_ms() + drill.begins_in_ms + drill.for_ms)
-    } else {
-        (LongAction::Kill, life(&status, module, &drill.name).map_or(0, |life| life.since_ms))
-    };
-    let goal = Goal { mark, ..Goal::on(action, module, &drill.name) };
+    // Without the buckets, as a server that knows only the id will judge it.
+    let mut goal = Goal { buckets: 0, ..Goal::drill(&status, module, &drill.name) };
+    if goal.action == LongAction::Freeze {
+        goal.mark = now_ms() + drill.begins_in_ms + drill.for_ms;
+    }
     Ok(Accepted::new(&call, drill, (!request.dry_run).then_some(goal)).await)
 }
 

@@ -3,7 +3,6 @@
 mod definitions;
 mod downloads;
 mod farm;
-mod goal;
 pub(crate) mod input;
 mod login;
 mod long_actions;

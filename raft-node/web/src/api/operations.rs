@@ -9,12 +9,12 @@ use axum::response::{IntoResponse, Response};
 use farm_proto::schema::{Described, Field, Object, Shape};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
+use farm_view::goal::{Goal, Progress};
 use futures::{StreamExt, stream};
 use serde::Serialize;
 
 use super::PREFIX;
 use super::farm::member_status;
-use super::goal::{Goal, Operation};
 use super::output::{Format, Json, Output, stamped};
 use super::route::{Call, object};
 use super::streams::{Lines, wants_events};
@@ -29,6 +29,49 @@ pub(super) const PREFER: Field = Field::new(
     Shape::Text,
     "`wait=N`: answer when the operation has ended, or after N seconds (at most 60).",
 );
+
+const STATE: Shape = Shape::Word(&[("running", 0), ("done", 1), ("failed", 2)]);
+
+object! {
+    /// How far the farm is now from what a long action asked for.
+    Operation: Serialize {
+        /// For GET /operations/{id} on any server.
+        id: String = Shape::Text,
+        what: String = Shape::Text,
+        /// `running` while that is true of any server, then `failed` if any has failed.
+        state: Progress = STATE,
+        servers: Vec<OperationServer> = Shape::List(&Shape::Object(OperationServer::OBJECT)),
+    }
+}
+
+object! {
+    OperationServer: Serialize {
+        name: String = Shape::Text,
+        state: Progress = STATE,
+        /// For people; the wording can change.
+        text: String = Shape::Text,
+    }
+}
+
+impl Operation {
+    fn of(goal: &Goal, status: &v1::StatusResponse) -> Self {
+        let steps = goal.nodes.iter().zip(goal.steps(status, now_ms()));
+        let servers: Vec<_> = steps
+            .map(|(name, step)| OperationServer {
+                name: name.clone(),
+                state: step.progress,
+                text: step.to_string(),
+            })
+            .collect();
+        let object = if goal.module.is_empty() { goal.nodes.join(", ") } else { goal.module.clone() };
+        let state = servers.iter().map(|server| server.state).max().unwrap_or_default();
+        Self { id: goal.id(), what: format!("{} {object}", goal.word()), state, servers }
+    }
+
+    fn is_running(&self) -> bool {
+        self.state == Progress::Running
+    }
+}
 
 /// What [`Accepted`] adds to a response.
 pub(super) const BEGUN: &Object = &Object {
@@ -67,7 +110,7 @@ impl<T> Accepted<T> {
     ) -> Self {
         let Some(mut goal) = goal else { return Self { body, operation: None, location: None } };
         goal.index = goal.index.max(status.commit_index);
-        let mut operation = goal.compare(status, now_ms());
+        let mut operation = Operation::of(&goal, status);
         // If the wait fails, the client gets the last known state and can ask again.
         let _ = wait(call, &goal, &mut operation).await;
         Self {
@@ -112,12 +155,13 @@ impl IntoResponse for Shown {
 
 pub(super) async fn show(call: Call, query: OperationQuery) -> Result<Shown> {
     let status = member_status(&call.client).await?;
-    let goal = Goal::parse(&query.id).ok_or_else(|| {
+    let goal = Goal::parse(&query.id).filter(|goal| goal.nodes.len() <= farm_core::limits::NODES);
+    let goal = goal.ok_or_else(|| {
         let fact = format!("\"{:.64}\" is not the id of an operation", query.id);
         Problem::new("unknown_operation", fact, "use operation.id from the response to the action")
             .with_status(StatusCode::NOT_FOUND)
     })?;
-    let mut operation = goal.compare(&status, now_ms());
+    let mut operation = Operation::of(&goal, &status);
     if query.follow || wants_events(&call.headers) {
         let later = changes(&call.client, goal, &operation).await?;
         let all = stream::once(ready(Ok(operation))).chain(later).boxed();
@@ -150,7 +194,7 @@ async fn changes(client: &Client, goal: Goal, first: &Operation) -> Result<Strea
     let changes = stream::unfold(start, move |(mut states, goal, last)| async move {
         let last = last?;
         loop {
-            let next = states.next().await?.map(|status| goal.compare(&status, now_ms()));
+            let next = states.next().await?.map(|status| Operation::of(&goal, &status));
             let shown = next.as_ref().ok().and_then(pending);
             if shown.as_ref() != Some(&last) {
                 return Some((next, (states, goal, shown)));

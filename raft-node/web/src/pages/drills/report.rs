@@ -3,6 +3,7 @@
 
 use farm_proto::v1;
 use farm_telemetry::journal::{KEPT, now_ms};
+use farm_view::goal::{Goal, Progress};
 use maud::{Markup, html};
 
 use super::Target;
@@ -91,9 +92,15 @@ impl Drill {
         })
     }
 
-    /// `serves` is whether the target has clients now. It counts only until the deadline, so that a later failure does not
-    /// change the report.
-    fn course<'a>(&self, journal: &'a [v1::Event], serves: bool, now_ms: u64) -> Course<'a> {
+    /// `serves` is whether the target has clients now, and `has_recovered` whether the whole farm has recovered. They count only
+    /// until the deadline, so that a later failure does not change the report.
+    fn course<'a>(
+        &self,
+        journal: &'a [v1::Event],
+        serves: bool,
+        has_recovered: bool,
+        now_ms: u64,
+    ) -> Course<'a> {
         let ended_ms = self.began_ms.saturating_add(self.for_ms);
         let period = self.began_ms..=ended_ms.saturating_add(RECOVERY_MS);
         let is_over = now_ms > *period.end();
@@ -121,7 +128,7 @@ impl Drill {
             _ if journal.first().is_none_or(|oldest| oldest.time_unix_ms > self.began_ms) => {
                 Outcome::Forgotten
             }
-            (Some(_), Some(_)) => Outcome::Passed,
+            (Some(_), Some(_)) if has_recovered || is_over => Outcome::Passed,
             (None, _) if self.for_ms > 0 && now_ms > ended_ms => Outcome::Failed,
             _ if is_over => Outcome::Failed,
             _ => Outcome::Running,
@@ -140,7 +147,10 @@ pub(super) async fn show(client: Client, visit: Visit) -> Answer {
     let own = visit.node_name(visit.status.answered_by);
     let journal =
         visit.recent.get(async { timeline::events(&client, "", &own, KEPT).await.unwrap_or_default() }).await;
-    let course = drill.course(&journal, !drill.target.shares(&visit).is_empty(), now_ms());
+    // The status before the drill is not needed, because the events show the takeover and the return of the clients.
+    let goal = Goal::drill(&v1::StatusResponse::default(), &drill.target.module, &drill.target.node);
+    let has_recovered = goal.check(&visit.status).progress == Progress::Done;
+    let course = drill.course(&journal, !drill.target.shares(&visit).is_empty(), has_recovered, now_ms());
     Ok(page(&visit, &drill, &course).into())
 }
 
@@ -211,7 +221,7 @@ mod tests {
         };
         let journal: Vec<_> = moves.iter().flat_map(events).collect();
         let (course, visit) = (
-            drill.course(&journal, serves, now * 1000),
+            drill.course(&journal, serves, true, now * 1000),
             fake::visit(Language::French, v1::UserRole::Control),
         );
         assert_eq!(
@@ -233,8 +243,14 @@ mod tests {
             resource: "node2".into(),
             ..Default::default()
         });
-        assert_eq!(drill.course(&journal[..3], false, 120).outcome, Outcome::Running);
-        assert_eq!(drill.course(&journal, false, 120).outcome, Outcome::Passed);
+        assert_eq!(drill.course(&journal[..3], false, true, 120).outcome, Outcome::Running);
+        assert_eq!(drill.course(&journal, false, true, 120).outcome, Outcome::Passed);
+        assert_eq!(drill.course(&journal, false, false, 120).outcome, Outcome::Running, "not green yet");
+        assert_eq!(
+            drill.course(&journal, false, false, 9_000_000).outcome,
+            Outcome::Passed,
+            "a later failure"
+        );
     }
 
     #[test]
