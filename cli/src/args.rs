@@ -1,17 +1,14 @@
-//! The command line. It uses the same terms as the protocol and the documents.
+//! The list of commands, which lies above them. It uses the same terms as the protocol and the documents.
 
 use std::ffi::{OsStr, OsString};
-use std::path::PathBuf;
-use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
-use crate::exit::HELP;
-use crate::values::{HostPort, limit};
+use crate::error::Error;
+use crate::exit::{Exit, HELP};
+use crate::global::Global;
+use crate::output::Output;
 use crate::{cmd, usage};
-
-/// Default socket of farmd.
-pub const SOCKET: &str = "/run/farm/farmd.sock";
 
 /// Show and change a farm.
 #[derive(Debug, Parser)]
@@ -23,30 +20,6 @@ pub struct Cli {
     /// The command.
     #[command(subcommand)]
     pub command: Command,
-}
-
-/// Global options.
-#[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Global options")]
-pub struct Global {
-    /// Unix socket of the daemon
-    #[arg(long, global = true, env = "FARM_SOCKET", default_value = SOCKET, value_name = "PATH")]
-    pub socket: PathBuf,
-    /// Connect over TCP instead of the socket (default port: 7600). Without a token, only an open farm answers, read-only
-    #[arg(long, global = true, value_parser = HostPort::api, value_name = "ADDR[:PORT]")]
-    pub server: Option<HostPort>,
-    /// With --server: a file with a token of `token create`; or set FARM_API_TOKEN. It is only sent over TLS
-    #[arg(long, global = true, env = "FARM_API_TOKEN_FILE", value_name = "FILE")]
-    pub token_file: Option<PathBuf>,
-    /// With --server: use TLS, and trust the certificates in this file (`access certificate`) instead of the system's
-    #[arg(long, global = true, env = "FARM_CA_FILE", value_name = "FILE")]
-    pub ca_file: Option<PathBuf>,
-    /// Print JSON. Field names are those of farm/v1/*.proto; `schema` is the version of the format
-    #[arg(long, global = true)]
-    pub json: bool,
-    /// Time to wait for an answer [default: 10s; 60s for cluster init, cluster secure, node join, node leave, firewall and doctor]
-    #[arg(long, global = true, value_parser = limit, value_name = "TIME")]
-    pub timeout: Option<Duration>,
 }
 
 /// The commands, one group per file under `cmd/`.
@@ -171,6 +144,52 @@ pub enum Command {
     Version,
 }
 
+/// Carries out a command.
+///
+/// # Errors
+/// What went wrong.
+pub async fn run(cli: Cli, out: &mut Output<'_>) -> Result<Exit, Error> {
+    let global = &cli.global;
+    match cli.command {
+        Command::Status => cmd::cluster::screen(global, out).await,
+        Command::Setup(command) => cmd::setup::run(command, global, out).await,
+        Command::Cluster(command) => cmd::cluster::run(command, global, out).await,
+        Command::Node(command) => cmd::node::run(command, global, out).await,
+        Command::Service(command) => cmd::service::run(command, global, out).await,
+        Command::Module(command) => cmd::module::run(command, global, out).await,
+        Command::User(command) => cmd::user::run(command, global, out).await,
+        Command::Token(command) => cmd::token::run(command, global, out).await,
+        Command::Access(command) => cmd::access::run(command, global, out).await,
+        Command::Checker(command) => cmd::checker::run(command, global, out).await,
+        Command::Script(command) => cmd::script::run(command, global, out).await,
+        Command::Preview(command) => cmd::preview::run(command, global, out).await,
+        Command::Firewall(command) => cmd::firewall::run(command, global, out).await,
+        Command::Explain(command) => cmd::explain::run(command, global, out).await,
+        Command::Drill(command) => cmd::drill::run(command, global, out).await,
+        Command::Snapshot(command) => cmd::snapshot::run(command, global, out).await,
+        Command::Notify(command) => cmd::notify::run(&command, global, out).await,
+        Command::Watch(command) => cmd::watch::run(&command, global, out).await,
+        Command::Why(command) => cmd::why::run(command, global, out).await,
+        Command::Doctor(command) => cmd::doctor::run(command, global, out).await,
+        Command::Events(command) => cmd::events::run(command, global, out).await,
+        Command::Recover(command) => cmd::recover::run(&command, global),
+        Command::Backup(command) => cmd::backup::run(command, global, out).await,
+        Command::Restore(command) => cmd::backup::restore(&command, global),
+        Command::Lab(passed) => cmd::lab::run(cmd::lab::Group::Lab, passed, global),
+        Command::Demo(passed) => cmd::lab::run(cmd::lab::Group::Demo, passed, global),
+        Command::Help(command) => cmd::help::run(&command, self::command(), out),
+        Command::Completions(command) => cmd::completions::run(command, self::command(), out),
+        Command::Man(command) => cmd::man::run(&command, self::command()),
+        Command::Version => cmd::version::run(out),
+    }
+}
+
+/// The syntax of all commands.
+#[must_use]
+pub fn command() -> clap::Command {
+    Cli::command()
+}
+
 /// Parses a command line, program name first.
 ///
 /// # Errors
@@ -207,7 +226,7 @@ pub fn parse_cure(cure: &str) -> Result<(), String> {
     match parse(farmctl.iter().map(|word| filled(word).into())) {
         Ok(_) => Ok(()),
         Err(error) if !error.use_stderr() => Ok(()),
-        Err(error) => Err(format!("{cure:?}: {}", usage::problem(&error, &[]).fact)),
+        Err(error) => Err(format!("{cure:?}: {}", usage::problem(&error, command(), &[]).fact)),
     }
 }
 

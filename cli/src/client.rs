@@ -9,9 +9,9 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status, Streaming};
 
-use crate::args::Global;
 use crate::error::{Error, Problem, START, innermost};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::remote::{Bearer, CREATE_TOKEN, Tls, handshake_problem};
 
 /// Timeout of an ordinary call: several times a leader election with the slowest profile (2 s).

@@ -158,3 +158,14 @@ impl From<io::Error> for Error {
         Self::Problem(Problem::new(Exit::Local, "output_failed", fact, "df -h"))
     }
 }
+
+/// An error as it is printed on the standard error.
+#[must_use]
+pub fn told(problem: &Problem, json: bool) -> String {
+    if json {
+        let object = serde_json::json!({ "schema": farm_view::SCHEMA, "error": problem });
+        return format!("{object}\n");
+    }
+    let Problem { code, fact, cure, .. } = problem;
+    format!("error[{code}]: {fact}\n  try: {cure}\n")
+}

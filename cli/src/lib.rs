@@ -10,6 +10,7 @@ pub mod cmd;
 pub mod error;
 pub mod exit;
 pub mod fresh;
+pub mod global;
 pub mod input;
 pub mod output;
 pub mod probe;
@@ -26,7 +27,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use crate::args::Cli;
-use crate::error::{Error, Problem};
+use crate::error::{Error, told};
 use crate::exit::Exit;
 use crate::output::Output;
 
@@ -50,14 +51,14 @@ pub fn main() -> ExitCode {
 /// Why it failed; the error has not been printed yet.
 pub fn run(cli: Cli, out: &mut Output<'_>) -> Result<Exit, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(cmd::run(cli, out))
+    runtime.block_on(args::run(cli, out))
 }
 
 /// Prints help and versions, which clap returns as errors too, or the error in one sentence.
 fn not_parsed(error: &clap::Error, args: &[OsString]) -> Exit {
     if error.use_stderr() {
         let json = args.iter().any(|a| a == "--json");
-        return finish(Err(usage::problem(error, args).into()), json);
+        return finish(Err(usage::problem(error, args::command(), args).into()), json);
     }
     match error.print() {
         Ok(()) => Exit::Done,
@@ -76,15 +77,4 @@ fn finish(result: Result<Exit, Error>, json: bool) -> Exit {
             problem.exit
         }
     }
-}
-
-/// An error as it is printed on the standard error.
-#[must_use]
-pub fn told(problem: &Problem, json: bool) -> String {
-    if json {
-        let object = serde_json::json!({ "schema": view::SCHEMA, "error": problem });
-        return format!("{object}\n");
-    }
-    let Problem { code, fact, cure, .. } = problem;
-    format!("error[{code}]: {fact}\n  try: {cure}\n")
 }

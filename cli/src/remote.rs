@@ -18,9 +18,9 @@ use tonic::service::Interceptor;
 use tonic::transport::{self, Channel, Endpoint};
 use tonic::{Request, Status};
 
-use crate::args::Global;
 use crate::error::Problem;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::input::ascii;
 use crate::values::HostPort;
 

@@ -2,17 +2,16 @@
 
 use std::ffi::OsString;
 
-use clap::CommandFactory;
+use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use crate::args::Cli;
 use crate::error::Problem;
 use crate::exit::Exit;
 
 /// Clap's error about `args` (program name first), in one sentence.
 #[must_use]
-pub fn problem(error: &clap::Error, args: &[OsString]) -> Problem {
-    let command = deepest(args);
+pub fn problem(error: &clap::Error, farmctl: Command, args: &[OsString]) -> Problem {
+    let command = deepest(farmctl, args);
     let fact = match error.kind() {
         ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             format!("{} needs a subcommand: {}", command.path, command.subcommands.join(", "))
@@ -49,8 +48,7 @@ struct Deepest {
 }
 
 /// The most specific command that `args` name.
-fn deepest(args: &[OsString]) -> Deepest {
-    let mut command = Cli::command();
+fn deepest(mut command: Command, args: &[OsString]) -> Deepest {
     let mut path = command.get_name().to_owned();
     for word in args.iter().skip(1).filter_map(|a| a.to_str()) {
         if let Some(found) = command.find_subcommand(word).cloned() {

@@ -4,10 +4,10 @@ use clap::Subcommand;
 use farm_proto::v1;
 
 use super::console;
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 
@@ -29,7 +29,7 @@ pub enum Access {
     Console(console::Console),
 }
 
-pub(super) async fn run(command: Access, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(command: Access, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
     match command {
         Access::Show => {

@@ -11,11 +11,11 @@ use serde::Serialize;
 
 use super::recover::FARMD;
 use super::status;
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::fresh::Fresh;
+use crate::global::Global;
 use crate::output::Output;
 
 /// Arguments of `farmctl backup`.
@@ -48,7 +48,7 @@ struct Written {
     bytes: usize,
 }
 
-pub(super) async fn run(backup: Backup, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(backup: Backup, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
     let cluster = status(&daemon).await?.name;
     let made = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
@@ -72,7 +72,7 @@ pub(super) async fn run(backup: Backup, global: &Global, out: &mut Output<'_>) -
 }
 
 /// Runs farmd in place of this process; returns only if that fails.
-pub(super) fn restore(restore: &Restore, global: &Global) -> Result<Exit, Error> {
+pub(crate) fn restore(restore: &Restore, global: &Global) -> Result<Exit, Error> {
     if global.json {
         let fact = "farmctl restore does not support --json: it asks for confirmation";
         return Err(Problem::new(Exit::Usage, "usage", fact, "farmctl restore FILE --yes").into());

@@ -3,10 +3,10 @@
 use clap::{Args, Subcommand};
 use farm_proto::v1::{self, ModuleAction};
 
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 use crate::values::{Until, module_name, name};

@@ -4,10 +4,10 @@ use clap::Subcommand;
 use farm_proto::v1;
 
 use super::{ask_status, done, status, tiebreak};
-use crate::args::Global;
 use crate::client::{Daemon, LONG, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::values::{Profile, name};
 use crate::{render, view};
@@ -54,7 +54,7 @@ pub enum Cluster {
     },
 }
 
-pub(super) async fn run(command: Cluster, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(command: Cluster, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     match command {
         Cluster::Init { name, profile } => init(name, profile, global, out).await,
         Cluster::Status => show(global, out).await,
@@ -99,7 +99,7 @@ async fn check(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
 }
 
 /// `farmctl status`.
-pub(super) async fn screen(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn screen(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let status = ask_status(global).await?;
     let colour = out.colour;
     out.show(&status, || render::screen(&status, colour))?;

@@ -1,9 +1,8 @@
 //! `farmctl completions`
 
-use clap::{Args, CommandFactory};
+use clap::{Args, Command};
 use clap_complete::Shell;
 
-use crate::args::Cli;
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Output;
@@ -15,9 +14,9 @@ pub struct Completions {
     shell: Shell,
 }
 
-pub(super) fn run(command: Completions, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) fn run(command: Completions, mut farmctl: Command, out: &mut Output<'_>) -> Result<Exit, Error> {
     let mut script = Vec::new();
-    clap_complete::generate(command.shell, &mut Cli::command(), "farmctl", &mut script);
+    clap_complete::generate(command.shell, &mut farmctl, "farmctl", &mut script);
     out.text(&String::from_utf8_lossy(&script))?;
     Ok(Exit::Done)
 }

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use farm_proto::v1;
 
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::{Error, Problem};
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 

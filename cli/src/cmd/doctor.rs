@@ -3,10 +3,10 @@
 use clap::Args;
 use farm_proto::v1;
 
-use crate::args::Global;
 use crate::client::{Daemon, LONG};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 
@@ -18,7 +18,7 @@ pub struct Doctor {
     node: String,
 }
 
-pub(super) async fn run(doctor: Doctor, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(doctor: Doctor, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
     let request = v1::DoctorRequest { node: doctor.node };
     let answer = daemon.call(LONG, async |mut c| c.doctor(request).await).await?;

@@ -1,17 +1,44 @@
 //! `farmctl node drain`: drains a node and waits for the last connection.
 
+use clap::Args;
 use farm_proto::v1;
 use tokio::time::{Instant, timeout_at};
 use tonic::Streaming;
 
-use super::node::{Terms, begin_maintenance};
 use super::{done, status};
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY, follow};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
+use crate::values::Until;
 use crate::view::mirror::{DataState, MirrorView};
+
+/// End and reason of a maintenance.
+#[derive(Debug, Args)]
+pub struct Terms {
+    /// End the maintenance automatically: 30m, 2h, or a time in UTC, 2026-01-31T06:00:00Z
+    #[arg(long, value_name = "TIME")]
+    pub until: Option<Until>,
+    /// Reason, shown in the status
+    #[arg(long, default_value = "", value_name = "TEXT")]
+    pub reason: String,
+    /// Do not wait for open connections: they are cut
+    #[arg(long)]
+    pub no_drain: bool,
+}
+
+/// Starts a maintenance, for `node drain` and `node maintenance on`.
+pub(super) async fn begin_maintenance(
+    daemon: &Daemon,
+    name: Option<String>,
+    Terms { until, reason, no_drain }: Terms,
+) -> Result<v1::Done, Error> {
+    // An empty name means the node that answers.
+    let node = name.unwrap_or_default();
+    let request = v1::MaintenanceOnRequest { node, until_ms: until.map(Until::unix_ms), reason, no_drain };
+    daemon.call(ORDINARY, async |mut c| c.maintenance_on(request).await).await
+}
 
 pub(super) async fn run(
     name: Option<String>,

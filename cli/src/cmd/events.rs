@@ -4,10 +4,10 @@ use clap::Args;
 use farm_proto::v1;
 
 use super::names;
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY, follow};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 use crate::values::name;
@@ -29,7 +29,7 @@ pub struct Events {
     last: u64,
 }
 
-pub(super) async fn run(command: Events, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(command: Events, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let Events { follow, node, all, last } = command;
     let (node, module) = (node.unwrap_or_default(), String::new());
     let request = v1::EventsRequest { follow, last, node, all, module };

@@ -4,10 +4,10 @@ use clap::Args;
 use farm_proto::v1;
 
 use super::names;
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 use crate::values::{ClientAddress, ServiceAddress, vlan};
@@ -43,7 +43,7 @@ impl Explain {
     }
 }
 
-pub(super) async fn run(command: Explain, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(command: Explain, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
     let answer = daemon.call(ORDINARY, async |mut c| c.explain(command.request()).await).await?;
     if out.json {

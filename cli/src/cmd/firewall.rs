@@ -3,10 +3,10 @@
 use clap::Subcommand;
 use farm_proto::v1;
 
-use crate::args::Global;
 use crate::client::{Daemon, LONG};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 use crate::values::{module_name, name};
@@ -31,7 +31,7 @@ pub enum Firewall {
     },
 }
 
-pub(super) async fn run(command: Firewall, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(command: Firewall, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
     match command {
         Firewall::Check { module } => {

@@ -1,9 +1,8 @@
 //! `farmctl help`: explains a code, or shows how a command is used.
 
-use clap::{Args, CommandFactory};
+use clap::{Args, Command};
 use serde::Serialize;
 
-use crate::args::Cli;
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::output::Output;
@@ -34,7 +33,7 @@ struct Entry {
     remedy: String,
 }
 
-pub(super) fn run(help: &Help, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) fn run(help: &Help, farmctl: Command, out: &mut Output<'_>) -> Result<Exit, Error> {
     // The code may be copied with `error[…]:` around it.
     let code = |word: &String| {
         word.trim_start_matches("error").trim_matches(['[', ']', ':', '`']).replace('-', "_").to_lowercase()
@@ -45,7 +44,7 @@ pub(super) fn run(help: &Help, out: &mut Output<'_>) -> Result<Exit, Error> {
         out.show(&entry, || shown(&entry))?;
         return Ok(Exit::Done);
     }
-    let usage = usage(&help.words).ok_or_else(|| unknown(&help.words))?;
+    let usage = usage(farmctl, &help.words).ok_or_else(|| unknown(&help.words))?;
     out.text(&usage)?;
     Ok(Exit::Done)
 }
@@ -84,8 +83,7 @@ fn shown(entry: &Entry) -> String {
 }
 
 /// The help of the command.
-fn usage(words: &[String]) -> Option<String> {
-    let mut command = Cli::command();
+fn usage(mut command: Command, words: &[String]) -> Option<String> {
     command.build();
     for word in words {
         command = command.find_subcommand(word)?.clone();
@@ -111,7 +109,7 @@ mod tests {
     fn help(words: &str, json: bool) -> Result<String, Error> {
         let words = words.split_whitespace().map(str::to_owned).collect();
         let mut text = Vec::new();
-        run(&Help { words }, &mut Output::plain(&mut text, json))?;
+        run(&Help { words }, crate::args::command(), &mut Output::plain(&mut text, json))?;
         Ok(String::from_utf8(text).expect("UTF-8"))
     }
 

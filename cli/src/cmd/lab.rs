@@ -4,9 +4,9 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use crate::args::Global;
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::programs::Program;
 
 /// It is not part of the package, but built from the sources.
@@ -21,7 +21,7 @@ pub struct Passed {
 
 /// One of the two commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Group {
+pub(crate) enum Group {
     /// `farmctl lab ARGS` is `farm-lab ARGS`.
     Lab,
     /// `farmctl demo ARGS` is `farm-lab demo ARGS`.
@@ -38,7 +38,7 @@ impl Group {
 }
 
 /// Runs farm-lab in place of this process; returns only if that fails.
-pub(super) fn run(group: Group, passed: Passed, global: &Global) -> Result<Exit, Error> {
+pub(crate) fn run(group: Group, passed: Passed, global: &Global) -> Result<Exit, Error> {
     if global.json {
         // Only the caller knows to which of farm-lab's own arguments it belongs.
         let fact = "--json must come after lab or demo, because it is an option of farm-lab";

@@ -2,9 +2,8 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory};
+use clap::{Args, Command};
 
-use crate::args::Cli;
 use crate::error::Error;
 use crate::exit::Exit;
 
@@ -15,7 +14,7 @@ pub struct Man {
     directory: PathBuf,
 }
 
-pub(super) fn run(command: &Man) -> Result<Exit, Error> {
-    clap_mangen::generate_to(Cli::command(), &command.directory)?;
+pub(crate) fn run(command: &Man, farmctl: Command) -> Result<Exit, Error> {
+    clap_mangen::generate_to(farmctl, &command.directory)?;
     Ok(Exit::Done)
 }

@@ -1,16 +1,15 @@
 //! `farmctl node invite`, `join` and `leave`.
 
-use std::net::SocketAddr;
 use std::path::Path;
 
 use clap::Args;
 use farm_proto::v1;
 
-use super::{done, setup, status};
-use crate::args::{Global, SOCKET};
+use super::{ask_to_join, done, setup, status};
 use crate::client::{Daemon, LONG, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::{Global, SOCKET};
 use crate::output::Output;
 use crate::values::{HostPort, NodeRole};
 use crate::{input, render};
@@ -55,28 +54,6 @@ pub(super) async fn join(join: Join, global: &Global, out: &mut Output<'_>) -> R
     let answer = ask_to_join(&daemon, &join.peer, token.as_deref()).await?;
     out.show(&answer, || render::join(&answer))?;
     Ok(Exit::Done)
-}
-
-/// Lets `daemon` join the cluster of `peer`.
-pub(super) async fn ask_to_join(
-    daemon: &Daemon,
-    peer: &HostPort,
-    token: Option<&str>,
-) -> Result<v1::JoinClusterResponse, Error> {
-    let peer = resolve(peer).await?.to_string();
-    let request = v1::JoinClusterRequest { peer, token: token.unwrap_or_default().into() };
-    daemon.call(LONG, async |mut c| c.join(request).await).await
-}
-
-/// Resolves the name of `peer`. A daemon uses only addresses, so that it can start without a name server.
-pub(super) async fn resolve(peer: &HostPort) -> Result<SocketAddr, Problem> {
-    let unknown = |why: String| {
-        let fact = format!("cannot resolve {}: {why}", peer.host);
-        Problem::new(Exit::Local, "unknown_host", fact, format!("getent hosts {}", peer.host))
-    };
-    let mut found =
-        tokio::net::lookup_host((peer.host.as_str(), peer.port)).await.map_err(|e| unknown(e.to_string()))?;
-    found.next().ok_or_else(|| unknown("the name server returned no address".into()))
 }
 
 pub(super) async fn leave(

@@ -1,4 +1,4 @@
-//! One file per command group, with its arguments, its calls and its output.
+//! One file per command group, with its arguments, its calls and its output. This file has what they share.
 
 pub mod access;
 pub mod backup;
@@ -34,54 +34,17 @@ pub mod version;
 pub mod watch;
 pub mod why;
 
+use std::net::SocketAddr;
+
 use farm_proto::v1;
 
-use crate::args::{Cli, Command, Global};
-use crate::client::{Daemon, ORDINARY};
-use crate::error::Error;
+use crate::client::{Daemon, LONG, ORDINARY};
+use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render::Names;
-
-/// Carries out a command.
-///
-/// # Errors
-/// What went wrong.
-pub async fn run(cli: Cli, out: &mut Output<'_>) -> Result<Exit, Error> {
-    let global = &cli.global;
-    match cli.command {
-        Command::Status => cluster::screen(global, out).await,
-        Command::Setup(command) => setup::run(command, global, out).await,
-        Command::Cluster(command) => cluster::run(command, global, out).await,
-        Command::Node(command) => node::run(command, global, out).await,
-        Command::Service(command) => service::run(command, global, out).await,
-        Command::Module(command) => module::run(command, global, out).await,
-        Command::User(command) => user::run(command, global, out).await,
-        Command::Token(command) => token::run(command, global, out).await,
-        Command::Access(command) => access::run(command, global, out).await,
-        Command::Checker(command) => checker::run(command, global, out).await,
-        Command::Script(command) => script::run(command, global, out).await,
-        Command::Preview(command) => preview::run(command, global, out).await,
-        Command::Firewall(command) => firewall::run(command, global, out).await,
-        Command::Explain(command) => explain::run(command, global, out).await,
-        Command::Drill(command) => drill::run(command, global, out).await,
-        Command::Snapshot(command) => snapshot::run(command, global, out).await,
-        Command::Notify(command) => notify::run(&command, global, out).await,
-        Command::Watch(command) => watch::run(&command, global, out).await,
-        Command::Why(command) => why::run(command, global, out).await,
-        Command::Doctor(command) => doctor::run(command, global, out).await,
-        Command::Events(command) => events::run(command, global, out).await,
-        Command::Recover(command) => recover::run(&command, global),
-        Command::Backup(command) => backup::run(command, global, out).await,
-        Command::Restore(command) => backup::restore(&command, global),
-        Command::Lab(passed) => lab::run(lab::Group::Lab, passed, global),
-        Command::Demo(passed) => lab::run(lab::Group::Demo, passed, global),
-        Command::Help(command) => help::run(&command, out),
-        Command::Completions(command) => completions::run(command, out),
-        Command::Man(command) => man::run(&command),
-        Command::Version => version::run(out),
-    }
-}
+use crate::values::HostPort;
 
 /// The state of the cluster, as one daemon knows it.
 async fn status(daemon: &Daemon) -> Result<v1::StatusResponse, Error> {
@@ -102,4 +65,26 @@ async fn names(daemon: &Daemon) -> Names {
 fn done(out: &mut Output<'_>, done: &v1::Done, what: &str) -> Result<Exit, Error> {
     out.show(done, || format!("{what} (epoch {})\n", done.epoch))?;
     Ok(Exit::Done)
+}
+
+/// Lets `daemon` join the cluster of `peer`.
+async fn ask_to_join(
+    daemon: &Daemon,
+    peer: &HostPort,
+    token: Option<&str>,
+) -> Result<v1::JoinClusterResponse, Error> {
+    let peer = resolve(peer).await?.to_string();
+    let request = v1::JoinClusterRequest { peer, token: token.unwrap_or_default().into() };
+    daemon.call(LONG, async |mut c| c.join(request).await).await
+}
+
+/// Resolves the name of `peer`. A daemon uses only addresses, so that it can start without a name server.
+async fn resolve(peer: &HostPort) -> Result<SocketAddr, Problem> {
+    let unknown = |why: String| {
+        let fact = format!("cannot resolve {}: {why}", peer.host);
+        Problem::new(Exit::Local, "unknown_host", fact, format!("getent hosts {}", peer.host))
+    };
+    let mut found =
+        tokio::net::lookup_host((peer.host.as_str(), peer.port)).await.map_err(|e| unknown(e.to_string()))?;
+    found.next().ok_or_else(|| unknown("the name server returned no address".into()))
 }

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use farm_proto::v1;
 
+use super::drain::{Terms, begin_maintenance};
 use super::{ask_status, done, drain, membership, names, restart, shutdown, status};
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
-use crate::values::{NetworkAddress, NodeRole, Until, name};
+use crate::values::{NetworkAddress, NodeRole, name};
 use crate::{render, view};
 
 /// Manage the nodes of the cluster.
@@ -89,20 +90,6 @@ pub enum Node {
     },
 }
 
-/// End and reason of a maintenance.
-#[derive(Debug, Args)]
-pub struct Terms {
-    /// End the maintenance automatically: 30m, 2h, or a time in UTC, 2026-01-31T06:00:00Z
-    #[arg(long, value_name = "TIME")]
-    pub until: Option<Until>,
-    /// Reason, shown in the status
-    #[arg(long, default_value = "", value_name = "TEXT")]
-    pub reason: String,
-    /// Do not wait for open connections: they are cut
-    #[arg(long)]
-    pub no_drain: bool,
-}
-
 /// Start or end the maintenance of a node.
 #[derive(Debug, Subcommand)]
 pub enum Maintenance {
@@ -123,7 +110,7 @@ pub enum Maintenance {
     },
 }
 
-pub(super) async fn run(command: Node, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(command: Node, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     match command {
         Node::Invite { role } => membership::invite(role, global, out).await,
         Node::Join(join) => membership::join(join, global, out).await,
@@ -160,18 +147,6 @@ async fn maintenance_on(
     let fate = if terms.no_drain { "are cut" } else { "stay until they end" };
     let answer = begin_maintenance(&daemon, name, terms).await?;
     done(out, &answer, &format!("{said} is in maintenance; open connections {fate}"))
-}
-
-/// Starts a maintenance, for `node drain` and `node maintenance on`.
-pub(super) async fn begin_maintenance(
-    daemon: &Daemon,
-    name: Option<String>,
-    Terms { until, reason, no_drain }: Terms,
-) -> Result<v1::Done, Error> {
-    // An empty name means the node that answers.
-    let node = name.unwrap_or_default();
-    let request = v1::MaintenanceOnRequest { node, until_ms: until.map(Until::unix_ms), reason, no_drain };
-    daemon.call(ORDINARY, async |mut c| c.maintenance_on(request).await).await
 }
 
 async fn maintenance_off(name: Option<String>, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {

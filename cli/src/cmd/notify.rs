@@ -3,10 +3,10 @@
 use clap::Subcommand;
 use farm_proto::v1;
 
-use crate::args::Global;
 use crate::client::{Daemon, LONG};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 
 /// Manage notifications.
@@ -16,7 +16,7 @@ pub enum Notify {
     Test,
 }
 
-pub(super) async fn run(notify: &Notify, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(notify: &Notify, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let Notify::Test = notify;
     let daemon = Daemon::connect(global).await?;
     let request = v1::NotifyTestRequest {};

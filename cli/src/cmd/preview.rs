@@ -4,10 +4,10 @@ use clap::{Args, Subcommand};
 use farm_proto::v1::{self, PreviewAction};
 
 use super::module::server_weight;
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 use crate::values::{module_name, name};
@@ -101,7 +101,7 @@ impl From<Preview> for v1::PreviewRequest {
     }
 }
 
-pub(super) async fn run(preview: Preview, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(preview: Preview, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let (daemon, request) = (Daemon::connect(global).await?, v1::PreviewRequest::from(preview));
     let answer = daemon.call(ORDINARY, async |mut c| c.preview(request).await).await?;
     out.show(&answer, || render::consequences(&answer))?;

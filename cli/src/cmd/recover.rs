@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::args::Global;
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::programs::Program;
 
 pub(super) const FARMD: Program = Program { name: "farmd", cure: "farmctl help program_not_installed" };
@@ -24,7 +24,7 @@ pub struct Recover {
 }
 
 /// Runs farmd in place of this process; returns only if that fails.
-pub(super) fn run(recover: &Recover, global: &Global) -> Result<Exit, Error> {
+pub(crate) fn run(recover: &Recover, global: &Global) -> Result<Exit, Error> {
     if global.json {
         let fact = "farmctl recover does not support --json: it asks for confirmation";
         return Err(Problem::new(Exit::Usage, "usage", fact, "farmctl recover --yes").into());

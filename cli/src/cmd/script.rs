@@ -5,10 +5,10 @@ use std::ffi::{OsStr, OsString};
 use clap::{Args, Subcommand};
 use farm_proto::v1::{ScriptRequest, ScriptVerb};
 
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 
 /// The variable with the token that the daemon gives its scripts.
@@ -49,7 +49,7 @@ pub enum Script {
     Resetloop,
 }
 
-pub(super) async fn run(script: Script, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(script: Script, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let (verb, text) = match script {
         Script::Log(line) => (ScriptVerb::Log, line.text()),
         Script::Error(line) => (ScriptVerb::Error, line.text()),

@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 use farm_proto::v1;
 
 use super::{ask_status, done, status};
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::values::{Criterion, Mode, Protocol, module_name, port, vip, vlan};
 use crate::{render, view};
@@ -80,7 +80,7 @@ impl Which {
     }
 }
 
-pub(super) async fn run(command: Service, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(command: Service, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     match command {
         Service::Add { which, criterion, mode } => add(&which, criterion, mode, global, out).await,
         Service::List => list(global, out).await,

@@ -8,10 +8,10 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Streaming;
 
 use super::status;
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY, follow};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 
 /// Timeout: a drain, `stop_both`, and `stop_both force`.

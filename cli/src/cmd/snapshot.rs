@@ -8,11 +8,11 @@ use farm_proto::v1;
 use serde::Serialize;
 
 use super::status;
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::fresh::Fresh;
+use crate::global::Global;
 use crate::output::Output;
 use crate::values::name;
 use crate::view::{Archive, Manifest};
@@ -36,7 +36,7 @@ struct Written<'a> {
     manifest: &'a Manifest,
 }
 
-pub(super) async fn run(snapshot: Snapshot, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(snapshot: Snapshot, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
     let cluster = status(&daemon).await?.name;
     let made = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();

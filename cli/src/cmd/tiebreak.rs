@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 use farm_proto::v1;
 
 use super::ask_status;
-use crate::args::Global;
 use crate::client::{Daemon, LONG};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 use crate::values::limit;

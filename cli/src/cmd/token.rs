@@ -6,10 +6,10 @@ use clap::Subcommand;
 use farm_proto::v1;
 
 use super::done;
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 use crate::values::{UserRole, validity};
@@ -39,7 +39,7 @@ pub enum Token {
     },
 }
 
-pub(super) async fn run(command: Token, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(command: Token, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
     match command {
         Token::Create { name, role, expires } => {

@@ -4,10 +4,10 @@ use clap::Subcommand;
 use farm_proto::v1;
 
 use super::done;
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::input::new_password;
 use crate::output::Output;
 use crate::render;
@@ -54,7 +54,7 @@ pub enum User {
     },
 }
 
-pub(super) async fn run(command: User, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(command: User, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     match command {
         User::Add { name, role } => add(&name, role.into(), global, out).await,
         User::List => {

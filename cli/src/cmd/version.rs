@@ -13,7 +13,7 @@ struct Version {
     protocol: &'static str,
 }
 
-pub(super) fn run(out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) fn run(out: &mut Output<'_>) -> Result<Exit, Error> {
     let version = Version { version: env!("CARGO_PKG_VERSION"), protocol: "farm.v1" };
     out.show(&version, || format!("farmctl {} (protocol {})\n", version.version, version.protocol))?;
     Ok(Exit::Done)

@@ -5,10 +5,10 @@ use std::time::SystemTime;
 use clap::Args;
 use farm_proto::v1;
 
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::{render, values};
 
@@ -21,7 +21,7 @@ pub struct Why {
     about: String,
 }
 
-pub(super) async fn run(why: Why, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(why: Why, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
     let request = match instant(&why.about) {
         Some(at_ms) => v1::WhyRequest { about: String::new(), at_ms },

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use farm_proto::v1;
 
-use super::{Names, module::place, status::shares};
+use super::words::Names;
+use super::{module::place, status::shares};
 use crate::view::State;
 use crate::view::mirror::MirrorView;
 

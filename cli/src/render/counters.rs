@@ -2,8 +2,8 @@
 
 use farm_proto::v1;
 
-use super::Names;
 use super::table::{Table, Text};
+use super::words::Names;
 
 /// The text for a node without a filter.
 const NO_FILTER: &str = "No filter on this node: there is no service, or the node is still starting.\n  next: farmctl service list\n";

@@ -5,7 +5,7 @@ use farm_proto::v1;
 
 use super::module::finding;
 use super::table::{Table, Text};
-use super::time;
+use super::words::time;
 use crate::view;
 
 /// `farmctl module probe`.

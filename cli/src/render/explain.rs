@@ -2,7 +2,7 @@
 
 use farm_proto::v1;
 
-use super::Names;
+use super::words::Names;
 use crate::values::ClientAddress;
 use crate::view;
 

@@ -11,8 +11,8 @@ use ratatui::widgets::Paragraph;
 
 use super::screen::{self, Row};
 use super::status::title;
-use super::{BUCKETS, Names, percent, time};
-use crate::view::{Level, Open};
+use super::words::{Names, percent, time};
+use crate::view::{BUCKETS, Level, Open};
 
 /// Events that are kept for scrolling.
 const EVENTS_MAX: usize = 500;

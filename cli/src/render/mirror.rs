@@ -2,7 +2,7 @@
 
 use farm_proto::v1;
 
-use super::{span, time};
+use super::words::{span, time};
 use crate::view::Level;
 use crate::view::mirror::{DataState, MirrorServer, MirrorView, percent_done, size};
 

@@ -4,7 +4,8 @@ use farm_proto::v1::{
     self, ChangeEffect, LifeStatus, ModuleAction, ModuleApplyResponse, Place, ResourceState,
 };
 
-use super::{Names, mirror, service, time};
+use super::mirror;
+use super::words::{Names, service, time};
 use crate::view::mirror::MirrorView;
 
 /// The result of applying a definition.

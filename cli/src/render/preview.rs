@@ -3,7 +3,7 @@
 use farm_proto::v1;
 
 use super::table::{Table, Text};
-use super::{percent, span};
+use super::words::{percent, span};
 
 /// `farmctl preview`.
 #[must_use]

@@ -5,9 +5,10 @@ use farm_proto::v1::{self, LifeStatus, Place};
 use super::module::place;
 use super::status::{raft, title};
 use super::table::{Paint, Table, Text};
-use super::{BUCKETS, Names, mirror, percent, service, state};
+use super::words::{Names, percent, service};
+use super::{mirror, state};
 use crate::view::mirror::{MirrorView, in_transition};
-use crate::view::{Level, Open, State};
+use crate::view::{BUCKETS, Level, Open, State};
 
 /// Lines of the smallest common terminal (DEC VT100). The output never has more.
 const LINES: usize = 24;

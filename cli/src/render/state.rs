@@ -2,8 +2,8 @@
 
 use farm_proto::v1;
 
-use super::span;
 use super::table::Text;
+use super::words::span;
 use crate::view::State;
 
 /// The state in its colour, with a detail: how long a node has not responded, or what is left to drain.

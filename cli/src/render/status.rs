@@ -4,8 +4,8 @@ use farm_proto::v1;
 
 use super::state;
 use super::table::{Paint, Table, Text};
-use super::{BUCKETS, NO_CLUSTER, NO_SERVICE, Names, percent, service, span};
-use crate::view::{self, Level, Open, State};
+use super::words::{NO_CLUSTER, NO_SERVICE, Names, percent, service, span};
+use crate::view::{self, BUCKETS, Level, Open, State};
 
 /// The whole screen.
 #[must_use]

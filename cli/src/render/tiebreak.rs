@@ -41,9 +41,11 @@ fn rehearsed(last: Option<&v1::Rehearsal>) -> String {
         }
         Some(r) if r.failure.is_empty() => {
             let without: String = r.unfit.iter().map(|u| format!("; not used: {}", u.why)).collect();
-            format!("{}: passed{without}", super::time(r.at_ms))
+            format!("{}: passed{without}", super::words::time(r.at_ms))
         }
-        Some(r) => format!("{}: failed, the tie-break is disabled: {}", super::time(r.at_ms), r.failure),
+        Some(r) => {
+            format!("{}: failed, the tie-break is disabled: {}", super::words::time(r.at_ms), r.failure)
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::process::Command;
 use std::time::Duration;
 
-use farmctl::args::{parse, parse_cure};
+use farmctl::args::{command, parse, parse_cure};
 use farmctl::usage;
 use farmctl::values::{drain, limit};
 
@@ -16,7 +16,7 @@ fn words(line: &str) -> Vec<OsString> {
 fn fact(line: &str) -> String {
     let args = words(line);
     let error = parse(args.clone()).expect_err(line);
-    usage::problem(&error, &args).fact
+    usage::problem(&error, command(), &args).fact
 }
 
 #[test]

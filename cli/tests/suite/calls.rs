@@ -16,11 +16,10 @@ use std::time::Duration;
 use common::{counters, green};
 use farm_proto::v1;
 use farm_proto::v1::farm_server::{Farm, FarmServer};
-use farmctl::args::parse;
-use farmctl::error::{Error, Problem};
+use farmctl::args::{self, parse};
+use farmctl::error::{Error, Problem, told};
 use farmctl::exit::Exit;
 use farmctl::output::Output;
-use farmctl::{cmd, told};
 use nix::sys::termios::{LocalFlags, Termios, tcgetattr};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -425,7 +424,7 @@ async fn listen(line: &str, script: impl AsyncFnOnce(&mut Said)) -> Option<Resul
     let mut said = Said { pieces, text: String::new() };
     let both = async {
         tokio::select! {
-            ended = cmd::run(cli, &mut out) => Some(ended),
+            ended = args::run(cli, &mut out) => Some(ended),
             () = script(&mut said) => None,
         }
     };
@@ -437,7 +436,7 @@ async fn run(line: &str) -> (Result<Exit, Error>, String) {
     let cli = parse(args).unwrap();
     let json = cli.global.json;
     let mut text = Vec::new();
-    let result = cmd::run(cli, &mut Output::plain(&mut text, json)).await;
+    let result = args::run(cli, &mut Output::plain(&mut text, json)).await;
     (result, String::from_utf8(text).unwrap())
 }
 

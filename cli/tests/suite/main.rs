@@ -3,6 +3,7 @@
 mod arguments;
 mod calls;
 mod common;
+mod imports;
 mod json;
 mod live;
 mod rendering;

@@ -13,10 +13,10 @@ use farm_proto::v1;
 use tokio::time::{Instant, sleep};
 
 use super::{ask_status, status};
-use crate::args::Global;
 use crate::client::{Daemon, LONG, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::probe::{self, Probe};
 use crate::values::{limit, module_name, name};

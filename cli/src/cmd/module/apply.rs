@@ -5,10 +5,10 @@ use std::path::Path;
 use farm_proto::v1;
 
 use super::directory;
-use crate::args::Global;
 use crate::client::{Daemon, LONG, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 use crate::values::module_name;

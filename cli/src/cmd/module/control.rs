@@ -6,11 +6,11 @@ use clap::Args;
 use farm_proto::v1::{self, ModuleAction};
 use tokio::time::timeout;
 
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY, follow};
 use crate::cmd::status;
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 use crate::values::{module_name, name};

@@ -8,10 +8,10 @@ use farm_proto::v1;
 
 use super::apply::read_named;
 use super::directory;
-use crate::args::Global;
 use crate::client::{Daemon, LONG, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 use crate::values::module_name;

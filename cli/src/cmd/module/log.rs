@@ -3,11 +3,11 @@
 use clap::Args;
 use farm_proto::v1;
 
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY, follow};
 use crate::cmd::events;
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 use crate::values::{module_name, name};

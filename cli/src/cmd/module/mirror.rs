@@ -4,10 +4,10 @@ use clap::Args;
 use farm_proto::v1;
 
 use super::control::{WAIT, elsewhere, wait_for};
-use crate::args::Global;
 use crate::client::{Daemon, LONG, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::input::confirm;
 use crate::output::Output;
 use crate::render::mirror::{progress, verified};

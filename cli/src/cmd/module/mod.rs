@@ -15,10 +15,10 @@ use clap::Subcommand;
 use farm_proto::v1;
 
 use super::done;
-use crate::args::Global;
 use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::values::{drain, module_name, name};
 
@@ -169,7 +169,7 @@ pub enum Module {
     },
 }
 
-pub(super) async fn run(command: Module, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(command: Module, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     use v1::ModuleAction;
     match command {
         Module::Apply { directory, name, dry_run } => {

@@ -1,9 +1,9 @@
 //! `farmctl module list | show`.
 
 use super::super::ask_status;
-use crate::args::Global;
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
 use crate::{render, view};
 

@@ -18,12 +18,11 @@ use farm_proto::v1;
 use farm_view::firewall::{Manager, Ports};
 use serde::Serialize;
 
-use super::membership::{ask_to_join, resolve};
-use super::{access, status};
-use crate::args::Global;
+use super::{access, ask_to_join, resolve, status};
 use crate::client::{Daemon, LONG};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::input;
 use crate::output::Output;
 use crate::values::{HostPort, NodeRole, name};
@@ -90,7 +89,7 @@ impl Steps<'_, '_> {
     }
 }
 
-pub(super) async fn run(setup: Setup, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+pub(crate) async fn run(setup: Setup, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     if let Some(server) = &global.server {
         let fact = format!("farmctl setup can only set up the server that it runs on, not {server}");
         return Err(Problem::new(Exit::Usage, "usage", fact, "farmctl setup --help").into());

@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn the_secret_is_only_copied_from_a_cluster_without_invitations() {
         let refused =
-            |code| token_in(&crate::told(&Problem::new(Exit::Refused, code, "the cause", ""), true));
+            |code| token_in(&crate::error::told(&Problem::new(Exit::Refused, code, "the cause", ""), true));
         assert_eq!(token_in("Welcome\n{\"token\":\"abc\"}\n"), Ok(Some("abc".into())));
         assert_eq!([refused("secret_in_use"), refused("usage")], [Ok(None), Ok(None)]);
         assert_eq!(refused("not_a_member"), Err("the cause".into()));

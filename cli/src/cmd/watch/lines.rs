@@ -4,13 +4,13 @@ use std::convert::Infallible;
 
 use farm_proto::v1;
 
-use super::{Opened, connection_lost, open, reconnect};
-use crate::args::Global;
+use super::connection::{Opened, connection_lost, open, reconnect};
 use crate::client::follow;
-use crate::error::{Error, Problem};
+use crate::error::{Error, Problem, told};
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::output::Output;
-use crate::{render, told};
+use crate::render;
 
 pub(super) async fn run(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let mut last = None;

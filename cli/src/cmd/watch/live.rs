@@ -10,11 +10,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{Opened, connection_lost, open, reconnect};
-use crate::args::Global;
+use super::connection::{Opened, connection_lost, open, reconnect};
 use crate::client::{Daemon, ORDINARY, follow};
 use crate::error::Error;
 use crate::exit::Exit;
+use crate::global::Global;
 use crate::render::live::{Model, draw};
 
 /// Past events to load at the start.
