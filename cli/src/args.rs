@@ -2,7 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::error::Error;
 use crate::exit::{Exit, HELP};
@@ -123,12 +123,9 @@ pub enum Command {
     /// The server needs a farmd.toml and an interface for the virtual IPs; its addresses may have changed. The other
     /// servers then join it. Those with their old names get their rooms, weights and maintenance back.
     Restore(cmd::backup::Restore),
-    /// Run farms in network namespaces; see `farmctl lab --help`
-    #[command(disable_help_flag = true)]
+    /// `lab` and `demo`, which [`command`] adds.
+    #[command(skip)]
     Lab(cmd::lab::Passed),
-    /// Show what a farm does when parts of it fail; see `farmctl demo --help`
-    #[command(disable_help_flag = true)]
-    Demo(cmd::lab::Passed),
     /// Explain a code, or show how a command is used
     ///
     /// Examples: farmctl help node_silent, farmctl help module apply.
@@ -175,11 +172,11 @@ pub async fn run(cli: Cli, out: &mut Output<'_>) -> Result<Exit, Error> {
         Command::Recover(command) => cmd::recover::run(&command, global),
         Command::Backup(command) => cmd::backup::run(command, global, out).await,
         Command::Restore(command) => cmd::backup::restore(&command, global),
-        Command::Lab(passed) => cmd::lab::run(cmd::lab::Group::Lab, passed, global),
-        Command::Demo(passed) => cmd::lab::run(cmd::lab::Group::Demo, passed, global),
+        Command::Lab(passed) => cmd::lab::run(passed, global),
         Command::Help(command) => cmd::help::run(&command, self::command(), out),
-        Command::Completions(command) => cmd::completions::run(command, self::command(), out),
-        Command::Man(command) => cmd::man::run(&command, self::command()),
+        // These two are written for packages, which lack farm-lab, on a machine that may have it.
+        Command::Completions(command) => cmd::completions::run(command, Cli::command(), out),
+        Command::Man(command) => cmd::man::run(&command, Cli::command()),
         Command::Version => cmd::version::run(out),
     }
 }
@@ -187,7 +184,7 @@ pub async fn run(cli: Cli, out: &mut Output<'_>) -> Result<Exit, Error> {
 /// The syntax of all commands.
 #[must_use]
 pub fn command() -> clap::Command {
-    Cli::command()
+    Cli::command().subcommands(cmd::lab::commands())
 }
 
 /// Parses a command line, program name first.
@@ -201,7 +198,13 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Erro
         // All that follows belongs to farm-lab, including options with the same names as ours.
         args.insert(2, "--".into());
     }
-    Cli::try_parse_from(args)
+    let matches = command().try_get_matches_from(args)?;
+    match cmd::lab::Passed::of(&matches) {
+        Some(passed) => {
+            Ok(Cli { global: Global::from_arg_matches(&matches)?, command: Command::Lab(passed) })
+        }
+        None => Cli::from_arg_matches(&matches),
+    }
 }
 
 /// Checks a fix or next step that Farm prints: it must be one command and nothing else, and a `farmctl` command

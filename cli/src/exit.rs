@@ -39,8 +39,7 @@ Exit codes:
   7  explain: the loaded filter decides differently from farmd
   8  doctor: a fault; cluster check: the service would not survive a failure;
      notify test: a notification was not sent; drill: clients could not connect, or the
-     farm did not recover in time; module verify: the copies differ
-`lab` and `demo` use the exit codes of farm-lab.";
+     farm did not recover in time; module verify: the copies differ";
 
 impl Exit {
     /// Every code.

@@ -44,6 +44,12 @@ impl Program {
         self.command()?.args(arguments).output().map_err(|error| self.not_started(&error))
     }
 
+    /// Whether it can be found.
+    #[must_use]
+    pub fn is_installed(self) -> bool {
+        self.find(&directories()).is_some()
+    }
+
     fn command(self) -> Result<Command, Problem> {
         self.find(&directories()).map(Command::new).ok_or_else(|| self.missing())
     }

@@ -1076,6 +1076,11 @@ async fn the_program_ends_with_the_code_and_survives_a_closed_pipe() {
     assert!(full.stderr.starts_with(b"error[output_failed]"));
 }
 
+/// Whether `text` has the words `lab` and `demo`.
+fn mentions_the_lab(text: &[u8]) -> [bool; 2] {
+    ["lab", "demo"].map(|name| text.split(|c| !c.is_ascii_alphabetic()).any(|word| word == name.as_bytes()))
+}
+
 #[test]
 fn lab_and_demo_become_farm_lab_word_for_word() {
     let directory = tempfile::tempdir().unwrap();
@@ -1100,6 +1105,17 @@ fn lab_and_demo_become_farm_lab_word_for_word() {
         assert_eq!(String::from_utf8(output.stdout).unwrap(), passed, "{args:?}");
         assert_eq!(output.status.code(), Some(42));
     }
+    for help in ["--help", "help"] {
+        assert_eq!(mentions_the_lab(&run(&[help]).stdout), [true; 2], "{help}");
+    }
+    for shell in ["bash", "zsh", "fish"] {
+        let script = String::from_utf8(run(&["completions", shell]).stdout).unwrap();
+        assert!(script.contains("drill") && mentions_the_lab(script.as_bytes()) == [false; 2], "{shell}");
+    }
+    assert!(run(&["man", directory.path().to_str().unwrap()]).status.success());
+    let page = |name: &str| std::fs::read(directory.path().join(format!("{name}.1")));
+    assert!(page("farmctl-drill").is_ok() && page("farmctl-lab").is_err() && page("farmctl-demo").is_err());
+    assert_eq!(mentions_the_lab(&page("farmctl").unwrap()), [false; 2]);
     let misplaced = run(&["--json", "demo"]);
     assert_eq!((misplaced.status.code(), misplaced.stdout.as_slice()), (Some(2), b"".as_slice()));
 }
@@ -1110,13 +1126,16 @@ fn a_missing_farm_lab_is_said_with_its_remedy() {
     // Alone in a directory, so that nothing that was built beside it is found.
     let program = directory.path().join("farmctl");
     std::fs::copy(env!("CARGO_BIN_EXE_farmctl"), &program).unwrap();
-    let mut command = Command::new(&program);
-    let output = command
-        .args(["lab", "up"])
-        .env("PATH", directory.path())
-        .env_remove("FARM_BIN_DIR")
-        .output()
-        .unwrap();
+    let run = |args: &[&str]| {
+        let mut command = Command::new(&program);
+        command.args(args).env("PATH", directory.path()).env_remove("FARM_BIN_DIR").output().unwrap()
+    };
+    for help in [&["--help"][..], &["help"], &[]] {
+        let output = run(help);
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(text.contains("drill") && mentions_the_lab(text.as_bytes()) == [false; 2], "{text}");
+    }
+    let output = run(&["lab", "up"]);
     assert_eq!(output.status.code(), Some(6));
     let text = String::from_utf8(output.stderr).unwrap();
     assert!(text.starts_with("error[program_not_installed]: farm-lab is not installed"), "{text}");
