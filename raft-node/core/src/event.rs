@@ -1,15 +1,12 @@
 //! Events and their texts, shared by the CLI, the log, the web page and mail.
 
-mod text;
-
-pub(crate) use text::with_end_and_reason;
-
 use crate::access::AccessEvent;
 use crate::id::{EntryId, Epoch, FeatureLevel, NodeId};
 use crate::mirror::MirrorEvent;
 use crate::model::{Mode, ModuleName, Profile, Protocol, VirtualIp, Weight};
 use crate::tiebreak::TieBreak;
 use crate::time::{Span, UnixTime};
+use crate::{Fact, fact};
 
 /// Something that happened by an entry of the log. Every member sees the same events in the same order; the id of
 /// an event is its entry's index and its position in that entry.
@@ -21,154 +18,135 @@ pub struct Event {
     pub cause: Option<EntryId>,
 }
 
-/// What can happen.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[allow(missing_docs, reason = "each variant is spelt out by `text`")]
-pub enum Kind {
-    ClusterFounded { name: String },
-    ClusterRenamed { name: String },
-    NodeJoined { node: NodeId, name: String },
-    NodeShutOut { name: String },
-    SecretEnded,
-    DataKeyReplaced,
-    Access(AccessEvent),
-    NodeUpdated { name: String },
-    NodeAway { name: String },
-    NodeBack { name: String },
-    NodeLeaving { name: String },
-    NodeRemoved { node: NodeId, name: String },
-    NodeOverruled { name: String },
-    TakenOver { name: String, overruled: Vec<String>, generation: u64 },
-    ModuleCreated { module: ModuleName },
-    ModuleApplied { module: ModuleName, revision: u64 },
-    ModuleOpened { module: ModuleName, name: String },
-    ModuleClosing { module: ModuleName, name: String },
-    ModuleClosed { module: ModuleName, name: String },
-    ModuleRemoved { module: ModuleName },
-    Mirror(MirrorEvent),
-    ServiceAdded { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: u16, mode: Mode },
-    ServiceRemoved { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: u16 },
-    WeightSet { module: ModuleName, name: String, weight: Weight },
-    DrainSet { module: ModuleName, limit: Span },
-    MaintenanceOn { name: String, until: Option<UnixTime>, reason: String },
-    MaintenanceOff { name: String, due: bool },
-    RestartBegun { name: String },
-    RestartEnded { name: String },
-    TieBreakSet { to: Option<TieBreak> },
-    TieBreakTested { failure: String, unfit: Vec<String> },
-    ProfileSet { profile: Profile },
-    LevelFinalized { level: FeatureLevel },
-    Assigned { module: ModuleName, buckets: usize },
-    Prepared { module: ModuleName, buckets: usize, epoch: Epoch },
-    Moved { losers: Vec<String>, modules: Vec<String>, buckets: usize, epoch: Epoch },
-    Activated { buckets: usize, epoch: Epoch },
-    Settled { buckets: usize, epoch: Epoch },
-    Cancelled { buckets: usize, epoch: Epoch },
-    ElectorsJoint { from: Vec<String>, to: Vec<String> },
-    ElectorsSealed,
-    ElectorsChanged { electors: Vec<String> },
-    ElectorsKept { electors: Vec<String> },
+/// Defines [`Kind`] from rows of the form `VARIANT => CODE, RESOURCE, SENTENCE;`, which can use the fields of the variant.
+macro_rules! kinds {
+    ($(
+        $kind:ident $(($inner:ident: $wrapped:ty))? $({ $($field:ident: $type:ty),* })? => $code:expr, $resource:expr, $text:expr;
+    )*) => {
+        /// What can happen.
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+        #[allow(missing_docs, reason = "each variant is spelt out by `text`")]
+        pub enum Kind { $($kind $(($wrapped))? $({ $($field: $type),* })?),* }
+
+        #[allow(unused_variables, reason = "each column uses only some fields")]
+        impl Kind {
+            /// Stable code for scripts.
+            #[must_use]
+            pub const fn code(&self) -> &'static str {
+                match self { $(Self::$kind $(($inner))? $({ $($field),* })? => $code),* }
+            }
+
+            /// What it is about: `cluster`, `electors`, a node or a module by name.
+            #[must_use]
+            pub fn resource(&self) -> String {
+                match self { $(Self::$kind $(($inner))? $({ $($field),* })? => $resource.into()),* }
+            }
+
+            /// The sentence.
+            #[must_use]
+            pub fn text(&self) -> Fact {
+                match self { $(Self::$kind $(($inner))? $({ $($field),* })? => $text),* }
+            }
+        }
+    };
+}
+
+kinds! {
+    ClusterFounded { name: String } => "cluster_founded", "cluster",
+        fact!("cluster_founded", "cluster {name} was created", name);
+    ClusterRenamed { name: String } => "cluster_renamed", "cluster",
+        fact!("cluster_renamed", "the cluster is now called {name}", name);
+    NodeJoined { node: NodeId, name: String } => "node_joined", name,
+        fact!("node_joined", "{name} joined as node {node}", name, node);
+    NodeShutOut { name: String } => "node_shut_out", name,
+        fact!("node_shut_out", "the key of {name} is no longer accepted", name);
+    SecretEnded => "secret_ended", "cluster",
+        fact!("secret_ended", "the shared secret is no longer accepted");
+    DataKeyReplaced => "data_key_replaced", "cluster",
+        fact!("data_key_replaced", "the data key was replaced, because a former server knew it");
+    Access(event: AccessEvent) => event.code(), "cluster", event.text();
+    NodeUpdated { name: String } => "node_updated", name,
+        fact!("node_updated", "{name} has new addresses or links", name);
+    NodeAway { name: String } => "node_away", name,
+        fact!("node_stopping", "{name} is being stopped, and remains a member", name);
+    NodeBack { name: String } => "node_back", name,
+        fact!("node_back", "{name} is back", name);
+    NodeLeaving { name: String } => "node_leaving", name,
+        fact!("node_leaves", "{name} is leaving: other nodes take over its clients", name);
+    NodeRemoved { node: NodeId, name: String } => "node_removed", name,
+        fact!("node_removed", "{name} (node {node}) is no longer a member", name, node);
+    NodeOverruled { name: String } => "node_overruled", name,
+        fact!("former_node_overruled", "the cluster continues without the former {name}: its log was lost or is a copy", name);
+    TakenOver { name: String, overruled: Vec<String>, generation: u64 } => "taken_over", "cluster",
+        fact!("taken_over", "{name} continues without {overruled}: generation {generation} has begun",
+            name, overruled = Fact::all_of(overruled), generation);
+    ModuleCreated { module: ModuleName } => "module_created", &module.0,
+        fact!("module_created", "module {module} was created", module);
+    ModuleApplied { module: ModuleName, revision: u64 } => "module_applied", &module.0,
+        fact!("module_applied", "revision {revision} of module {module} was applied", revision, module);
+    ModuleOpened { module: ModuleName, name: String } => "module_opened", &module.0,
+        fact!("module_opened", "{module} is up on {name} and accepts clients", module, name);
+    ModuleClosing { module: ModuleName, name: String } => "module_closing", &module.0,
+        fact!("module_closing", "{module} is about to stop on {name}: new clients go to other nodes", module, name);
+    ModuleClosed { module: ModuleName, name: String } => "module_closed", &module.0,
+        fact!("module_closed", "{module} accepts no clients on {name}", module, name);
+    ModuleRemoved { module: ModuleName } => "module_removed", &module.0,
+        fact!("module_removed", "module {module} and its services were removed", module);
+    Mirror(event: MirrorEvent) => event.code(), &event.module.0, event.text();
+    ServiceAdded { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: u16, mode: Mode }
+        => "service_added", &module.0,
+        fact!("service_added", "{module} serves {vip} {protocol} port {port} ({mode} mode)",
+            module, vip, protocol = protocol_name(*protocol), port, mode = mode_name(*mode));
+    ServiceRemoved { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: u16 } => "service_removed", &module.0,
+        fact!("service_removed", "{module} no longer serves {vip} {protocol} port {port}",
+            module, vip, protocol = protocol_name(*protocol), port);
+    WeightSet { module: ModuleName, name: String, weight: Weight } => "weight_set", &module.0,
+        fact!("weight_set", "weight of {name} for {module} is {weight}", name, module, weight = weight.0);
+    DrainSet { module: ModuleName, limit: Span } => "drain_set", &module.0,
+        fact!("drain_set", "the drain timeout of {module} is {limit}", module, limit);
+    MaintenanceOn { name: String, until: Option<UnixTime>, reason: String } => "maintenance_on", name,
+        with_end_and_reason(fact!("maintenance_on", "{name} goes into maintenance", name), *until, reason);
+    MaintenanceOff { name: String, due: bool } => "maintenance_off", name,
+        match due {
+            true => fact!("maintenance_due", "the maintenance of {name} ended as planned", name),
+            false => fact!("maintenance_off", "the maintenance of {name} was ended", name),
+        };
+    RestartBegun { name: String } => "restart_begun", name,
+        fact!("restart_begun", "the daemon of {name} restarts; its filter keeps running", name);
+    RestartEnded { name: String } => "restart_ended", name,
+        fact!("restart_ended", "the restart of the daemon of {name} has ended", name);
+    TieBreakSet { to: Option<TieBreak> } => "tie_break_set", "cluster",
+        tie_break(to.as_ref());
+    TieBreakTested { failure: String, unfit: Vec<String> } => "tie_break_rehearsed", "cluster",
+        rehearsed(failure, unfit);
+    ProfileSet { profile: Profile } => "profile_set", "cluster",
+        fact!("profile_set", "the timing profile is {profile}", profile = profile_name(*profile));
+    LevelFinalized { level: FeatureLevel } => "level_finalized", "cluster",
+        fact!("level_finalized", "the cluster uses feature level {level}", level);
+    Assigned { module: ModuleName, buckets: usize } => "buckets_assigned", &module.0,
+        fact!("buckets_assigned", "{buckets} buckets of {module} were assigned to their first owners", buckets, module);
+    Prepared { module: ModuleName, buckets: usize, epoch: Epoch } => "buckets_prepared", &module.0,
+        fact!("buckets_prepared", "{buckets} buckets of {module} are about to move (epoch {epoch})", buckets, module, epoch);
+    Moved { losers: Vec<String>, modules: Vec<String>, buckets: usize, epoch: Epoch } => "buckets_moved", losers.join(","),
+        fact!("buckets_moved", "{losers} lost {buckets} buckets (epoch {epoch})", losers = losers.join(", "), buckets, epoch);
+    Activated { buckets: usize, epoch: Epoch } => "buckets_activated", "buckets",
+        fact!("buckets_activated", "new owners accept the clients of {buckets} buckets (epoch {epoch})", buckets, epoch);
+    Settled { buckets: usize, epoch: Epoch } => "buckets_settled", "buckets",
+        fact!("buckets_settled", "the move of {buckets} buckets is complete (epoch {epoch})", buckets, epoch);
+    Cancelled { buckets: usize, epoch: Epoch } => "buckets_kept", "buckets",
+        fact!("buckets_kept", "the move of {buckets} buckets was cancelled (epoch {epoch})", buckets, epoch);
+    ElectorsJoint { from: Vec<String>, to: Vec<String> } => "electors_joint", "electors",
+        fact!("electors_joint", "electors change from {from} to {to}", from = from.join(", "), to = to.join(", "));
+    ElectorsSealed => "electors_sealed", "electors",
+        fact!("electors_sealed", "the change of electors is sealed");
+    ElectorsChanged { electors: Vec<String> } => "electors_changed", "electors",
+        fact!("electors_changed", "electors are {electors}", electors = electors.join(", "));
+    ElectorsKept { electors: Vec<String> } => "electors_kept", "electors",
+        fact!("electors_kept", "electors remain {electors}: no majority of the new ones responds",
+            electors = electors.join(", "));
 }
 
 impl Kind {
-    /// Stable code for scripts.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::ClusterFounded { .. } => "cluster_founded",
-            Self::ClusterRenamed { .. } => "cluster_renamed",
-            Self::NodeJoined { .. } => "node_joined",
-            Self::NodeShutOut { .. } => "node_shut_out",
-            Self::SecretEnded => "secret_ended",
-            Self::DataKeyReplaced => "data_key_replaced",
-            Self::Access(event) => event.code(),
-            Self::Mirror(event) => event.code(),
-            Self::NodeUpdated { .. } => "node_updated",
-            Self::NodeAway { .. } => "node_away",
-            Self::NodeBack { .. } => "node_back",
-            Self::NodeLeaving { .. } => "node_leaving",
-            Self::NodeRemoved { .. } => "node_removed",
-            Self::NodeOverruled { .. } => "node_overruled",
-            Self::TakenOver { .. } => "taken_over",
-            Self::ModuleCreated { .. } => "module_created",
-            Self::ModuleApplied { .. } => "module_applied",
-            Self::ModuleOpened { .. } => "module_opened",
-            Self::ModuleClosing { .. } => "module_closing",
-            Self::ModuleClosed { .. } => "module_closed",
-            Self::ModuleRemoved { .. } => "module_removed",
-            Self::ServiceAdded { .. } => "service_added",
-            Self::ServiceRemoved { .. } => "service_removed",
-            Self::WeightSet { .. } => "weight_set",
-            Self::DrainSet { .. } => "drain_set",
-            Self::MaintenanceOn { .. } => "maintenance_on",
-            Self::MaintenanceOff { .. } => "maintenance_off",
-            Self::RestartBegun { .. } => "restart_begun",
-            Self::RestartEnded { .. } => "restart_ended",
-            Self::TieBreakSet { .. } => "tie_break_set",
-            Self::TieBreakTested { .. } => "tie_break_rehearsed",
-            Self::ProfileSet { .. } => "profile_set",
-            Self::LevelFinalized { .. } => "level_finalized",
-            Self::Assigned { .. } => "buckets_assigned",
-            Self::Prepared { .. } => "buckets_prepared",
-            Self::Moved { .. } => "buckets_moved",
-            Self::Activated { .. } => "buckets_activated",
-            Self::Settled { .. } => "buckets_settled",
-            Self::Cancelled { .. } => "buckets_kept",
-            Self::ElectorsJoint { .. } => "electors_joint",
-            Self::ElectorsSealed => "electors_sealed",
-            Self::ElectorsChanged { .. } => "electors_changed",
-            Self::ElectorsKept { .. } => "electors_kept",
-        }
-    }
-
-    /// What it is about: `cluster`, `electors`, a node or a module by name.
-    #[must_use]
-    pub fn resource(&self) -> String {
-        match self {
-            Self::ClusterFounded { .. }
-            | Self::ClusterRenamed { .. }
-            | Self::SecretEnded
-            | Self::DataKeyReplaced
-            | Self::Access(_)
-            | Self::ProfileSet { .. }
-            | Self::TieBreakSet { .. }
-            | Self::TieBreakTested { .. }
-            | Self::TakenOver { .. }
-            | Self::LevelFinalized { .. } => "cluster".into(),
-            Self::NodeJoined { name, .. }
-            | Self::NodeUpdated { name }
-            | Self::NodeShutOut { name }
-            | Self::NodeAway { name }
-            | Self::NodeBack { name }
-            | Self::NodeLeaving { name }
-            | Self::NodeOverruled { name }
-            | Self::RestartBegun { name }
-            | Self::RestartEnded { name }
-            | Self::MaintenanceOn { name, .. }
-            | Self::MaintenanceOff { name, .. }
-            | Self::NodeRemoved { name, .. } => name.clone(),
-            Self::ModuleCreated { module }
-            | Self::ModuleApplied { module, .. }
-            | Self::ModuleOpened { module, .. }
-            | Self::ModuleClosing { module, .. }
-            | Self::ModuleClosed { module, .. }
-            | Self::ModuleRemoved { module }
-            | Self::Mirror(MirrorEvent { module, .. })
-            | Self::ServiceAdded { module, .. }
-            | Self::ServiceRemoved { module, .. }
-            | Self::WeightSet { module, .. }
-            | Self::DrainSet { module, .. }
-            | Self::Assigned { module, .. }
-            | Self::Prepared { module, .. } => module.0.clone(),
-            Self::Moved { losers, .. } => losers.join(","),
-            Self::Activated { .. } | Self::Settled { .. } | Self::Cancelled { .. } => "buckets".into(),
-            Self::ElectorsJoint { .. }
-            | Self::ElectorsSealed
-            | Self::ElectorsChanged { .. }
-            | Self::ElectorsKept { .. } => "electors".into(),
-        }
-    }
-
     /// Nodes and modules that it concerns besides [`Self::resource`], by name.
     #[must_use]
     pub fn also(&self) -> Vec<String> {
@@ -210,4 +188,57 @@ pub const fn profile_name(profile: Profile) -> &'static str {
         Profile::Standard => "standard",
         Profile::Virtual => "virtual",
     }
+}
+
+fn tie_break(to: Option<&TieBreak>) -> Fact {
+    let Some(to) = to else {
+        return fact!(
+            "tie_break_removed",
+            "the tie-break was removed: if two voters lose contact, neither continues alone"
+        );
+    };
+    let routers: Vec<String> = to.routers.keys().map(ToString::to_string).collect();
+    let routers = routers.join(", ");
+    match to.address {
+        Some(address) => fact!(
+            "tie_break_set_exclusive",
+            "the tie-break is set: if two voters lose contact, the one that gets an \
+             answer from {routers} at {address} continues",
+            routers,
+            address
+        ),
+        None => fact!(
+            "tie_break_set_plain",
+            "the tie-break is set: if two voters lose contact, each one that gets an \
+             answer from {routers} continues",
+            routers
+        ),
+    }
+}
+
+fn rehearsed(failure: &str, unfit: &[String]) -> Fact {
+    if !failure.is_empty() {
+        return fact!(
+            "self_test_failed",
+            "the tie-break failed its self-test and is disabled: {failure}",
+            failure
+        );
+    }
+    let passed = fact!(
+        "self_test_passed",
+        "the tie-break passed its self-test: the routers answer only the server that claimed the address last"
+    );
+    if unfit.is_empty() {
+        passed
+    } else {
+        fact!("routers_not_used", "{passed}; not used: {routers}", passed, routers = unfit.join("; "))
+    }
+}
+
+/// Appends until when and why to a sentence about a maintenance.
+pub(crate) fn with_end_and_reason(mut state: Fact, until: Option<UnixTime>, reason: &str) -> Fact {
+    if let Some(until) = until {
+        state = fact!("until", "{state} until {until}", state, until);
+    }
+    if reason.is_empty() { state } else { fact!("with_reason", "{state}: {reason}", state, reason) }
 }
