@@ -291,7 +291,7 @@ impl Lab {
         self.running_farmd(node)?.signal(Signal::SIGCONT).map(drop)
     }
 
-    /// The node loses power: cable dead, every process gone, and with the kernel its pins, filter and guard.
+    /// The node loses power: cable dead, every process gone, and with the kernel its pins, filter, guard and connections.
     /// The data directory stays.
     ///
     /// # Errors
@@ -310,7 +310,10 @@ impl Lab {
             std::fs::remove_file(held)?;
         }
         shell::run(namespace.command("nft")?.args(["flush", "ruleset"]))?;
-        namespace.ip("addr flush dev lo\naddr add 127.0.0.1/8 dev lo\naddr add ::1/128 dev lo\n")
+        // Connections and queued packets outlive their processes, because the kernel keeps running.
+        shell::run(namespace.command("ss")?.args(["--kill", "--tcp", "state", "connected"]))?;
+        namespace
+            .ip("neigh flush all\naddr flush dev lo\naddr add 127.0.0.1/8 dev lo\naddr add ::1/128 dev lo\n")
     }
 
     /// The node boots again: cable, web server, daemon.

@@ -1,14 +1,14 @@
 //! Labs without daemons: machines, cables, faults; and that nothing is left of them.
 
 use std::io::{BufRead, BufReader, Read};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
 use std::process::{ChildStdout, Command, Stdio};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use farm_lab::process::Process;
-use farm_lab::{Family, Lab, LabName, Network, Place, Spec, guardian, shell};
+use farm_lab::{Family, Lab, LabName, Network, Place, Spec, WEB_PORT, guardian, shell};
 use nix::sys::signal::Signal;
 
 const CLIENT: Place = Place::Client;
@@ -108,6 +108,21 @@ fn a_cut_node_has_no_carrier_and_comes_back() -> Result<()> {
     assert!(link(&lab)?.contains("NO-CARRIER"), "{}", link(&lab)?);
     lab.heal(NODE1)?;
     assert!(reaches_again(&lab, CLIENT, NODE1.address())?);
+    Ok(())
+}
+
+#[test]
+fn a_node_without_power_keeps_no_connection() -> Result<()> {
+    let lab = lab("power")?;
+    lab.start_nginx(NODE1)?;
+    let _open = lab.namespace(CLIENT).run(|| Ok(TcpStream::connect((NODE1.address(), WEB_PORT))?))?;
+    let connections =
+        || shell::run(lab.command(NODE1, "ss")?.args(["-Htn", "dst", &CLIENT.address().to_string()]));
+    shell::await_value("the connection", shell::LIMIT, || {
+        Ok(connections()?.contains("ESTAB").then_some(()))
+    })?;
+    lab.power_off(NODE1)?;
+    assert_eq!(connections()?, "");
     Ok(())
 }
 

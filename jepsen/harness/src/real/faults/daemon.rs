@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use farm_core::time::Span;
-use farm_lab::{Lab, Place, shell};
+use farm_lab::{Lab, Place};
 
 use super::{outlast_lease, wait};
 use crate::real::history::Impact;
@@ -38,17 +38,10 @@ pub fn kill(stage: &Stage, node: Place, lasts: Span) -> Result<Impact> {
 }
 
 pub fn reboot(lab: &Lab, node: Place, lasts: Span) -> Result<Impact> {
-    power_off(lab, node)?;
+    lab.power_off(node)?;
     wait(lasts);
     lab.power_on(node)?;
     Ok(Impact::without_filter(node))
-}
-
-/// Also drops the node's connections and queued packets. They outlive its processes, because the kernel keeps running.
-pub fn power_off(lab: &Lab, node: Place) -> Result<()> {
-    lab.power_off(node)?;
-    shell::run(lab.command(node, "ss")?.args(["--kill", "--tcp", "state", "connected"]))?;
-    lab.namespace(node).ip("neigh flush dev eth0\n")
 }
 
 pub fn kill_application(stage: &Stage, node: Place) -> Result<Impact> {

@@ -10,7 +10,6 @@ use farm_lab::{FIRST_VIP, Lab, Place, WEB_MODULE, binaries};
 use farm_tests::farm::{Farm, Service, copy};
 use farm_tests::web::{self, Caller};
 
-use super::daemon::power_off;
 use super::{clock, outlast_lease, wait};
 use crate::real::history::Impact;
 use crate::real::recovery::eventually;
@@ -93,11 +92,11 @@ fn rejoin(stage: &Stage, node: Place) -> Result<()> {
 /// Before it is wiped, the node returns once with its old keys, and must get no lease.
 fn replace(stage: &Stage, node: Place) -> Result<Impact> {
     let farm = &stage.farm;
-    power_off(farm, node)?;
+    farm.power_off(node)?;
     eventually(|| farm.farmctl(farm.others(node)[0], &["node", "leave", &node.to_string(), "--now"]))?;
     farm.power_on(node)?;
     let shut_out = outlast_lease(stage, node, RETURN)?;
-    power_off(farm, node)?;
+    farm.power_off(node)?;
     farm.mount_disk(node)?;
     farm.power_on(node)?;
     invite(stage, node).map(|()| Impact { unfiltered: Some(node), ..shut_out })
@@ -122,7 +121,7 @@ fn revert(lab: &Lab, node: Place) -> Result<()> {
     copy(&data, snapshot)?;
     lab.thaw(node)?;
     wait(COPY_AGE);
-    power_off(lab, node)?;
+    lab.power_off(node)?;
     lab.mount_disk(node)?;
     copy(snapshot, &data)?;
     fs::remove_dir_all(snapshot)?;
