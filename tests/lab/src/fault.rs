@@ -1,12 +1,67 @@
-//! Network faults: an unplugged cable, packet loss with the carrier up, one-way loss, and a hop with a small MTU. Also
-//! sets up jumbo frames.
+//! The faults of a node with their repairs, and the faults of the network: an unplugged cable, packet loss with the carrier
+//! up, one-way loss, and a hop with a small MTU. Also sets up jumbo frames.
 
 use anyhow::Result;
 
 use crate::lab::Lab;
 use crate::names::{Network, Place};
-use crate::shell;
 use crate::topology::in_switch;
+use crate::{WEB_MODULE, app, shell};
+
+/// A fault of one node, in the demo, the benchmarks and the tests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// Its cables are pulled.
+    Cut,
+    /// It loses power.
+    PowerOff,
+    /// Its daemon is stopped with SIGSTOP.
+    Freeze,
+    /// Its daemon is killed with SIGKILL.
+    Kill,
+    /// Its daemon gets SIGTERM and hands its buckets over.
+    Terminate,
+    /// The application of the web module is killed with SIGKILL.
+    KillApplication,
+}
+
+impl Fault {
+    /// Causes the fault, and returns when it is in effect.
+    ///
+    /// # Errors
+    /// The node lacks the cable or the process.
+    pub fn inject(self, lab: &Lab, node: Place) -> Result<()> {
+        match self {
+            Self::Cut => lab.cut(node),
+            Self::PowerOff => lab.power_off(node),
+            Self::Freeze => lab.freeze(node),
+            Self::Kill => lab.kill_farmd(node),
+            Self::Terminate => lab.terminate_farmd(node),
+            Self::KillApplication => app::die(lab, WEB_MODULE, node),
+        }
+    }
+
+    /// Ends the fault. Does not wait until the node serves again.
+    ///
+    /// # Errors
+    /// Something does not start.
+    pub fn repair(self, lab: &Lab, node: Place) -> Result<()> {
+        match self {
+            Self::Cut => lab.heal(node),
+            Self::PowerOff => lab.power_on(node),
+            Self::Freeze => lab.thaw(node),
+            Self::Kill | Self::Terminate => lab.start_farmd(node).map(drop),
+            // The daemon restarts it.
+            Self::KillApplication => Ok(()),
+        }
+    }
+
+    /// Whether no frame reaches the node during the fault.
+    #[must_use]
+    pub fn disconnects(self) -> bool {
+        matches!(self, Self::Cut | Self::PowerOff)
+    }
+}
 
 /// What the switch drops between its ports, by names of ports; both networks in one table.
 const BLOCK_TABLE: &str = "table bridge farm {

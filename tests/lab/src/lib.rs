@@ -28,6 +28,7 @@ pub mod witness;
 
 pub use access::Invitation;
 pub use farmctl::{BUCKETS, Condition, Life, ModuleStatus, NodeStatus, Share, Status, WEB_MODULE};
+pub use fault::Fault;
 pub use lab::{Lab, Mode, Profile, Spec, down, exists, sweep};
 pub use names::{FIRST_VIP, FIRST_VIP6, Family, LabName, Network, Place};
 pub use netns::NetNs;

@@ -3,9 +3,9 @@
 
 use anyhow::{Result, ensure};
 use farm_lab::witness::BootTime;
-use farm_lab::{FIRST_VIP6, Mode, Place};
+use farm_lab::{FIRST_VIP6, Fault, Mode, Place};
 use farm_tests::farm::Farm;
-use farm_tests::fault::{CUT, FROZEN, KILLED, STOPPED, survive, survive_on};
+use farm_tests::fault::{survive, survive_on};
 use farm_tests::load::Load;
 
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
@@ -19,45 +19,45 @@ fn follower(farm: &Farm) -> Result<Place> {
 #[test]
 fn a_followers_node_is_cut_off_and_returns() -> Result<()> {
     let farm = Farm::up("cut", Mode::Directed)?;
-    survive(&farm, follower(&farm)?, Place::Client, &CUT).map(drop)
+    survive(&farm, follower(&farm)?, Place::Client, Fault::Cut).map(drop)
 }
 
 #[test]
 fn the_leaders_node_is_cut_off_and_returns() -> Result<()> {
     let farm = Farm::up("leader", Mode::Directed)?;
     let leader = farm.leader()?;
-    survive(&farm, leader, Place::Remote, &CUT).map(drop)
+    survive(&farm, leader, Place::Remote, Fault::Cut).map(drop)
 }
 
 #[test]
 fn nodes_that_serve_ipv6_are_cut_off_and_return() -> Result<()> {
     let farm = Farm::on("cut-6", Mode::Directed, FIRST_VIP6)?;
-    survive_on(&farm, FIRST_VIP6, follower(&farm)?, Place::Client, &CUT)?;
+    survive_on(&farm, FIRST_VIP6, follower(&farm)?, Place::Client, Fault::Cut)?;
     let leader = farm.leader()?;
-    survive_on(&farm, FIRST_VIP6, leader, Place::Remote, &CUT).map(drop)
+    survive_on(&farm, FIRST_VIP6, leader, Place::Remote, Fault::Cut).map(drop)
 }
 
 #[test]
 fn a_daemon_that_serves_ipv6_is_frozen_past_its_lease_and_thawed() -> Result<()> {
     let farm = Farm::on("frozen-6", Mode::Flood, FIRST_VIP6)?;
-    survive_on(&farm, FIRST_VIP6, follower(&farm)?, Place::Client, &FROZEN)?;
+    survive_on(&farm, FIRST_VIP6, follower(&farm)?, Place::Client, Fault::Freeze)?;
     let leader = farm.leader()?;
-    survive_on(&farm, FIRST_VIP6, leader, Place::Remote, &FROZEN).map(drop)
+    survive_on(&farm, FIRST_VIP6, leader, Place::Remote, Fault::Freeze).map(drop)
 }
 
 #[test]
 fn a_daemon_is_frozen_past_its_lease_and_thawed() -> Result<()> {
     let farm = Farm::up("frozen", Mode::Flood)?;
-    survive(&farm, follower(&farm)?, Place::Client, &FROZEN)?;
+    survive(&farm, follower(&farm)?, Place::Client, Fault::Freeze)?;
     let leader = farm.leader()?;
-    survive(&farm, leader, Place::Client, &FROZEN).map(drop)
+    survive(&farm, leader, Place::Client, Fault::Freeze).map(drop)
 }
 
 #[test]
 fn a_daemon_is_killed_and_started_again() -> Result<()> {
     let farm = Farm::up("killed", Mode::Flood)?;
     let leader = farm.leader()?;
-    survive(&farm, leader, Place::Remote, &KILLED).map(drop)
+    survive(&farm, leader, Place::Remote, Fault::Kill).map(drop)
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn a_daemon_that_is_told_to_stop_hands_over_first() -> Result<()> {
         let victim = follower(&farm)?;
         let teller = farm.others(victim)[0];
         let known = farm.events(teller)?.len();
-        survive(&farm, victim, Place::Client, &STOPPED)?;
+        survive(&farm, victim, Place::Client, Fault::Terminate)?;
         let events = farm.events(teller)?.split_off(known);
         let away = events.iter().position(|e| e.kind == "node_away" && e.resource == victim.to_string());
         let silent = events.iter().position(|e| e.kind == "node_silent" && e.resource == victim.to_string());

@@ -2,9 +2,9 @@
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::witness::BootTime;
-use farm_lab::{FIRST_VIP, Mode, Place, Status, WEB_MODULE};
+use farm_lab::{FIRST_VIP, Fault, Mode, Place, Status, WEB_MODULE};
 use farm_tests::farm::{Farm, LIMIT, Service, farmctl_problem};
-use farm_tests::fault::{CUT, FROZEN, KILLED, survive};
+use farm_tests::fault::survive;
 use farm_tests::load::Load;
 
 const SERVERS: [Place; 2] = [Place::Node(1), Place::Node(2)];
@@ -38,15 +38,15 @@ fn either_server_dies_and_the_other_one_serves_everybody() -> Result<()> {
     let farm = up("third", Mode::Directed)?;
     ensure!(privileges(&farm, THIRD)? == "0000000000000000 1", "a witness needs no privileges");
     let first = leader(&farm)?;
-    survive(&farm, first, Place::Client, &CUT)?;
-    survive(&farm, other(leader(&farm)?), Place::Client, &KILLED).map(drop)
+    survive(&farm, first, Place::Client, Fault::Cut)?;
+    survive(&farm, other(leader(&farm)?), Place::Client, Fault::Kill).map(drop)
 }
 
 #[test]
 fn a_server_whose_daemon_stands_still_is_closed_by_its_kernel() -> Result<()> {
     let farm = up("third-froz", Mode::Flood)?;
     let first = leader(&farm)?;
-    survive(&farm, first, Place::Client, &FROZEN).map(drop)
+    survive(&farm, first, Place::Client, Fault::Freeze).map(drop)
 }
 
 #[test]

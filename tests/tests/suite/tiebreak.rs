@@ -4,9 +4,9 @@ use std::fs::{read_to_string, write};
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::witness::BootTime;
-use farm_lab::{BUCKETS, FIRST_VIP, Mode, Network, Place, Status, WEB_MODULE};
+use farm_lab::{BUCKETS, FIRST_VIP, Fault, Mode, Network, Place, Status, WEB_MODULE};
 use farm_tests::farm::{Event, Farm, LIMIT, Service};
-use farm_tests::fault::{CUT, FROZEN, KILLED, STOPPED, survive};
+use farm_tests::fault::{survive, survive_overruled};
 use farm_tests::load::Load;
 use farm_tests::talk::{Servers, Talk, Talking};
 
@@ -45,10 +45,10 @@ fn await_pair(farm: &Farm) -> Result<Status> {
 fn either_dies_and_the_other_one_goes_on_alone() -> Result<()> {
     let farm = up("tie", Mode::Directed)?;
     let first = farm.leader()?;
-    survive(&farm, first, Place::Client, &KILLED.overruled())?;
+    survive_overruled(&farm, first, Place::Client, Fault::Kill)?;
     await_pair(&farm)?;
     let next = other(farm.leader()?);
-    survive(&farm, next, Place::Client, &CUT.overruled()).map(drop)
+    survive_overruled(&farm, next, Place::Client, Fault::Cut).map(drop)
 }
 
 #[test]
@@ -99,14 +99,14 @@ fn of_three_routers_two_decide() -> Result<()> {
     ensure!(set.contains(": passed"), "{set}");
     farm.cut(Place::Router)?;
     let first = farm.leader()?;
-    survive(&farm, first, Place::Client, &KILLED.overruled())?;
+    survive_overruled(&farm, first, Place::Client, Fault::Kill)?;
     // The one that is silent is left out, and the next loss is decided, too.
     farm.await_status(ONE, "both vote again", LIMIT, is_pair)?;
     farm.await_owned_by(&BOTH)?;
     let left_out = farm.farmctl(ONE, &["cluster", "tie-break"])?;
     ensure!(left_out.contains(&format!(": passed; not used: {ROUTER}")), "{left_out}");
     let next = other(farm.leader()?);
-    survive(&farm, next, Place::Client, &KILLED.overruled())?;
+    survive_overruled(&farm, next, Place::Client, Fault::Kill)?;
     farm.await_status(ONE, "both vote once more", LIMIT, is_pair)?;
     let known = farm.events(ONE)?.len();
     farm.heal(Place::Router)?;
@@ -139,7 +139,7 @@ fn over_a_plain_tie_break_a_survivor_goes_on_and_of_two_survivors_one_joins_anew
     let farm = Farm::of("tie-plain", 2, |spec| spec.mode(Mode::Flood))?;
     farm.farmctl(ONE, &["cluster", "tie-break", "plain", ROUTER])?;
     let first = farm.leader()?;
-    survive(&farm, first, Place::Client, &KILLED.overruled())?;
+    survive_overruled(&farm, first, Place::Client, Fault::Kill)?;
     await_pair(&farm)?;
     let before = farm.names(ONE)?;
     farm.block(&BETWEEN)?;
@@ -210,7 +210,7 @@ fn who_was_let_go_while_it_was_away_stays_out_until_somebody_lets_it_in() -> Res
 fn a_server_that_stands_still_is_overruled_and_closed_by_its_kernel() -> Result<()> {
     let farm = up("tie-froz", Mode::Flood)?;
     let first = farm.leader()?;
-    survive(&farm, first, Place::Client, &FROZEN.overruled()).map(drop)
+    survive_overruled(&farm, first, Place::Client, Fault::Freeze).map(drop)
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn a_server_that_is_stopped_leaves_the_other_one_to_go_on_alone_and_votes_again_
         let before = farm.names(ONE)?;
         let first = farm.leader()?;
         for victim in [first, other(first)] {
-            survive(&farm, victim, Place::Client, &STOPPED)?;
+            survive(&farm, victim, Place::Client, Fault::Terminate)?;
             await_pair(&farm)?;
         }
         ensure!(farm.names(ONE)? == before, "they are who they were");

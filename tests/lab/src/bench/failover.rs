@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use super::case::Case;
 use super::cluster::{Cluster, await_leader};
-use super::fault::Fault;
 use super::journal;
 use super::notice::{outage, taken_over};
 use crate::lab::{Lab, Mode};
@@ -61,12 +61,12 @@ struct Cast {
     others: BTreeSet<SocketAddr>,
 }
 
-/// Injects and repairs `fault` once, with one sample per client machine. In directed mode, frames enter at the victim
+/// Injects and repairs the fault of `case` once, with one sample per client machine. In directed mode, frames enter at the victim
 /// in every second run.
-pub(super) fn run(lab: &Lab, cluster: Cluster, fault: Fault, run: usize) -> Result<Vec<Sample>> {
+pub(super) fn run(lab: &Lab, cluster: Cluster, case: Case, run: usize) -> Result<Vec<Sample>> {
     let nodes: Vec<Place> = lab.servers().collect();
     let leader = await_leader(lab, &nodes, RETURN_LIMIT)?;
-    let victim = fault.victim(&nodes, leader, run);
+    let victim = case.victim(&nodes, leader, run);
     let survivor = *nodes.iter().find(|node| **node != victim).context("a farm of one has no failover")?;
     let witness = Witness::start(lab, &[FIRST_VIP])?;
     let casts = cast(lab, &witness, victim)?;
@@ -80,20 +80,20 @@ pub(super) fn run(lab: &Lab, cluster: Cluster, fault: Fault, run: usize) -> Resu
     let streams = casts.iter().map(|cast| start(lab, cast)).collect::<Result<Vec<_>>>()?;
     std::thread::sleep(BEFORE);
     let began = BootTime::now();
-    let struck = fault.strike(lab, victim);
+    let struck = case.fault.inject(lab, victim);
     std::thread::sleep(AFTER);
     let sent = streams.into_iter().map(RunningSyns::stop).collect::<Result<Vec<_>>>()?;
     let mut testimony = witness.stop()?;
     // Those that were tried out used the same sequence numbers.
     testimony.sightings.retain(|sighting| sighting.at >= opening);
     struck?;
-    fault.mend(lab, victim)?;
+    case.fault.repair(lab, victim)?;
     let mended = BootTime::now();
     let what = "every server serves its share again";
     lab.await_status(survivor, what, RETURN_LIMIT, |status| cluster.is_whole(status, &nodes))?;
     let whole = BootTime::now().since(mended);
     ensure!(testimony.lost == 0, "void: the taps lost {} frames", testimony.lost);
-    let at = if fault.cuts() { last_frame(&testimony, victim, began) } else { began };
+    let at = if case.fault.disconnects() { last_frame(&testimony, victim, began) } else { began };
     let sample =
         |(cast, sent): (&Cast, &Vec<Syn>)| Sample { whole, ..sample(cast, sent, &testimony, victim, at) };
     Ok(casts.iter().zip(&sent).map(sample).collect())

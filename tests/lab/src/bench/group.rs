@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use super::case::Case;
 use super::cluster::Cluster;
-use super::fault::Fault;
 use super::{flips, flows, frames, http, idle, margins, scale, verdict, vrrp};
 use crate::lab::Mode;
 
@@ -11,7 +11,7 @@ use crate::lab::Mode;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Group {
     /// What a fault does to the clients.
-    Failover(Cluster, Mode, Fault),
+    Failover(Cluster, Mode, Case),
     /// From the commit of an epoch to the filters.
     CommitToFlip,
     /// What a daemon costs at rest.
@@ -36,11 +36,11 @@ impl Group {
     /// All of them in the order of a run: what has a budget first, what strains the machine last.
     pub(super) fn all() -> impl Iterator<Item = Self> {
         let modes = [Mode::Directed, Mode::Flood].into_iter();
-        let of = |cluster, mode, faults: &[Fault]| -> Vec<Self> {
-            faults.iter().map(|fault| Self::Failover(cluster, mode, *fault)).collect()
+        let of = |cluster, mode, cases: &[Case]| -> Vec<Self> {
+            cases.iter().map(|case| Self::Failover(cluster, mode, *case)).collect()
         };
-        let failovers = modes.flat_map(move |mode| of(Cluster::Three, mode, &Fault::ALL));
-        let pairs = Cluster::PAIRS.into_iter().flat_map(move |pair| of(pair, Mode::Directed, &Fault::CUTS));
+        let failovers = modes.flat_map(move |mode| of(Cluster::Three, mode, &Case::ALL));
+        let pairs = Cluster::PAIRS.into_iter().flat_map(move |pair| of(pair, Mode::Directed, &Case::CUTS));
         let alone = [Self::CommitToFlip, Self::Idle, Self::Verdict, Self::LiveFrames, Self::Scale];
         let rivals = vrrp::Rival::ALL.map(Self::Vrrp);
         failovers.chain(pairs).chain(alone).chain(rivals).chain([Self::Http, Self::Flows, Self::BusyCores])
@@ -77,8 +77,8 @@ impl Group {
 impl fmt::Display for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Failover(cluster, mode, fault) => {
-                write!(f, "failover/{}/{}", cluster.name().unwrap_or(mode.name()), fault.name())
+            Self::Failover(cluster, mode, case) => {
+                write!(f, "failover/{}/{}", cluster.name().unwrap_or(mode.name()), case.name)
             }
             Self::CommitToFlip => f.write_str(flips::NAME),
             Self::Idle => f.write_str(idle::NAME),
@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn a_part_of_a_name_means_all_that_have_it() {
         assert_eq!(meant_by("leader").len(), 3 + Cluster::PAIRS.len());
-        assert_eq!(meant_by("flood").len(), Fault::ALL.len());
+        assert_eq!(meant_by("flood").len(), Case::ALL.len());
         assert_eq!(meant_by("nonsense"), []);
     }
 }

@@ -1,9 +1,9 @@
 //! The bench: every figure with its budget, the value and whether it was met. Failovers are judged from the wire,
 //! by raw SYNs that know no retransmission; epochs and leases are read from the memory of the filters.
 
+mod case;
 mod cluster;
 mod failover;
-mod fault;
 mod figure;
 mod filter;
 mod flips;

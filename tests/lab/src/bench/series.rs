@@ -5,11 +5,12 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::Stage;
+use super::case::Case;
 use super::cluster::Cluster;
 use super::failover::{self, CLIENTS, Sample};
-use super::fault::Fault;
 use super::figure::{Budget, Figure};
 use super::group::Group;
+use crate::Fault;
 use crate::names::Place;
 
 /// A node that comes and goes waits longer each time before it gets buckets again, up to 32 s. A new lab has no past,
@@ -18,7 +19,7 @@ const RUNS_PER_VICTIM: usize = 2;
 
 impl Stage<'_> {
     /// So many runs as are planned; in directed mode frames enter at the victim in every second one.
-    pub(super) fn failovers(&mut self, group: Group, cluster: Cluster, fault: Fault) -> Result<Vec<Figure>> {
+    pub(super) fn failovers(&mut self, group: Group, cluster: Cluster, case: Case) -> Result<Vec<Figure>> {
         let count = self.plan.runs;
         let (mut samples, mut complaints) = (Vec::new(), Vec::new());
         for run in 0..count {
@@ -26,8 +27,8 @@ impl Stage<'_> {
                 self.clear()?;
             }
             self.say(&format!("{group}: run {} of {count}", run + 1));
-            let lab = self.lab(cluster, group.mode(), fault.is_of_application())?;
-            match failover::run(lab, cluster, fault, run) {
+            let lab = self.lab(cluster, group.mode(), case.fault == Fault::KillApplication)?;
+            match failover::run(lab, cluster, case, run) {
                 Ok(found) => samples.extend(found),
                 Err(e) => {
                     self.gave_up(group, &e)?;
@@ -35,7 +36,7 @@ impl Stage<'_> {
                 }
             }
         }
-        Ok(figures(group, (cluster, fault), &samples, complaints))
+        Ok(figures(group, (cluster, case), &samples, complaints))
     }
 }
 
@@ -79,7 +80,7 @@ impl Enters {
 }
 
 /// For each machine of clients what its clients noticed, in all runs and for each place where its frames entered.
-fn figures(group: Group, what: (Cluster, Fault), samples: &[Sample], complaints: Vec<String>) -> Vec<Figure> {
+fn figures(group: Group, what: (Cluster, Case), samples: &[Sample], complaints: Vec<String>) -> Vec<Figure> {
     let kinds = CLIENTS.into_iter().flat_map(|from| Enters::ALL.map(|enters| Kind { from, enters }));
     let mut figures: Vec<Figure> = kinds.flat_map(|kind| figures_of(group, what, kind, samples)).collect();
     figures.extend(wholeness(group, what.0, samples));
@@ -106,12 +107,7 @@ fn wholeness(group: Group, cluster: Cluster, samples: &[Sample]) -> Option<Figur
     Some(Figure::of(group, "whole-again", measured, "ms", &ms))
 }
 
-fn figures_of(
-    group: Group,
-    (cluster, fault): (Cluster, Fault),
-    kind: Kind,
-    samples: &[Sample],
-) -> Vec<Figure> {
+fn figures_of(group: Group, (cluster, case): (Cluster, Case), kind: Kind, samples: &[Sample]) -> Vec<Figure> {
     let those: Vec<&Sample> =
         samples.iter().filter(|s| s.from == kind.from && kind.enters.holds(s)).collect();
     if those.is_empty() {
@@ -132,14 +128,14 @@ fn figures_of(
         });
     let others = figure("gap-of-others", "the same for clients of the other nodes", |s| s.healthy);
     // The budget is for all runs together, wherever frames enter.
-    let budget = cluster.budget().or(fault.budget()).filter(|_| kind.enters == Enters::Anywhere);
+    let budget = cluster.budget().or(case.budget()).filter(|_| kind.enters == Enters::Anywhere);
     let bounded = |figure: Figure| match budget {
         Some(budget) => figure.within(budget),
         None => figure,
     };
     // Where the entry node dies with the leader, others are cut off until the survivors announce themselves.
     // A survivor that asks the router is closed meanwhile.
-    let undisturbed = cluster != Cluster::Router && fault == Fault::LeaderCut && kind.enters != Enters::Dies;
+    let undisturbed = cluster != Cluster::Router && case == Case::LEADER_CUT && kind.enters != Enters::Dies;
     let others = if undisturbed { others.within(Budget::NONE_AT_ALL) } else { others };
     // What others notice depends on the entry node alone: both kinds together would say nothing.
     let mixed = kind.enters == Enters::Anywhere && those.iter().any(|s| s.entry.is_some());
@@ -164,7 +160,7 @@ mod tests {
     }
 
     fn leader_cut(mode: Mode, samples: &[Sample]) -> Vec<(String, Option<bool>)> {
-        let what = (Cluster::Three, Fault::LeaderCut);
+        let what = (Cluster::Three, Case::LEADER_CUT);
         let group = Group::Failover(what.0, mode, what.1);
         let name = |f: &Figure| f.name.trim_start_matches(&format!("{group}/")).to_owned();
         figures(group, what, samples, Vec::new()).iter().map(|f| (name(f), f.met)).collect()

@@ -21,7 +21,7 @@ pub(crate) use measure::longest_gap;
 pub use measure::{Measured, RECOVERY, measure, row, tolerance};
 use picture::Picture;
 pub use report::{Row, client, read, table, write};
-use scene::Scene;
+use scene::{SCENES, Scene};
 
 /// Most requests per second: with so many in the seconds that are judged, a right share is off by 2 points by chance in
 /// about one of three thousand cases.
@@ -89,17 +89,16 @@ impl Stage<'_> {
         let everybody: Vec<Place> = self.lab.nodes().collect();
         let calm = Step { text: "all is calm".into(), live: &everybody, settled_for: None };
         let mut rows = vec![self.watch(calm, || Ok(()))?];
-        for scene in Scene::ALL {
-            let victim = scene.victim(&everybody, self.leader()?);
-            let others: Vec<Place> = everybody.iter().copied().filter(|place| *place != victim).collect();
-            let strike = Step { text: scene.strike_text(victim), live: &others, settled_for: None };
-            rows.push(self.watch(strike, || scene.strike(self.lab, victim))?);
-            let mend = Step {
-                text: scene.mend_text(victim),
-                live: &everybody,
-                settled_for: others.first().copied(),
-            };
-            rows.push(self.watch(mend, || scene.mend(self.lab, victim))?);
+        let without =
+            |node: Place| -> Vec<Place> { self.lab.nodes().filter(|other| *other != node).collect() };
+        for Scene { fault, victim, captions } in SCENES {
+            let leader = self.leader()?;
+            let victim = victim(&without(leader), leader);
+            let (others, [injected, repaired]) = (without(victim), captions(victim));
+            let step = Step { text: injected, live: &others, settled_for: None };
+            rows.push(self.watch(step, || fault.inject(self.lab, victim))?);
+            let step = Step { text: repaired, live: &everybody, settled_for: others.first().copied() };
+            rows.push(self.watch(step, || fault.repair(self.lab, victim))?);
         }
         Ok(rows)
     }

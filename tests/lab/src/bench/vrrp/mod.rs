@@ -16,7 +16,7 @@ use crate::demo::{Load, Plan, ask, longest_gap};
 use crate::lab::Lab;
 use crate::names::{Family, LabName, Network, Place};
 use crate::topology::mac_text;
-use crate::{FIRST_VIP, WEB_PORT, shell};
+use crate::{FIRST_VIP, Fault, WEB_PORT, shell};
 
 /// Name of the group.
 pub(super) const NAME: &str = "against-keepalived";
@@ -31,26 +31,9 @@ const PATIENCE: Duration = Duration::from_millis(250);
 /// Ports of single questions: the load's lie below.
 const PORTS: std::ops::RangeInclusive<u16> = 50_000..=60_000;
 
-/// What happens to the node that answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
-    Cut,
-    Killed,
-    /// Its daemon is stopped with SIGSTOP and resumed later.
-    Frozen,
-}
-
-impl Fault {
-    const ALL: [Self; 3] = [Self::Cut, Self::Killed, Self::Frozen];
-
-    fn name(self) -> &'static str {
-        match self {
-            Self::Cut => "node-cut",
-            Self::Killed => "node-killed",
-            Self::Frozen => "daemon-frozen",
-        }
-    }
-}
+/// What happens to the node that answers, and the name of its figures.
+const FAULTS: [(Fault, &str); 3] =
+    [(Fault::Cut, "node-cut"), (Fault::PowerOff, "node-killed"), (Fault::Freeze, "daemon-frozen")];
 
 /// What one fault did.
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,8 +46,8 @@ struct Sample {
 /// Every fault of `rival`, each in a lab of its own by the name `name`.
 pub(super) fn measure(name: &LabName, runs: usize, rival: Rival) -> Result<Vec<Figure>> {
     let mut figures = Vec::new();
-    for fault in Fault::ALL.into_iter().filter(|fault| rival.suffers(*fault)) {
-        let lab = rival.up(name).context(fault.name())?;
+    for (fault, label) in FAULTS.into_iter().filter(|(fault, _)| rival.suffers(*fault)) {
+        let lab = rival.up(name).context(label)?;
         let mut samples = Vec::new();
         let failed = (0..runs.min(RUNS_MAX)).find_map(|_| match run(&lab, rival, fault) {
             Ok(sample) => {
@@ -74,7 +57,7 @@ pub(super) fn measure(name: &LabName, runs: usize, rival: Rival) -> Result<Vec<F
             // Stop if the node did not recover, but keep the earlier measurements.
             Err(error) => Some(error),
         });
-        figures.extend(figures_of(rival, fault, &samples, failed.as_ref()));
+        figures.extend(figures_of(rival, (fault, label), &samples, failed.as_ref()));
         lab.down()?;
     }
     Ok(figures)
@@ -90,7 +73,7 @@ fn run(lab: &Lab, rival: Rival, fault: Fault) -> Result<Sample> {
     std::thread::sleep(rival.settles_within() + crate::demo::TIMEOUT);
     let requests = load.since(at).requests;
     load.stop()?;
-    let holders = (fault == Fault::Frozen).then(|| -> Result<[usize; 2]> {
+    let holders = (fault == Fault::Freeze).then(|| -> Result<[usize; 2]> {
         let frozen = holders(lab, client, victim)?;
         rival.thaw(lab, victim)?;
         Ok([frozen, holders(lab, client, victim)?])
@@ -141,11 +124,16 @@ fn clients() -> impl Iterator<Item = IpAddr> {
     Place::Client.crowd(Family::V4)
 }
 
-fn figures_of(rival: Rival, fault: Fault, samples: &[Sample], failed: Option<&Error>) -> Vec<Figure> {
+fn figures_of(
+    rival: Rival,
+    (fault, label): (Fault, &str),
+    samples: &[Sample],
+    failed: Option<&Error>,
+) -> Vec<Figure> {
     let figure = |name: &str, what: &str, unit: &str, values: Vec<f64>| {
         let lost = failed.map(|_| None);
         let values: Vec<Option<f64>> = values.into_iter().map(Some).chain(lost).collect();
-        let name = format!("{}/{name}", fault.name());
+        let name = format!("{label}/{name}");
         let complaints = failed.map(|error| format!("{error:#}")).into_iter().collect();
         Figure { complaints, ..Figure::of(Group::Vrrp(rival), &name, what, unit, &values) }
     };
@@ -155,7 +143,7 @@ fn figures_of(rival: Rival, fault: Fault, samples: &[Sample], failed: Option<&Er
         samples.iter().filter_map(|s| s.holders).map(|holders| holders[at] as f64).collect()
     };
     let mut figures = vec![figure("gap", gap, "ms", gaps)];
-    if fault == Fault::Frozen {
+    if fault == Fault::Freeze {
         let what = "nodes that accept connections of the one client, each asked in turn at its own MAC";
         let (frozen, continued) = (format!("{what}; after the take-over"), format!("{what}; after SIGCONT"));
         figures.push(figure("holders-frozen", &frozen, "nodes", holders(0)));
@@ -176,7 +164,7 @@ mod tests {
     fn two_holders_miss_the_farms_budget_and_nobody_elses() {
         let twice = [Sample { gap: Duration::ZERO, holders: Some([2, 1]) }];
         let met = |rival| -> Vec<Option<bool>> {
-            figures_of(rival, Fault::Frozen, &twice, None).iter().map(|figure| figure.met).collect()
+            figures_of(rival, FAULTS[2], &twice, None).iter().map(|figure| figure.met).collect()
         };
         assert_eq!(met(Rival::Farm), [None, Some(false), Some(true)]);
         assert_eq!(met(Rival::ALL[0]), [None, None, None]);
@@ -186,7 +174,7 @@ mod tests {
     fn a_run_that_fails_takes_nothing_from_those_before_it() {
         let one = [Sample { gap: Duration::from_millis(7), holders: None }];
         let why = anyhow::anyhow!("nobody answers");
-        let figures = figures_of(Rival::ALL[0], Fault::Killed, &one, Some(&why));
+        let figures = figures_of(Rival::ALL[0], FAULTS[1], &one, Some(&why));
         assert_eq!(figures[0].value.map(|v| v.max), Some(7.0));
         assert_eq!((figures[0].without_value, figures[0].complaints.len()), (1, 1));
     }

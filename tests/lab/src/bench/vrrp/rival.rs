@@ -6,12 +6,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use nix::sys::signal::Signal;
 
-use super::{Fault, await_answer, clients};
+use super::{await_answer, clients};
 use crate::lab::{Lab, Spec};
 use crate::names::{LabName, Place};
 use crate::process::Process;
 use crate::record::Role;
-use crate::{FIRST_VIP, Status, WEB_MODULE, shell};
+use crate::{FIRST_VIP, Fault, Status, WEB_MODULE, shell};
 
 /// One survives when one dies and one is frozen.
 const NODES: u8 = 3;
@@ -114,10 +114,8 @@ impl Rival {
 
     pub(super) fn strike(self, lab: &Lab, fault: Fault, victim: Place) -> Result<()> {
         match (fault, self) {
-            (Fault::Cut, _) => lab.cut(victim),
-            (Fault::Killed, _) => lab.power_off(victim),
-            (Fault::Frozen, Self::Keepalived { .. }) => signal_keepalived(lab, victim, Signal::SIGSTOP),
-            (Fault::Frozen, Self::Farm | Self::FarmLeader) => lab.freeze(victim),
+            (Fault::Freeze, Self::Keepalived { .. }) => signal_keepalived(lab, victim, Signal::SIGSTOP),
+            _ => fault.inject(lab, victim),
         }
     }
 
@@ -140,16 +138,15 @@ impl Rival {
     /// All is as before the fault.
     pub(super) fn mend(self, lab: &Lab, fault: Fault, victim: Place) -> Result<()> {
         match (self, fault) {
-            (_, Fault::Cut) => lab.heal(victim)?,
-            (_, Fault::Frozen) => {}
-            (Self::Farm | Self::FarmLeader, Fault::Killed) => lab.power_on(victim)?,
-            (Self::Keepalived { advert, .. }, Fault::Killed) => {
+            (_, Fault::Freeze) => {}
+            (Self::Keepalived { advert, .. }, Fault::PowerOff) => {
                 // Remove the address, as a real reboot would.
                 lab.namespace(victim).ip(&format!("addr flush to {FIRST_VIP}/32 dev eth0\n"))?;
                 lab.heal(victim)?;
                 lab.start_nginx(victim)?;
                 start_keepalived(lab, victim, advert)?;
             }
+            _ => fault.repair(lab, victim)?,
         }
         let nodes: Vec<Place> = lab.nodes().collect();
         match self {
