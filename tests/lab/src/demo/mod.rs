@@ -28,6 +28,9 @@ use scene::{SCENES, Scene};
 pub const RATE: u32 = 3_000;
 /// A node that returned is back in its share after the damping of flaps and one planned change.
 const RETURN_LIMIT: Duration = Duration::from_secs(60);
+/// The drain timeout, well above [`TIMEOUT`]. A node that was cut off keeps connections whose clients have given up, until
+/// nginx closes them after 60 s. With the default timeout, a later change of their buckets would stay open that long.
+const DRAIN: &str = "3s";
 
 /// How the demo shows itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +50,7 @@ pub fn run(spec: Spec, show: Show) -> Result<Vec<Row>> {
     ensure!(spec.nodes >= 3, "{} nodes: the demo needs 3, so that a majority is left", spec.nodes);
     eprintln!("starting {} servers, a client, a router ...", spec.nodes);
     let lab = Arc::new(Lab::up(spec)?);
+    lab.farmctl(Place::Node(1), &["module", "set", WEB_MODULE, "--drain", DRAIN])?;
     let plan = Plan::new(FIRST_VIP);
     let capacity = capacity::measure(&lab, &plan)?;
     let plan = Plan { rate: capacity::rate(capacity, show.rate)?, ..plan };
