@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::load::{Absence, Request, Seen, TIMEOUT};
+use crate::Fault;
 use crate::names::Place;
 
 /// A farm has recovered from a fault if within this time after it the live nodes answered as many requests in a row as
@@ -87,6 +88,26 @@ pub fn measure(seen: &Seen, at: Duration, live: &[Place]) -> Measured {
         row,
         tolerance,
     }
+}
+
+/// Whether the client missed a part of the failover after the `fault` at `at`, so that its gap and its failures are too low.
+pub(super) fn missed_failover(
+    seen: &Seen,
+    at: Duration,
+    measured: &Measured,
+    fault: Fault,
+    lease: Duration,
+) -> bool {
+    // If the farm did not recover, the failures are the evidence, however many more there were.
+    let Some(recovered_after) = measured.recovered_after else { return measured.too_few };
+    // The first answers of the recovery may have come during the failover, just before the client stalled.
+    let until = at + recovered_after + lease;
+    let stalled =
+        seen.absences.iter().any(|a| a.from < until && a.to.saturating_sub(a.from.max(at)) > lease / 2);
+    let unread = seen.requests.iter().any(|r| r.start < until && is_unread(r, &seen.absences));
+    // The others wait for the victim's lease. If only its daemon has failed, it serves for most of that time.
+    let too_short = measured.failed == 0 || (fault.disconnects() && measured.longest_gap < lease);
+    stalled || unread || too_short
 }
 
 /// Says a request nothing about the farm, because the client was away? An answer that it read only after the time allowed
@@ -186,6 +207,28 @@ mod tests {
         assert_eq!(measured.longest_gap, Duration::from_millis(149));
         assert_eq!(measured.recovered_after, Some(Duration::from_millis(149)));
         assert!(measured.fair, "{measured:?}");
+    }
+
+    #[test]
+    fn a_failover_that_the_client_missed_is_not_measured() {
+        let ms = Duration::from_millis;
+        let missed = |fault, outage: u64, away: Option<(u64, u64)>| {
+            let mut requests = [half_failing(0, outage), answered(outage, 3_500, &[TWO])].concat();
+            let absences =
+                Vec::from_iter(away.map(|(from, to)| Absence { from: ms(from), to: ms(to), unsent: 1 }));
+            requests.retain(|r| !absences.iter().any(|a| (a.from..a.to).contains(&r.start)));
+            let seen = Seen { rate: 1_000, requests, absences };
+            missed_failover(&seen, ms(0), &measure(&seen, ms(0), &[TWO]), fault, ms(100))
+        };
+        assert!(!missed(Fault::Cut, 120, None));
+        assert!(!missed(Fault::Cut, 120, Some((40, 60))), "a short stall");
+        assert!(!missed(Fault::Cut, 120, Some((1_500, 2_200))), "a stall after the failover");
+        assert!(missed(Fault::Cut, 120, Some((0, 200))), "no request failed");
+        assert!(missed(Fault::Cut, 300, Some((150, 400))), "the end of the gap is unknown");
+        assert!(missed(Fault::Cut, 300, Some((730, 1_400))), "the last failures are not counted");
+        assert!(missed(Fault::Cut, 60, None), "shorter than a lease");
+        assert!(!missed(Fault::Freeze, 60, None) && missed(Fault::Freeze, 0, None));
+        assert!(!missed(Fault::Cut, 3_500, Some((0, 200))), "the farm did not recover");
     }
 
     #[test]

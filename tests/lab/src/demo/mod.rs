@@ -14,10 +14,11 @@ use anyhow::{Context, Result, ensure};
 
 use crate::lab::{Lab, Spec};
 use crate::names::Place;
-use crate::{FIRST_VIP, Status, WEB_MODULE};
+use crate::{FIRST_VIP, Fault, Status, WEB_MODULE};
 pub use load::{Absence, Load, Plan, Request, Seen, TIMEOUT};
 pub(crate) use load::{ask, clients};
 pub(crate) use measure::longest_gap;
+use measure::missed_failover;
 pub use measure::{Measured, RECOVERY, measure, row, tolerance};
 use picture::Picture;
 pub use report::{Row, client, read, table, write};
@@ -75,6 +76,8 @@ pub fn run(spec: Spec, show: Show) -> Result<Vec<Row>> {
 /// Something that happens, and what must be true afterwards.
 struct Step<'a> {
     text: String,
+    /// The fault whose failover is measured.
+    fault: Option<Fault>,
     /// Who must answer afterwards, each its share.
     live: &'a [Place],
     /// The node to ask whether the shares have settled before the measurement starts. It must have been up all the
@@ -91,7 +94,7 @@ struct Stage<'a> {
 impl Stage<'_> {
     fn play(&self) -> Result<Vec<Row>> {
         let everybody: Vec<Place> = self.lab.nodes().collect();
-        let calm = Step { text: "all is calm".into(), live: &everybody, settled_for: None };
+        let calm = Step { text: "all is calm".into(), fault: None, live: &everybody, settled_for: None };
         let mut rows = vec![self.watch(calm, || Ok(()))?];
         let without =
             |node: Place| -> Vec<Place> { self.lab.nodes().filter(|other| *other != node).collect() };
@@ -99,9 +102,10 @@ impl Stage<'_> {
             let leader = self.leader()?;
             let victim = victim(&without(leader), leader);
             let (others, [injected, repaired]) = (without(victim), captions(victim));
-            let step = Step { text: injected, live: &others, settled_for: None };
+            let step = Step { text: injected, fault: Some(fault), live: &others, settled_for: None };
             rows.push(self.watch(step, || fault.inject(self.lab, victim))?);
-            let step = Step { text: repaired, live: &everybody, settled_for: others.first().copied() };
+            let step =
+                Step { text: repaired, fault: None, live: &everybody, settled_for: others.first().copied() };
             rows.push(self.watch(step, || fault.repair(self.lab, victim))?);
         }
         Ok(rows)
@@ -109,7 +113,7 @@ impl Stage<'_> {
 
     /// Lets a step happen, waits as long as its judgement needs, and measures.
     fn watch(&self, step: Step, act: impl FnOnce() -> Result<()>) -> Result<Row> {
-        let Step { text, live, settled_for } = step;
+        let Step { text, fault, live, settled_for } = step;
         self.picture.say(&text);
         let at = self.load.now();
         act().with_context(|| text.clone())?;
@@ -122,7 +126,10 @@ impl Stage<'_> {
         };
         // Every request that started in the time that is judged has ended by then.
         std::thread::sleep((judged_from + RECOVERY + TIMEOUT).saturating_sub(self.load.now()));
-        let row = Row::new(text, live, measure(&self.load.since(at), judged_from, live));
+        let (seen, lease) = (self.load.since(at), self.lab.spec().profile.lease());
+        let measured = measure(&seen, judged_from, live);
+        let not_measured = fault.is_some_and(|fault| missed_failover(&seen, at, &measured, fault, lease));
+        let row = Row { not_measured, ..Row::new(text, live, measured) };
         self.picture.say(&row.sentence());
         Ok(row)
     }

@@ -40,6 +40,8 @@ pub struct Row {
     pub recovered: bool,
     /// Did the client send too few requests to tell? Then `recovered` is false, too.
     pub too_few: bool,
+    /// Did the client miss a part of the failover? Then `longest_gap_ms` and `failed` are too low.
+    pub not_measured: bool,
 }
 
 impl Row {
@@ -59,6 +61,7 @@ impl Row {
             recovered_ms: measured.recovered_after.map(|time| time.as_millis() as u64),
             recovered: measured.recovered_after.is_some() && measured.fair,
             too_few: measured.too_few,
+            not_measured: false,
         }
     }
 
@@ -66,7 +69,10 @@ impl Row {
     #[must_use]
     pub fn sentence(&self) -> String {
         let Self { fault, longest_gap_ms, failed, requests, row, tolerance, .. } = self;
-        let counts = format!("{failed} of {requests} requests failed, longest gap {longest_gap_ms} ms");
+        let counts = match self.not_measured {
+            true => "not measured, because the demo's own client was too slow during the failover".into(),
+            false => format!("{failed} of {requests} requests failed, longest gap {longest_gap_ms} ms"),
+        };
         let shares = self.shares_text();
         let verdict = match (self.recovered, self.recovered_ms) {
             (true, _) => format!("shares {shares}"),
@@ -121,11 +127,11 @@ pub fn table(rows: &[Row]) -> String {
             (false, false) => "NOT RECOVERED",
         };
         let Row { fault, longest_gap_ms, failed, requests, .. } = row;
-        let shares = row.shares_text();
-        let _ = writeln!(
-            text,
-            "| {fault} | {longest_gap_ms} ms | {failed} of {requests} | {shares} | {verdict} |"
-        );
+        let counts = match row.not_measured {
+            true => "not measured | not measured".into(),
+            false => format!("{longest_gap_ms} ms | {failed} of {requests}"),
+        };
+        let _ = writeln!(text, "| {fault} | {counts} | {} | {verdict} |", row.shares_text());
     }
     text
 }
@@ -163,6 +169,17 @@ mod tests {
         assert!(row(soon, true).recovered);
         assert!(!row(soon, false).recovered && row(soon, false).sentence().contains("NOT RECOVERED"));
         assert!(!row(None, true).recovered && row(None, true).sentence().contains("NOT RECOVERED"));
+    }
+
+    #[test]
+    fn a_row_that_was_not_measured_shows_no_counts() {
+        let row = Row { not_measured: true, ..row(Some(Duration::ZERO), true) };
+        for text in [row.sentence(), table(&[row])] {
+            assert!(
+                text.contains("not measured") && !text.contains("120") && !text.contains("9000"),
+                "{text}"
+            );
+        }
     }
 
     #[test]
