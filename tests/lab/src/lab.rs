@@ -265,7 +265,7 @@ impl Drop for Lab {
     fn drop(&mut self) {
         let Some(guardian) = self.guardian.take() else { return };
         if let Err(e) = down(&self.spec.name) {
-            eprintln!("lab {} is not wholly down: {e:#}", self.spec.name);
+            shell::report(&format!("lab {} is not wholly down: {e:#}", self.spec.name));
         }
         // A guardian that has ended has nothing left to do.
         let _ = guardian.let_go();

@@ -2,6 +2,8 @@
 //! lab owns its namespaces, pins, processes and files. They are removed when the lab is taken down, when its owner
 //! exits, or by the next lab after a crash.
 #![deny(unsafe_code)]
+// The print macros panic if the reader of a pipe has gone.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod access;
 pub mod app;

@@ -1,24 +1,30 @@
 //! `farm-lab`: labs from the command line (`farmctl lab` and `farmctl demo` start it).
+// The print macros panic if the reader of a pipe has gone.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod args;
 
-use std::io::IsTerminal;
+use std::io::{ErrorKind, IsTerminal, Write};
 use std::os::unix::process::CommandExt;
 use std::process::ExitCode;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
-use farm_lab::{Lab, LabName, Place, Spec, bench, demo, echo, guardian, page, status};
+use farm_lab::{Lab, LabName, Place, Spec, bench, demo, echo, guardian, page, shell, status};
 
 use crate::args::{Args, Bench, Command, DEFAULT_LAB, Demo, Up};
 
 fn main() -> ExitCode {
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn".into());
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(std::io::stderr)
+        .log_internal_errors(false)
+        .init();
     match run(Args::parse().command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
-            eprintln!("farm-lab: {e:#}");
+            shell::report(&format!("farm-lab: {e:#}"));
             ExitCode::FAILURE
         }
     }
@@ -40,6 +46,14 @@ fn run(command: Command) -> Result<()> {
     }
 }
 
+/// Writes to standard output. A reader that has gone, as `head` does, is no error.
+fn print(text: &str) -> Result<()> {
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        written => written.context("cannot write the output"),
+    }
+}
+
 fn bring_up(up: Up) -> Result<()> {
     let spec = Spec {
         name: up.lab.name,
@@ -56,9 +70,9 @@ fn bring_up(up: Up) -> Result<()> {
     let owned = if keep { lab.keep().map(|()| None)? } else { Some(lab) };
     running?;
     let exec = if name.as_str() == DEFAULT_LAB { "exec".into() } else { format!("exec --name {name}") };
-    println!("lab {name} is up; try:");
-    println!("  farmctl lab {exec} node1 -- farmctl cluster status");
-    println!("  farmctl lab {exec} client -- curl -s http://{}/", farm_lab::FIRST_VIP);
+    print(&format!("lab {name} is up; try:\n"))?;
+    print(&format!("  farmctl lab {exec} node1 -- farmctl cluster status\n"))?;
+    print(&format!("  farmctl lab {exec} client -- curl -s http://{}/\n", farm_lab::FIRST_VIP))?;
     // The guardian takes an owned lab down when this process is ended.
     while owned.is_some() {
         std::thread::park();
@@ -74,10 +88,10 @@ fn show(args: Demo) -> Result<()> {
         demo::write(&rows, out)?;
     }
     if args.json {
-        println!("{}", serde_json::to_string_pretty(&rows)?);
+        print(&(serde_json::to_string_pretty(&rows)? + "\n"))?;
     } else {
-        print!("\n{}", demo::table(&rows));
-        demo::client(&rows).iter().for_each(|client| println!("\n{client}"));
+        print(&format!("\n{}", demo::table(&rows)))?;
+        demo::client(&rows).iter().try_for_each(|client| print(&format!("\n{client}\n")))?;
     }
     let too_few = rows.iter().filter(|row| row.too_few).count();
     let failed = rows.iter().filter(|row| !row.recovered).count() - too_few;
@@ -106,9 +120,9 @@ fn measure(args: Bench) -> Result<()> {
     let whole = |report: &bench::Report| before.as_ref().map_or(Ok(report.clone()), |b| report.over(b));
     let report = bench::run(&plan, |report| whole(report)?.write(&args.out))?;
     ensure!(!report.figures.is_empty(), "--only names no figure");
-    print!("{}", report.table());
-    report.pivots().filter(|(_, table)| table.lines().count() > 2).for_each(|(_, table)| print!("\n{table}"));
-    Ok(())
+    print(&report.table())?;
+    let mut tables = report.pivots().map(|(_, table)| table).filter(|table| table.lines().count() > 2);
+    tables.try_for_each(|table| print(&format!("\n{table}")))
 }
 
 /// Becomes the command: signals, terminal and exit code are the command's own.
@@ -120,10 +134,5 @@ fn exec(name: &LabName, place: Place, command: &[String]) -> Result<()> {
 
 fn show_labs(json: bool) -> Result<()> {
     let labs = status::Labs::read()?;
-    if json {
-        println!("{}", serde_json::to_string(&labs)?);
-    } else {
-        print!("{labs}");
-    }
-    Ok(())
+    print(&if json { serde_json::to_string(&labs)? + "\n" } else { labs.to_string() })
 }

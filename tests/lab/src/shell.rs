@@ -60,6 +60,11 @@ fn missing(command: &Command) -> String {
     format!("cannot start {:?}: scripts/setup.sh installs what the lab needs", command.get_program())
 }
 
+/// Writes a line to standard error. Unlike `eprintln!`, it does not panic if the reader has gone.
+pub fn report(line: &str) {
+    let _ = writeln!(std::io::stderr(), "{line}");
+}
+
 /// Waits until `probe` gives a value, and no longer than `limit`. Pauses as long as each look took: what is awaited needs
 /// the processors, too.
 ///

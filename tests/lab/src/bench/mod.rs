@@ -170,6 +170,11 @@ impl Stage<'_> {
     /// Tells how far it is, with the time since the start.
     fn say(&self, what: &str) {
         let seconds = self.begin.elapsed().as_secs();
-        eprintln!("{}:{:02}:{:02} {what}", seconds / 3600, seconds / 60 % 60, seconds % 60);
+        crate::shell::report(&format!(
+            "{}:{:02}:{:02} {what}",
+            seconds / 3600,
+            seconds / 60 % 60,
+            seconds % 60
+        ));
     }
 }

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::lab::{Lab, Spec};
 use crate::names::Place;
-use crate::{FIRST_VIP, Fault, Status, WEB_MODULE};
+use crate::{FIRST_VIP, Fault, Status, WEB_MODULE, shell};
 pub use load::{Absence, Load, Plan, Request, Seen, TIMEOUT};
 pub(crate) use load::{ask, clients};
 pub(crate) use measure::longest_gap;
@@ -49,16 +49,16 @@ pub struct Show {
 /// row says so.
 pub fn run(spec: Spec, show: Show) -> Result<Vec<Row>> {
     ensure!(spec.nodes >= 3, "{} nodes: the demo needs 3, so that a majority is left", spec.nodes);
-    eprintln!("starting {} servers, a client, a router ...", spec.nodes);
+    shell::report(&format!("starting {} servers, a client, a router ...", spec.nodes));
     let lab = Arc::new(Lab::up(spec)?);
     lab.farmctl(Place::Node(1), &["module", "set", WEB_MODULE, "--drain", DRAIN])?;
     let plan = Plan::new(FIRST_VIP);
     let capacity = capacity::measure(&lab, &plan)?;
     let plan = Plan { rate: capacity::rate(capacity, show.rate)?, ..plan };
-    eprintln!(
+    shell::report(&format!(
         "http://{FIRST_VIP}/ answers {capacity} requests per second here; the demo sends {}",
         plan.rate
-    );
+    ));
     // Full load may have disturbed the daemons.
     let (first, everybody) = (Place::Node(1), lab.nodes().collect::<Vec<_>>());
     let calm = |status: &Status| status.settled(WEB_MODULE, &everybody) && status.at_rest();

@@ -15,6 +15,7 @@ use super::load::{Load, Request};
 use crate::farmctl::{BUCKETS, Status, WEB_MODULE};
 use crate::lab::Lab;
 use crate::names::Place;
+use crate::shell;
 
 /// How often the terminal is redrawn.
 const REDRAW: Duration = Duration::from_millis(250);
@@ -54,7 +55,7 @@ impl Picture {
     /// Adds a sentence below the picture.
     pub(super) fn say(&self, sentence: &str) {
         if !self.redraw {
-            eprintln!("{sentence}");
+            shell::report(sentence);
             return;
         }
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
@@ -100,7 +101,12 @@ impl Painter {
             let recent = Recent::of(&self.load);
             let line =
                 self.nodes().map(|node| format!("{node} {:.1} %", recent.share(node))).collect::<Vec<_>>();
-            eprintln!("{:5.1} s  {}  {}", self.load.now().as_secs_f64(), recent.rate(), line.join("  "));
+            shell::report(&format!(
+                "{:5.1} s  {}  {}",
+                self.load.now().as_secs_f64(),
+                recent.rate(),
+                line.join("  ")
+            ));
         }
     }
 

@@ -243,6 +243,22 @@ fn a_kept_lab_stays_until_down() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn a_closed_pipe_does_not_change_the_exit_code() -> Result<()> {
+    let _shared = shared();
+    let name = LabName::unique("pipe")?;
+    let exit_code = |words: &str| -> Result<Option<i32>> {
+        let (_, closed) = std::io::pipe()?;
+        let mut command = farm_lab_program();
+        command.args(words.split(' ')).env("FARM_LAB", name.as_str());
+        Ok(command.stdout(closed.try_clone()?).stderr(closed).status()?.code())
+    };
+    let codes =
+        ["up --bare --nodes 1", "status", "status --json", "cut node1", "down", "cut node1"].map(exit_code);
+    assert_eq!(codes.into_iter().collect::<Result<Vec<_>>>()?, [0, 0, 0, 0, 0, 1].map(Some));
+    Ok(())
+}
+
 /// A process that owns a lab and waits to be ended, and what it prints: it must be able to.
 fn owner(name: &LabName) -> Result<(std::process::Child, Process, BufReader<ChildStdout>)> {
     let up = ["up", "--bare", "--foreground", "--nodes", "1", "--name", name.as_str()];
