@@ -2,4 +2,6 @@
 
 pub mod mirror;
 pub mod protocol;
+mod search;
+pub mod store;
 pub mod two;

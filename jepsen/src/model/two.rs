@@ -8,12 +8,13 @@
 //! survivor or none), several routers, and the time after a takeover, when the peer is refused everywhere.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 
 use farm_core::tiebreak::decide::{Act, Decider, Kind, Loss, Phase, Rules};
 use farm_core::time::{BootTime, Span};
 
-use super::protocol::store::{Known, fingerprint};
+use super::search::{Model, Search};
 
 /// Lengths, in units of a clock that counts ten in a tick: as short as the inequality lets them be.
 const RULES: Rules = Rules { quiet: Span(20), back: Span(30), gap: Span(10), hold: Span(30), ping: Span(10) };
@@ -404,66 +405,46 @@ pub struct Found {
     pub depth: usize,
     /// All were met; else the search was cut.
     pub complete: bool,
-    /// What was met on the way, ascending.
-    pub met: Vec<Met>,
+    /// What was met on the way.
+    pub met: BTreeSet<Met>,
     /// The shortest way to a broken promise, in words.
     pub broken: Option<(Broken, usize, String)>,
 }
 
-/// Searches `config`, breadth first.
-#[must_use]
-pub fn search(config: &Config) -> Found {
-    let first = State::first(config);
-    let mut seen = Known::<()>::default();
-    seen.insert(fingerprint(&first), ());
-    let mut origins: Vec<(u32, Step)> = vec![(0, (0, Turn::default()))];
-    let mut level = vec![(0_u32, first)];
-    let mut found = Found { states: 1, depth: 0, complete: true, met: Vec::new(), broken: None };
-    while !level.is_empty() && found.broken.is_none() {
-        let mut next = Vec::new();
-        for (origin, state) in &level {
-            for turn in state.turns(config) {
-                let step = (state.turn, turn);
-                let mut after = state.clone();
-                after.take(step, config);
-                if !seen.insert(fingerprint(&after), ()) {
-                    continue;
-                }
-                let number = u32::try_from(origins.len()).expect("fewer than 2^32 states");
-                origins.push((*origin, step));
-                found.met.extend(after.met(state, step));
-                if let Some(broken) = after.broken() {
-                    let way = way(&origins, number);
-                    found.broken = Some((broken, way.len(), story(&way, config)));
-                    found.states = seen.len();
-                    return found;
-                }
-                next.push((number, after));
-            }
-        }
-        found.met.sort_unstable();
-        found.met.dedup();
-        found.depth += usize::from(!next.is_empty());
-        found.states = seen.len();
-        if seen.len() >= config.states {
-            found.complete = next.is_empty();
-            return found;
-        }
-        level = next;
-    }
-    found
+struct TieBreak<'a> {
+    config: &'a Config,
+    met: BTreeSet<Met>,
 }
 
-fn way(origins: &[(u32, Step)], to: u32) -> Vec<Step> {
-    let mut steps = Vec::new();
-    let mut at = to;
-    while at != 0 {
-        let (before, step) = origins[usize::try_from(at).expect("an index")];
-        steps.push(step);
-        at = before;
+impl Model for TieBreak<'_> {
+    type State = State;
+    type Action = Step;
+    type Broken = Broken;
+
+    fn actions(&mut self, state: &State) -> Vec<Step> {
+        state.turns(self.config).into_iter().map(|turn| (state.turn, turn)).collect()
     }
-    steps.reverse();
-    steps
+
+    fn step(&mut self, state: &State, step: Step) -> Result<Option<State>, Broken> {
+        let mut after = state.clone();
+        after.take(step, self.config);
+        Ok(Some(after))
+    }
+
+    fn on_reached(&mut self, before: &State, step: Step, state: &State) -> Result<(), Broken> {
+        self.met.extend(state.met(before, step));
+        state.broken().map_or(Ok(()), Err)
+    }
+}
+
+/// Searches `config`.
+#[must_use]
+pub fn search(config: &Config) -> Found {
+    let mut model = TieBreak { config, met: BTreeSet::new() };
+    let search = Search::run(&mut model, State::first(config), config.states);
+    let (states, Search { depth, complete, broken, .. }) = (search.states(), search);
+    let broken = broken.map(|(broken, way)| (broken, way.len(), story(&way, config)));
+    Found { states, depth, complete, met: model.met, broken }
 }
 
 impl fmt::Display for Turn {

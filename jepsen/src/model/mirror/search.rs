@@ -1,13 +1,11 @@
-//! Breadth first over all states of a mirror.
-
-use std::collections::VecDeque;
+//! Searches all states of a mirror, and then for a cycle that needs no fault.
 
 use farm_core::mirror::Side;
 use farm_core::planted::plant;
 
 use super::world::{AUTOMATIC, Action, World};
 use super::{Broken, Config};
-use crate::model::protocol::store::{Known, fingerprint};
+use crate::model::search::{Model, Search};
 
 /// Steps within which a first start without faults must come to rest.
 const START_STEPS: usize = 200;
@@ -23,29 +21,25 @@ pub struct Found {
     pub broken: Option<(Broken, Vec<String>)>,
 }
 
-struct Search<'a> {
+struct Mirror<'a> {
     config: &'a Config,
     start: World,
-    numbers: Known<usize>,
-    /// How each state after the first was reached.
-    origins: Vec<(usize, Move)>,
     /// The steps without a fault, from states in which all faults are repaired.
     calm: Vec<(usize, usize)>,
-    queue: VecDeque<(usize, World)>,
 }
 
 /// Searches `config`.
 #[must_use]
 pub fn search(config: &Config) -> Found {
     let start = start(config);
-    let mut numbers = Known::default();
-    numbers.insert(fingerprint(&start), 0);
-    let queue = VecDeque::from([(0, start.clone())]);
-    let mut search = Search { config, start, numbers, origins: Vec::new(), calm: Vec::new(), queue };
+    let mut model = Mirror { config, start: start.clone(), calm: Vec::new() };
     plant(config.bug);
-    let broken = search.run().err().map(|(broken, way)| (broken, search.story(&way)));
+    let mut search = Search::run(&mut model, start, usize::MAX);
+    let broken =
+        search.broken.take().or_else(|| Some((Broken::Endless, search.trace(model.cycle(search.states())?))));
+    let broken = broken.map(|(broken, way)| (broken, model.story(&way)));
     plant(None);
-    Found { states: search.numbers.len(), broken }
+    Found { states: search.states(), broken }
 }
 
 fn moves(actions: impl IntoIterator<Item = Action>) -> impl Iterator<Item = Move> {
@@ -59,47 +53,36 @@ fn start(config: &Config) -> World {
     run.take(if config.first_start { 1 } else { START_STEPS }).last().expect("the run has a first state")
 }
 
-impl Search<'_> {
-    fn run(&mut self) -> Result<(), (Broken, Vec<Move>)> {
-        while let Some((from, world)) = self.queue.pop_front() {
-            let automatic = self.expand(from, &world, AUTOMATIC)?;
-            let repaired = self.expand(from, &world, [Action::Repair])?.is_empty();
-            self.expand(from, &world, self.config.faults.iter().copied().map(Action::Fault))?;
-            if automatic.is_empty() {
-                world.check_at_rest(repaired).map_err(|broken| (broken, self.way(from)))?;
-            } else if repaired {
-                self.calm.extend(automatic.into_iter().map(|to| (from, to)));
-            }
-        }
-        self.cycle().map_or(Ok(()), |state| Err((Broken::Endless, self.way(state))))
+impl Model for Mirror<'_> {
+    type State = World;
+    type Action = Move;
+    type Broken = Broken;
+
+    fn actions(&mut self, _: &World) -> Vec<Move> {
+        let faults = self.config.faults.iter().copied().map(Action::Fault);
+        moves(AUTOMATIC.into_iter().chain([Action::Repair]).chain(faults)).collect()
     }
 
-    /// The states that `actions` lead to.
-    fn expand(
-        &mut self,
-        from: usize,
-        world: &World,
-        actions: impl IntoIterator<Item = Action>,
-    ) -> Result<Vec<usize>, (Broken, Vec<Move>)> {
-        let mut reached = Vec::new();
-        for step in moves(actions) {
-            let after = world.after(step, self.config, &self.start);
-            let Some(after) = after.map_err(|broken| (broken, [self.way(from), vec![step]].concat()))? else {
-                continue;
-            };
-            let (key, new) = (fingerprint(&after), self.numbers.len());
-            if self.numbers.insert(key, new) {
-                self.origins.push((from, step));
-                self.queue.push_back((new, after));
-            }
-            reached.extend(self.numbers.get(key));
-        }
-        Ok(reached)
+    fn step(&mut self, world: &World, step: Move) -> Result<Option<World>, Broken> {
+        world.after(step, self.config, &self.start)
     }
 
+    fn on_expanded(&mut self, from: usize, world: &World, exits: &[(Move, usize)]) -> Result<(), Broken> {
+        let repaired = !exits.iter().any(|((_, action), _)| *action == Action::Repair);
+        let mut automatic = exits.iter().filter(|((_, action), _)| AUTOMATIC.contains(action)).peekable();
+        if automatic.peek().is_none() {
+            world.check_at_rest(repaired)?;
+        } else if repaired {
+            self.calm.extend(automatic.map(|(_, to)| (from, *to)));
+        }
+        Ok(())
+    }
+}
+
+impl Mirror<'_> {
     /// A state from which calm steps can continue forever: one that is left after all that must come to rest are removed.
-    fn cycle(&mut self) -> Option<usize> {
-        let mut exits = vec![0_u8; self.numbers.len()];
+    fn cycle(&mut self, states: usize) -> Option<usize> {
+        let mut exits = vec![0_u8; states];
         for (from, _) in &self.calm {
             exits[*from] += 1;
         }
@@ -113,14 +96,6 @@ impl Search<'_> {
             }
         }
         exits.iter().position(|left| *left > 0)
-    }
-
-    fn way(&self, to: usize) -> Vec<Move> {
-        let origin = |state: usize| Some(self.origins[state.checked_sub(1)?]);
-        let mut way: Vec<Move> =
-            std::iter::successors(origin(to), |(from, _)| origin(*from)).map(|(_, step)| step).collect();
-        way.reverse();
-        way
     }
 
     fn story(&self, way: &[Move]) -> Vec<String> {

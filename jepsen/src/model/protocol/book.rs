@@ -10,7 +10,7 @@ use farm_core::state::ClusterState;
 use super::config::Config;
 use super::menu;
 use super::setup::Founded;
-use super::store::Known;
+use crate::model::store::Known;
 
 /// What an entry says.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -9,7 +9,7 @@ use farm_core::table::render;
 use super::book::Book;
 use super::setup::BUCKETS;
 use super::state::{NODES, NONE};
-use super::store::Known;
+use crate::model::store::Known;
 use crate::world::sim::walk::walk;
 
 /// Judges mixtures of tables; each once.

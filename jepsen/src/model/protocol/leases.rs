@@ -15,8 +15,8 @@ use super::clock::{PROFILE, START, Ticks};
 use super::config::Config;
 use super::menu;
 use super::pool::{Merge, Pool};
-use super::store::Known;
 use super::units::{ElectorUnit, Flight, HolderUnit, ReportsUnit, grant, incarnation};
+use crate::model::store::Known;
 
 /// No machine.
 pub const NOBODY: u32 = u32::MAX;

@@ -8,7 +8,7 @@
 //!
 //! The search uses no library, because library checkers clone and hash whole states, and a state here holds a dozen
 //! machines with trees and strings. Instead, machines are interned ([`pool`]), steps are cached per machine and input
-//! ([`leases`], [`book`]), and a state is a row of ids that is stored as a 64-bit fingerprint ([`store`]). Library
+//! ([`leases`], [`book`]), and a state is a row of ids that is stored as a 64-bit fingerprint ([`super::store`]). Library
 //! checkers also use their own threads, on which planted bugs are not enabled.
 
 pub mod alone;
@@ -27,5 +27,4 @@ pub mod search;
 pub mod setup;
 pub mod state;
 pub mod steps;
-pub mod store;
 pub mod units;

@@ -1,4 +1,4 @@
-//! Breadth first over all states of a configuration.
+//! Searches a configuration, and replays a counterexample without the state reduction.
 
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use super::pool::Merge;
 use super::reached::Tally;
 use super::state::{Action, State};
 use super::steps::{Broken, Protocol};
-use super::store::{Known, fingerprint};
+use crate::model::search::{Model, Search};
 
 /// What a search came to.
 #[derive(Debug)]
@@ -43,17 +43,24 @@ pub struct Trace {
     pub story: String,
 }
 
-/// Steps to a broken promise, and the fact.
-type Way = (Vec<Action>, Broken);
-
-/// Where a state came from.
-type Origin = (u32, Action);
-
-struct Search {
+/// The protocol with the cache of its choices.
+struct Cached {
     protocol: Protocol,
-    seen: Known<()>,
-    origins: Vec<Origin>,
     evidenced: Evidenced,
+}
+
+impl Model for Cached {
+    type State = State;
+    type Action = Action;
+    type Broken = Broken;
+
+    fn actions(&mut self, state: &State) -> Vec<Action> {
+        self.protocol.choices(state, &mut self.evidenced)
+    }
+
+    fn step(&mut self, state: &State, action: Action) -> Result<Option<State>, Broken> {
+        self.protocol.step(state, action)
+    }
 }
 
 /// Searches `config`.
@@ -72,65 +79,18 @@ fn search_merging(config: &Config, merge: Merge) -> Found {
     let began = Instant::now();
     let mut protocol = Protocol::new(*config, merge);
     let first = protocol.first();
-    let mut search =
-        Search { protocol, seen: Known::default(), origins: Vec::new(), evidenced: Evidenced::new() };
-    search.seen.insert(fingerprint(&first), ());
-    search.origins.push((0, Action::Tick));
-    let (mut level, mut depth) = (vec![(0, first)], 0);
-    let mut broken = None;
-    while !level.is_empty() && search.seen.len() < config.states && broken.is_none() {
-        match search.expand(&level) {
-            Ok(next) => level = next,
-            Err(trace) => broken = Some(trace),
-        }
-        depth += usize::from(!level.is_empty());
-    }
-    let broken = broken.map(|(actions, fact)| tell(&search.protocol, actions, &fact));
+    let mut model = Cached { protocol, evidenced: Evidenced::new() };
+    let search = Search::run(&mut model, first, config.states);
+    let protocol = model.protocol;
     Found {
-        states: search.seen.len(),
-        depth,
-        complete: level.is_empty(),
-        machines: search.protocol.leases.met(),
-        replicated: search.protocol.book.states(),
-        tally: search.protocol.tally,
-        broken,
+        states: search.states(),
+        depth: search.depth,
+        complete: search.complete,
+        broken: search.broken.map(|(fact, actions)| tell(&protocol, actions, &fact)),
+        machines: protocol.leases.met(),
+        replicated: protocol.book.states(),
+        tally: protocol.tally,
         took: began.elapsed(),
-    }
-}
-
-impl Search {
-    /// The states one step further that are new.
-    fn expand(&mut self, level: &[(u32, State)]) -> Result<Vec<(u32, State)>, Way> {
-        let mut next = Vec::new();
-        for (place, state) in level {
-            for action in self.protocol.choices(state, &mut self.evidenced) {
-                match self.protocol.step(state, action) {
-                    Ok(Some(after)) => self.meet(after, (*place, action), &mut next),
-                    Ok(None) => {}
-                    Err(fact) => return Err((self.way(*place, action), fact)),
-                }
-            }
-        }
-        Ok(next)
-    }
-
-    fn meet(&mut self, state: State, origin: Origin, next: &mut Vec<(u32, State)>) {
-        if self.seen.insert(fingerprint(&state), ()) {
-            let place = u32::try_from(self.origins.len()).expect("memory ends before");
-            self.origins.push(origin);
-            next.push((place, state));
-        }
-    }
-
-    fn way(&self, mut place: u32, last: Action) -> Vec<Action> {
-        let mut actions = vec![last];
-        while place != 0 {
-            let (before, action) = self.origins[place as usize];
-            actions.push(action);
-            place = before;
-        }
-        actions.reverse();
-        actions
     }
 }
 
