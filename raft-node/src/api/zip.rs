@@ -1,110 +1,147 @@
-//! Reads a small zip file into memory. The offsets are those of PKWARE's APPNOTE.TXT, §4.3.7, §4.3.12 and §4.3.16.
+//! Reads a small zip file into memory.
 
-use std::io::Read;
+use std::io::{self, Cursor, Read, Seek, SeekFrom};
 
 use farm_core::{Fact, fact};
 use farm_module::{File, Files};
-use flate2::CrcReader;
-use flate2::read::DeflateDecoder;
+use zip::read::{ArchiveOffset, Config};
+use zip::{CompressionMethod, ZipArchive};
 
 /// Limit on all entries, packed and unpacked: ten times the size of a module, because an import leaves files out.
 const BYTES_MAX: usize = 8 << 20;
 /// Limit on the number of entries, because the import compares each script with every path.
 const ENTRIES_MAX: usize = 512;
-const STORED: usize = 0;
-const DEFLATED: usize = 8;
-
-/// A record of the central directory.
-struct Entry<'a> {
-    path: String,
-    is_encrypted: bool,
-    method: usize,
-    crc: usize,
-    size: usize,
-    mode: usize,
-    data: &'a [u8],
-}
+/// Limit on all reads of the archive. The library reads the directory again for every end record that it finds, and a damaged
+/// archive can have thousands.
+const READ_MAX: usize = 2 * BYTES_MAX;
 
 /// Returns the files without the directories. Their paths are not checked.
 pub(super) fn extract(archive: &[u8]) -> Result<Files, Fact> {
-    let damaged = || fact!("archive_damaged", "the archive is incomplete or damaged");
-    let entries = directory(archive).ok_or_else(damaged)?;
-    if entries.len() > ENTRIES_MAX {
+    // Otherwise the library takes a zip file inside a truncated archive for the archive.
+    let config = Config { archive_offset: ArchiveOffset::Known(0) };
+    let mut archive =
+        ZipArchive::with_config(config, Limited { bytes: Cursor::new(archive), left: READ_MAX })
+            .map_err(damaged)?;
+    if archive.len() > ENTRIES_MAX {
         return Err(fact!(
             "archive_too_many",
             "the archive has more than {limit} files",
             limit = ENTRIES_MAX
         ));
     }
-    if entries.iter().map(|entry| entry.size.max(entry.data.len())).fold(0, usize::saturating_add) > BYTES_MAX
-    {
-        return Err(fact!(
-            "archive_too_large",
-            "the files in the archive have more than {limit} MiB",
-            limit = BYTES_MAX >> 20
-        ));
-    }
-    let file = |entry: Entry<'_>| {
-        if entry.is_encrypted || ![STORED, DEFLATED].contains(&entry.method) {
+    let (mut files, mut total) = (Files::default(), 0_u64);
+    for index in 0..archive.len() {
+        let entry = archive.by_index_raw(index).map_err(damaged)?;
+        // Some Windows programs write backslashes.
+        let path = String::from_utf8_lossy(entry.name_raw()).replace('\\', "/");
+        let (size, executable) = (entry.size(), entry.unix_mode().is_some_and(|mode| mode & 0o111 != 0));
+        total = total.saturating_add(size.max(entry.compressed_size()));
+        if total > BYTES_MAX as u64 {
+            return Err(fact!(
+                "archive_too_large",
+                "the files in the archive have more than {limit} MiB",
+                limit = BYTES_MAX >> 20
+            ));
+        }
+        if path.ends_with('/') {
+            continue;
+        }
+        if entry.encrypted()
+            || !matches!(entry.compression(), CompressionMethod::Stored | CompressionMethod::Deflated)
+        {
             return Err(fact!(
                 "archive_unsupported",
                 "the archive is encrypted, or not compressed with Deflate"
             ));
         }
-        let bytes = entry.unpack().ok_or_else(damaged)?;
-        Ok((entry.path, File { bytes, executable: entry.mode & 0o111 != 0 }))
-    };
-    entries
-        .into_iter()
-        .filter(|entry| !entry.path.ends_with('/'))
-        .map(file)
-        .collect::<Result<_, _>>()
-        .map(Files)
+        drop(entry);
+        // One byte more than is declared, because the library verifies the checksum only at the end of the data.
+        let mut bytes = Vec::new();
+        archive.by_index(index).map_err(damaged)?.take(size + 1).read_to_end(&mut bytes).map_err(damaged)?;
+        if bytes.len() as u64 > size {
+            return Err(damaged(()));
+        }
+        files.0.insert(path, File { bytes, executable });
+    }
+    Ok(files)
 }
 
-fn directory(archive: &[u8]) -> Option<Vec<Entry<'_>>> {
-    let end = &archive[archive.windows(4).rposition(|bytes| bytes == b"PK\x05\x06")?..];
-    let mut record = archive.get(number(end, 16, 4)?..)?;
-    let mut entries = Vec::new();
-    for _ in 0..number(end, 10, 2)? {
-        entries.push(Entry::parse(archive, record)?);
-        record =
-            record.get(46 + number(record, 28, 2)? + number(record, 30, 2)? + number(record, 32, 2)?..)?;
-    }
-    Some(entries)
+fn damaged<E>(_: E) -> Fact {
+    fact!("archive_damaged", "the archive is incomplete or damaged")
 }
 
-impl<'a> Entry<'a> {
-    fn parse(archive: &'a [u8], record: &[u8]) -> Option<Self> {
-        let header = archive.get(number(record, 42, 4)?..)?;
-        let data = header.get(30 + number(header, 26, 2)? + number(header, 28, 2)?..)?;
-        let path = String::from_utf8_lossy(record.get(46..46 + number(record, 28, 2)?)?);
-        (record.starts_with(b"PK\x01\x02") && header.starts_with(b"PK\x03\x04")).then_some(Self {
-            // Some Windows programs write backslashes.
-            path: path.replace('\\', "/"),
-            is_encrypted: number(record, 8, 2)? & 1 != 0,
-            method: number(record, 10, 2)?,
-            crc: number(record, 16, 4)?,
-            size: number(record, 24, 4)?,
-            mode: number(record, 40, 2)?,
-            data: data.get(..number(record, 20, 4)?)?,
-        })
-    }
+/// An archive of which only `left` more bytes may be read.
+struct Limited<'a> {
+    bytes: Cursor<&'a [u8]>,
+    left: usize,
+}
 
-    /// Reads no more than the declared size, so an entry that understates it fails its checksum.
-    fn unpack(&self) -> Option<Vec<u8>> {
-        let source: Box<dyn Read> = if self.method == STORED {
-            Box::new(self.data)
-        } else {
-            Box::new(DeflateDecoder::new(self.data))
-        };
-        let (mut reader, mut bytes) = (CrcReader::new(source.take(self.size as u64)), Vec::new());
-        reader.read_to_end(&mut bytes).ok()?;
-        (reader.crc().sum() as usize == self.crc).then_some(bytes)
+impl Read for Limited<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.bytes.read(buffer)?;
+        self.left = self.left.checked_sub(count).ok_or(io::ErrorKind::QuotaExceeded)?;
+        Ok(count)
     }
 }
 
-/// A little-endian number.
-fn number(bytes: &[u8], at: usize, length: usize) -> Option<usize> {
-    Some(bytes.get(at..at + length)?.iter().rev().fold(0, |number, byte| (number << 8) | usize::from(*byte)))
+impl Seek for Limited<'_> {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        self.bytes.seek(to)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use zip::ZipWriter;
+    use zip::write::SimpleFileOptions;
+
+    use super::*;
+
+    /// `count` executable files of `size` bytes.
+    fn archive(count: usize, size: usize) -> Vec<u8> {
+        let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
+        let options = SimpleFileOptions::default().compression_method(CompressionMethod::Stored);
+        for number in 0..count {
+            writer.start_file(format!("bin\\é{number}"), options.unix_permissions(0o755)).unwrap();
+            writer.write_all(&vec![b'x'; size]).unwrap();
+        }
+        writer.finish().unwrap().into_inner()
+    }
+
+    fn refusal(archive: &[u8]) -> String {
+        extract(archive).map(drop).unwrap_err().code.to_string()
+    }
+
+    #[test]
+    fn an_archive_may_reach_its_limits_but_not_exceed_them() {
+        let Files(files) = extract(&archive(ENTRIES_MAX, BYTES_MAX / ENTRIES_MAX)).unwrap();
+        assert!(files.len() == ENTRIES_MAX && files["bin/é0"].executable);
+        assert_eq!(refusal(&archive(ENTRIES_MAX + 1, 0)), "archive_too_many");
+        assert_eq!(refusal(&archive(2, BYTES_MAX / 2 + 1)), "archive_too_large");
+    }
+
+    #[test]
+    fn an_entry_that_understates_its_size_is_damaged() {
+        let mut bytes = archive(1, 100);
+        let record = bytes.windows(4).position(|bytes| bytes == b"PK\x01\x02").unwrap();
+        bytes[record + 24] = 99;
+        assert_eq!(refusal(&bytes), "archive_damaged");
+    }
+
+    #[test]
+    fn an_archive_inside_a_truncated_one_is_not_read() {
+        assert_eq!(refusal(&[&archive(1, 500)[..100], &archive(1, 1)].concat()), "archive_damaged");
+    }
+
+    #[test]
+    fn the_directory_is_not_read_for_each_of_many_end_records() {
+        let bytes = archive(ENTRIES_MAX - 1, 0);
+        let mut end = bytes[bytes.len() - 22..].to_vec();
+        // It counts one entry more than there is.
+        end[8..12].copy_from_slice(&[0, 2, 0, 2]);
+        assert!(extract(&[bytes.clone(), end.repeat(2)].concat()).is_ok());
+        assert_eq!(refusal(&[bytes, end.repeat(2_000)].concat()), "archive_damaged");
+    }
 }

@@ -2,8 +2,11 @@
 
 use core::ops::Range;
 
-/// Limit on the table of a comparison, which then has 2 MiB. A larger difference is reported as one hunk.
-const CELLS: usize = 1 << 20;
+use similar::DiffTag;
+use similar::algorithms::{Capture, DiffHook, Replace, myers};
+
+/// Limit on the work of a comparison, in pairs of lines. A larger difference is reported as one hunk.
+const PAIRS: usize = 1 << 20;
 
 /// Consecutive lines that are replaced. Lines include their line break.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -32,46 +35,18 @@ pub fn hunks<'a>(old: &'a str, new: &'a str) -> Vec<Hunk<'a>> {
     let (old, new) = (lines(old), lines(new));
     let head = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
     let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(|(a, b)| a == b).count();
-    let (old, new) = (&old[head..old.len() - tail], &new[head..new.len() - tail]);
-    let (mut hunks, mut next) = (Vec::new(), (0, 0));
-    for (i, j) in common(old, new).into_iter().chain([(old.len(), new.len())]) {
-        if (i, j) != next {
-            hunks.push(Hunk {
-                start: head + next.0,
-                removed: old[next.0..i].into(),
-                added: new[next.1..j].into(),
-            });
-        }
-        next = (i + 1, j + 1);
-    }
-    hunks
-}
-
-/// The positions of a longest common subsequence.
-fn common(old: &[&str], new: &[&str]) -> Vec<(usize, usize)> {
-    let width = new.len() + 1;
-    let cells = width.saturating_mul(old.len() + 1);
-    if cells > CELLS {
-        return Vec::new();
-    }
-    let mut lengths = vec![0_u16; cells];
-    for (i, a) in old.iter().enumerate().rev() {
-        for (j, b) in new.iter().enumerate().rev() {
-            let at = i * width + j;
-            lengths[at] =
-                if a == b { lengths[at + width + 1] + 1 } else { lengths[at + width].max(lengths[at + 1]) };
-        }
-    }
-    let (mut pairs, mut i, mut j) = (Vec::new(), 0, 0);
-    while i < old.len() && j < new.len() {
-        if old[i] == new[j] {
-            pairs.push((i, j));
-            (i, j) = (i + 1, j + 1);
-        } else if lengths[(i + 1) * width + j] >= lengths[i * width + j + 1] {
-            i += 1;
-        } else {
-            j += 1;
-        }
-    }
-    pairs
+    let (removed, added) = (head..old.len() - tail, head..new.len() - tail);
+    let mut changes = Replace::new(Capture::new());
+    let Ok(()) = if (removed.len() + 1).saturating_mul(added.len() + 1) > PAIRS {
+        changes.replace(head, removed.len(), head, added.len()).and_then(|()| changes.finish())
+    } else {
+        myers::diff(&mut changes, &old, removed, &new, added)
+    };
+    let changes = changes.into_inner().into_ops().into_iter().filter(|change| change.tag() != DiffTag::Equal);
+    let hunk = |(_, removed, added): (_, Range<usize>, Range<usize>)| Hunk {
+        start: removed.start,
+        removed: old[removed].into(),
+        added: new[added].into(),
+    };
+    changes.map(|change| hunk(change.as_tag_tuple())).collect()
 }

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use farm_core::{Fact, fact};
+use quick_xml::Reader;
+use quick_xml::events::attributes::Attribute;
+use quick_xml::events::{BytesStart, Event};
 
 /// Limit on elements, because each one rewrites the draft. A large module has about a hundred.
 const ELEMENTS: usize = 512;
-/// The beginning and the end of what is not an element.
-const SKIPPED: [(&str, &str); 4] = [("!--", "-->"), ("![CDATA[", "]]>"), ("?", "?>"), ("!", ">")];
+/// Limit on the bytes of a name, because each child keeps a copy of its parent's name.
+const NAME_BYTES: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Element {
@@ -36,85 +39,54 @@ impl Element {
 }
 
 /// All elements in the order of the text, or the line of the first error.
-pub(super) fn parse(mut text: &str) -> Result<Vec<Element>, (u32, Fact)> {
+pub(super) fn parse(text: &str) -> Result<Vec<Element>, (u32, Fact)> {
     let malformed = |line| (line, fact!("import_malformed", "the XML is not well-formed"));
-    let (mut elements, mut open) = (Vec::<Element>::new(), Vec::<(&str, u32)>::new());
-    let (mut line, mut uncounted) = (1, text);
-    while let Some((_, tag)) = text.split_once('<') {
-        line += uncounted[..uncounted.len() - tag.len()].matches('\n').map(|_| 1).sum::<u32>();
-        uncounted = tag;
-        if let Some((_, end)) = SKIPPED.iter().find(|(start, _)| tag.starts_with(start)) {
-            text = tag.split_once(end).ok_or_else(|| malformed(line))?.1;
-        } else if let Some(closing) = tag.strip_prefix('/') {
-            let expected = open.pop().map(|(name, _)| name);
-            text = closing
-                .split_once('>')
-                .filter(|(name, _)| Some(name.trim()) == expected)
-                .ok_or_else(|| malformed(line))?
-                .1;
-        } else if elements.len() == ELEMENTS {
-            return Err((
-                line,
-                fact!("import_too_long", "the file has more than {most} elements", most = ELEMENTS),
-            ));
-        } else {
-            text = tag;
-            let (name, attributes) =
-                name(&mut text).zip(attributes(&mut text)).ok_or_else(|| malformed(line))?;
-            let parent = open.last().map_or("", |(name, _)| name).into();
-            elements.push(Element { name: name.into(), parent, line, attributes });
-            open.extend(text.starts_with('>').then_some((name, line)));
+    let mut reader = Reader::from_str(text);
+    reader.config_mut().allow_dangling_amp = true;
+    let (mut elements, mut open, mut line) = (Vec::new(), Vec::<(String, u32)>::new(), 1);
+    loop {
+        let start = reader.buffer_position() as usize;
+        let event = reader.read_event().map_err(|_| malformed(line))?;
+        match &event {
+            Event::Start(_) | Event::Empty(_) if elements.len() == ELEMENTS => {
+                return Err((
+                    line,
+                    fact!("import_too_long", "the file has more than {most} elements", most = ELEMENTS),
+                ));
+            }
+            Event::Start(tag) | Event::Empty(tag) => {
+                let (name, attributes) =
+                    name(tag.name().as_ref()).zip(attributes(tag)).ok_or_else(|| malformed(line))?;
+                let parent = open.last().map(|(name, _)| name.clone()).unwrap_or_default();
+                open.extend(matches!(event, Event::Start(_)).then(|| (name.clone(), line)));
+                elements.push(Element { name, parent, line, attributes });
+            }
+            Event::End(_) => drop(open.pop()),
+            Event::Eof => return open.pop().map_or(Ok(elements), |(_, line)| Err(malformed(line))),
+            _ => {}
         }
+        let read = &text.as_bytes()[start..reader.buffer_position() as usize];
+        line += read.iter().map(|byte| u32::from(*byte == b'\n')).sum::<u32>();
     }
-    open.pop().map_or(Ok(elements), |(_, line)| Err(malformed(line)))
 }
 
-fn name<'t>(text: &mut &'t str) -> Option<&'t str> {
-    let (name, rest) = text.split_at(text.find(|c: char| !c.is_alphanumeric() && !"_-.:".contains(c))?);
-    *text = rest.trim_start();
-    // Limited, because each child keeps a copy of its parent's name.
-    Some(name).filter(|name| (1..=64).contains(&name.len()))
+/// The library accepts any name.
+fn name(name: &str) -> Option<String> {
+    let is_plain = name.chars().all(|c| c.is_alphanumeric() || "_-.:".contains(c));
+    (is_plain && (1..=NAME_BYTES).contains(&name.len())).then(|| name.into())
 }
 
-/// Reads up to the end of the tag.
-fn attributes(text: &mut &str) -> Option<BTreeMap<String, String>> {
-    let mut attributes = BTreeMap::new();
-    while !text.starts_with('>') && !text.starts_with("/>") {
-        let name = name(text)?;
-        let quoted = text.strip_prefix('=')?.trim_start();
-        let (value, rest) = quoted.strip_prefix(['"', '\''])?.split_once(&quoted[..1])?;
-        attributes.insert(name.into(), unescape(value));
-        *text = rest.trim_start();
-    }
-    Some(attributes)
+/// The last one of a name counts.
+fn attributes(tag: &BytesStart<'_>) -> Option<BTreeMap<String, String>> {
+    let pair = |a: Attribute<'_>| Some((name(a.key.as_ref())?, unescape(&a.value)));
+    tag.attributes().with_checks(false).map(|attribute| pair(attribute.ok()?)).collect()
 }
 
+/// Keeps an `&` that starts no known entity, because people write it in commands and URLs.
 fn unescape(value: &str) -> String {
     let mut parts = value.split('&');
     let start = parts.next().unwrap_or_default().to_owned();
-    parts.fold(start, |mut text, part| {
-        let (first, rest) =
-            part.split_once(';').and_then(|(name, rest)| Some((entity(name)?, rest))).unwrap_or(('&', part));
-        text.push(first);
-        text + rest
-    })
-}
-
-fn entity(name: &str) -> Option<char> {
-    match name {
-        "amp" => Some('&'),
-        "lt" => Some('<'),
-        "gt" => Some('>'),
-        "quot" => Some('"'),
-        "apos" => Some('\''),
-        _ => {
-            let number = name.strip_prefix('#')?;
-            char::from_u32(
-                number
-                    .strip_prefix('x')
-                    .map_or_else(|| number.parse(), |hex| u32::from_str_radix(hex, 16))
-                    .ok()?,
-            )
-        }
-    }
+    parts
+        .map(|part| format!("&{part}"))
+        .fold(start, |text, part| text + quick_xml::escape::unescape(&part).as_deref().unwrap_or(&part))
 }

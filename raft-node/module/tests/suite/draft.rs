@@ -116,6 +116,17 @@ fn only_services_that_cannot_change_in_place_are_interrupted() {
     assert_eq!(ports_left(module("flood", "source-port")), Some(vec![1]));
 }
 
+#[test]
+fn a_difference_that_is_too_large_to_compare_is_one_hunk() {
+    let starts = |between: usize| {
+        let [old, new] =
+            ["a", "b"].map(|line| format!("same\n{line}\n{}{line}\nsame\n", "\n".repeat(between)));
+        hunks(&old, &new).iter().map(|hunk| (hunk.start, hunk.added.len())).collect::<Vec<_>>()
+    };
+    assert_eq!(starts(1021), [(1, 1), (1023, 1)]);
+    assert_eq!(starts(1022), [(1, 1024)]);
+}
+
 proptest! {
     #[test]
     fn any_text_is_read_back(value in "(?s).*") {

@@ -81,11 +81,22 @@ fn the_report_names_every_line_and_all_that_is_left_out() {
 }
 
 #[test]
+fn a_bare_ampersand_is_kept_and_no_declared_entity_is_expanded() {
+    let config =
+        CONFIG.replace("DOCTYPE safe", "DOCTYPE safe [<!ENTITY x 'y'>]").replace("<farm>", "<farm>a && b");
+    let files = import(&config.replace("5% &amp;", "a&b &x; &lt;")).unwrap().files;
+    let settings = files.0["module.toml"].as_text().unwrap();
+    assert!(settings.contains("a&b &x; < é"), "{settings}");
+}
+
+#[test]
 fn what_cannot_be_converted_is_refused_with_its_line() {
     for (config, line, code) in [
         (CONFIG.replace("</farm>", "</lan>"), Some(6), "import_malformed"),
         (CONFIG.replace("\"53\"", "53"), Some(13), "import_malformed"),
         (CONFIG.replace("</safe>", ""), Some(2), "import_malformed"),
+        (CONFIG.replace("<lan ", &format!("<{} ", "a".repeat(65))), Some(6), "import_malformed"),
+        (CONFIG.replace("<![CDATA[", ""), Some(19), "import_malformed"),
         ("<a>".repeat(1000), Some(1), "import_too_long"),
         ("<html/>".into(), None, "import_foreign"),
     ] {
