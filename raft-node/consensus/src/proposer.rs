@@ -92,7 +92,7 @@ impl Proposer {
             match self.propose_and_learn(command.clone()).await {
                 Ok(Proposed { refused: None, .. }) => return,
                 Ok(Proposed { refused: Some(why), .. }) => {
-                    return self.journal.note(&why.code, why.observed());
+                    return self.journal.note_problem(None, &why);
                 }
                 Err(error) => tracing::warn!(%error, "the command was not accepted yet; retrying"),
             }
@@ -115,7 +115,7 @@ impl Proposer {
             match join_all(nodes.into_iter().map(offer)).await.into_iter().flatten().next() {
                 Some(Proposed { refused: None, .. }) => return,
                 Some(Proposed { refused: Some(why), .. }) => {
-                    return self.journal.note(&why.code, why.observed());
+                    return self.journal.note_problem(None, &why);
                 }
                 None => tokio::time::sleep(RETRY).await,
             }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 pub use rules::{Caller, Denial, Level};
 pub use throttle::Throttle;
 
+use crate::code::EventCode;
 use crate::id::NodeId;
 use crate::state::ClusterState;
 use crate::time::UnixTime;
@@ -186,16 +187,16 @@ pub enum AccessEvent {
 }
 
 impl AccessEvent {
-    pub(crate) const fn code(&self) -> &'static str {
+    pub(crate) const fn code(&self) -> EventCode {
         match self {
-            Self::Opened | Self::OpenedByJoin { .. } => "access_opened",
-            Self::Closed => "access_closed",
-            Self::UserAdded { .. } => "user_added",
-            Self::UserChanged { .. } => "user_changed",
-            Self::UserRemoved { .. } => "user_removed",
-            Self::TokenCreated { .. } => "api_token_created",
-            Self::TokenRevoked { .. } => "api_token_revoked",
-            Self::AuthorityReplaced => "authority_replaced",
+            Self::Opened | Self::OpenedByJoin { .. } => EventCode::AccessOpened,
+            Self::Closed => EventCode::AccessClosed,
+            Self::UserAdded { .. } => EventCode::UserAdded,
+            Self::UserChanged { .. } => EventCode::UserChanged,
+            Self::UserRemoved { .. } => EventCode::UserRemoved,
+            Self::TokenCreated { .. } => EventCode::ApiTokenCreated,
+            Self::TokenRevoked { .. } => EventCode::ApiTokenRevoked,
+            Self::AuthorityReplaced => EventCode::AuthorityReplaced,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::code::ConditionCode;
 use crate::event::with_end_and_reason;
 use crate::id::{Epoch, NodeId};
 use crate::model::{
@@ -16,7 +17,7 @@ use crate::{Fact, fact};
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Condition {
     /// Stable code for scripts.
-    pub code: &'static str,
+    pub code: ConditionCode,
     /// A node or module by name, `electors`, or a service.
     pub resource: String,
     /// Since when, as far as it is known.
@@ -25,50 +26,6 @@ pub struct Condition {
     pub cause: Fact,
     /// The command that ends it or shows more.
     pub next: String,
-}
-
-/// Whether conditions with this code are yellow: they were requested, end automatically, or have not affected clients yet.
-/// All others are red, also unknown codes.
-#[must_use]
-pub fn is_passing(code: &str) -> bool {
-    const PASSING: [&str; 27] = [
-        "application_not_started",
-        "application_starting",
-        "application_stopping",
-        "change_open",
-        "check_off",
-        "check_unknown",
-        "disk_low",
-        "electors_changing",
-        "mirror_degraded",
-        "mirror_resynchronizing",
-        "mirror_space_low",
-        "network_lost",
-        "node_away",
-        "node_learner",
-        "node_leaving",
-        "node_maintenance",
-        "node_restarting",
-        "node_unproven",
-        "not_redundant",
-        "notify_failed",
-        "peer_port_closed",
-        "rejoining",
-        "resource_down",
-        "service_retiring",
-        "tie_break_lonely",
-        "tie_break_plain",
-        "unsteady",
-    ];
-    PASSING.contains(&code)
-}
-
-/// Whether an operator chose this state, and it prevents no node from serving.
-#[must_use]
-pub fn is_chosen(code: &str) -> bool {
-    const CHOSEN: [&str; 5] =
-        ["application_not_started", "check_off", "not_redundant", "tie_break_lonely", "tie_break_plain"];
-    CHOSEN.contains(&code)
 }
 
 /// Since when a condition holds.
@@ -107,7 +64,7 @@ pub fn conditions(state: &ClusterState, absent: &BTreeMap<NodeId, Absence>) -> V
     found.extend(electors(state));
     found.extend(tie_break(state));
     found.extend(state.retired.iter().map(|((vip, _, port), _)| Condition {
-        code: "service_retiring",
+        code: ConditionCode::ServiceRetiring,
         resource: vip.at(*port),
         since: Since::Unknown,
         cause: fact!("service_retiring", "the service was removed, but a node may not know that yet"),
@@ -133,8 +90,8 @@ fn unowned(
     let orphans = module.assignment.iter().filter(|b| b.current.is_none()).count();
     let code = match (orphans, down) {
         (0, false) => return None,
-        (0, true) => "not_served",
-        (_, _) => "no_owner",
+        (0, true) => ConditionCode::NotServed,
+        (_, _) => ConditionCode::NoOwner,
     };
     // Where one may serve it is not for lack of a weight: such nodes are unreachable, or have no lease or filter.
     let allowed = state.nodes.values().any(|node| state.may_serve(node, module));
@@ -180,11 +137,13 @@ fn away(state: &ClusterState, node: NodeId, absence: Absence) -> Condition {
     let left = state.modules.values().flat_map(|m| &m.assignment).filter(owns).count();
 
     let (code, since, mut cause) = match absence {
-        Absence::Silent(heard) => {
-            ("node_silent", Since::Time(heard), fact!("node_silent", "{name} does not respond", name))
-        }
+        Absence::Silent(heard) => (
+            ConditionCode::NodeSilent,
+            Since::Time(heard),
+            fact!("node_silent", "{name} does not respond", name),
+        ),
         Absence::Idle => (
-            "node_idle",
+            ConditionCode::NodeIdle,
             Since::Unknown,
             fact!("node_idle", "{name} responds, but has no lease and accepts no clients", name),
         ),
@@ -203,11 +162,12 @@ fn away(state: &ClusterState, node: NodeId, absence: Absence) -> Condition {
 fn going(name: &str, membership: Membership) -> Option<Condition> {
     let (code, cause) = match membership {
         Membership::Member => return None,
-        Membership::Away => {
-            ("node_away", fact!("node_away", "{name} was stopped, and returns when farmd starts there", name))
-        }
+        Membership::Away => (
+            ConditionCode::NodeAway,
+            fact!("node_away", "{name} was stopped, and returns when farmd starts there", name),
+        ),
         Membership::Leaving => (
-            "node_leaving",
+            ConditionCode::NodeLeaving,
             fact!(
                 "node_leaving",
                 "{name} is leaving the cluster, and its clients are being moved to other nodes",
@@ -215,7 +175,7 @@ fn going(name: &str, membership: Membership) -> Option<Condition> {
             ),
         ),
         Membership::Overruled => (
-            "node_overruled",
+            ConditionCode::NodeOverruled,
             fact!(
                 "node_overruled",
                 "the cluster has continued without {name}: it rejoins automatically when \
@@ -232,7 +192,7 @@ fn maintained(name: &str, maintenance: &Maintenance) -> Condition {
     let Maintenance { since, until, reason, .. } = maintenance;
     let state = fact!("in_maintenance", "{name} has been in maintenance since {since}", name, since);
     Condition {
-        code: "node_maintenance",
+        code: ConditionCode::NodeMaintenance,
         resource: name.to_owned(),
         since: Since::Unknown,
         cause: fact!(
@@ -248,7 +208,7 @@ fn maintained(name: &str, maintenance: &Maintenance) -> Condition {
 
 fn restarting(name: &str) -> Condition {
     Condition {
-        code: "node_restarting",
+        code: ConditionCode::NodeRestarting,
         resource: name.to_owned(),
         since: Since::Unknown,
         cause: fact!(
@@ -281,7 +241,7 @@ fn moving(name: &ModuleName, module: &Module) -> Option<Condition> {
         moving
     };
     Some(Condition {
-        code: "change_open",
+        code: ConditionCode::ChangeOpen,
         resource: name.0.clone(),
         since: Since::Epoch(since),
         cause,
@@ -294,7 +254,7 @@ fn tie_break(state: &ClusterState) -> Option<Condition> {
     let (tie_break, nodes) = (state.tie_break.as_ref()?, state.tied()?);
     let (code, cause, next) = match (tie_break.kind, tie_break.idle(&nodes, state.profile)) {
         (Kind::Exclusive, None) if tie_break.start_alone.is_some() => (
-            "tie_break_lonely",
+            ConditionCode::TieBreakLonely,
             fact!(
                 "tie_break_lonely",
                 "a server that starts alone serves after a router has answered only this \
@@ -304,7 +264,7 @@ fn tie_break(state: &ClusterState) -> Option<Condition> {
             "farmctl cluster tie-break --help",
         ),
         (Kind::Plain, _) => (
-            "tie_break_plain",
+            ConditionCode::TieBreakPlain,
             fact!(
                 "tie_break_plain",
                 "the tie-break is plain: if two servers reach a router but not each other, \
@@ -313,7 +273,7 @@ fn tie_break(state: &ClusterState) -> Option<Condition> {
             "farmctl cluster tie-break --help",
         ),
         (Kind::Exclusive, Some(why)) => (
-            "tie_break_idle",
+            ConditionCode::TieBreakIdle,
             fact!(
                 "tie_break_idle",
                 "the tie-break is disabled, so neither server continues alone: {why}",
@@ -334,7 +294,7 @@ fn electors(state: &ClusterState) -> Option<Condition> {
         fact!("electors_wait_for_running", "the change of electors waits for the running nodes")
     };
     Some(Condition {
-        code: "electors_changing",
+        code: ConditionCode::ElectorsChanging,
         resource: "electors".into(),
         since: Since::Epoch(change.joint),
         cause,

@@ -1,6 +1,7 @@
 //! Events and their texts, shared by the CLI, the log, the web page and mail.
 
 use crate::access::AccessEvent;
+use crate::code::EventCode;
 use crate::id::{EntryId, Epoch, FeatureLevel, NodeId};
 use crate::mirror::MirrorEvent;
 use crate::model::{Mode, ModuleName, Profile, Protocol, VirtualIp, Weight};
@@ -32,7 +33,7 @@ macro_rules! kinds {
         impl Kind {
             /// Stable code for scripts.
             #[must_use]
-            pub const fn code(&self) -> &'static str {
+            pub const fn code(&self) -> EventCode {
                 match self { $(Self::$kind $(($inner))? $({ $($field),* })? => $code),* }
             }
 
@@ -52,96 +53,98 @@ macro_rules! kinds {
 }
 
 kinds! {
-    ClusterFounded { name: String } => "cluster_founded", "cluster",
+    ClusterFounded { name: String } => EventCode::ClusterFounded, "cluster",
         fact!("cluster_founded", "cluster {name} was created", name);
-    ClusterRenamed { name: String } => "cluster_renamed", "cluster",
+    ClusterRenamed { name: String } => EventCode::ClusterRenamed, "cluster",
         fact!("cluster_renamed", "the cluster is now called {name}", name);
-    NodeJoined { node: NodeId, name: String } => "node_joined", name,
+    NodeJoined { node: NodeId, name: String } => EventCode::NodeJoined, name,
         fact!("node_joined", "{name} joined as node {node}", name, node);
-    NodeShutOut { name: String } => "node_shut_out", name,
+    NodeShutOut { name: String } => EventCode::NodeShutOut, name,
         fact!("node_shut_out", "the key of {name} is no longer accepted", name);
-    SecretEnded => "secret_ended", "cluster",
+    SecretEnded => EventCode::SecretEnded, "cluster",
         fact!("secret_ended", "the shared secret is no longer accepted");
-    DataKeyReplaced => "data_key_replaced", "cluster",
+    DataKeyReplaced => EventCode::DataKeyReplaced, "cluster",
         fact!("data_key_replaced", "the data key was replaced, because a former server knew it");
     Access(event: AccessEvent) => event.code(), "cluster", event.text();
-    NodeUpdated { name: String } => "node_updated", name,
+    NodeUpdated { name: String } => EventCode::NodeUpdated, name,
         fact!("node_updated", "{name} has new addresses or links", name);
-    NodeAway { name: String } => "node_away", name,
+    NodeAway { name: String } => EventCode::NodeAway, name,
         fact!("node_stopping", "{name} is being stopped, and remains a member", name);
-    NodeBack { name: String } => "node_back", name,
+    NodeBack { name: String } => EventCode::NodeBack, name,
         fact!("node_back", "{name} is back", name);
-    NodeLeaving { name: String } => "node_leaving", name,
+    NodeLeaving { name: String } => EventCode::NodeLeaving, name,
         fact!("node_leaves", "{name} is leaving: other nodes take over its clients", name);
-    NodeRemoved { node: NodeId, name: String } => "node_removed", name,
+    NodeRemoved { node: NodeId, name: String } => EventCode::NodeRemoved, name,
         fact!("node_removed", "{name} (node {node}) is no longer a member", name, node);
-    NodeOverruled { name: String } => "node_overruled", name,
+    NodeOverruled { name: String } => EventCode::NodeOverruled, name,
         fact!("former_node_overruled", "the cluster continues without the former {name}: its log was lost or is a copy", name);
-    TakenOver { name: String, overruled: Vec<String>, generation: u64 } => "taken_over", "cluster",
+    TakenOver { name: String, overruled: Vec<String>, generation: u64 } => EventCode::TakenOver, "cluster",
         fact!("taken_over", "{name} continues without {overruled}: generation {generation} has begun",
             name, overruled = Fact::all_of(overruled), generation);
-    ModuleCreated { module: ModuleName } => "module_created", &module.0,
+    ModuleCreated { module: ModuleName } => EventCode::ModuleCreated, &module.0,
         fact!("module_created", "module {module} was created", module);
-    ModuleApplied { module: ModuleName, revision: u64 } => "module_applied", &module.0,
+    ModuleApplied { module: ModuleName, revision: u64 } => EventCode::ModuleApplied, &module.0,
         fact!("module_applied", "revision {revision} of module {module} was applied", revision, module);
-    ModuleOpened { module: ModuleName, name: String } => "module_opened", &module.0,
+    ModuleOpened { module: ModuleName, name: String } => EventCode::ModuleOpened, &module.0,
         fact!("module_opened", "{module} is up on {name} and accepts clients", module, name);
-    ModuleClosing { module: ModuleName, name: String } => "module_closing", &module.0,
+    ModuleClosing { module: ModuleName, name: String } => EventCode::ModuleClosing, &module.0,
         fact!("module_closing", "{module} is about to stop on {name}: new clients go to other nodes", module, name);
-    ModuleClosed { module: ModuleName, name: String } => "module_closed", &module.0,
+    ModuleClosed { module: ModuleName, name: String } => EventCode::ModuleClosed, &module.0,
         fact!("module_closed", "{module} accepts no clients on {name}", module, name);
-    ModuleRemoved { module: ModuleName } => "module_removed", &module.0,
+    ModuleRemoved { module: ModuleName } => EventCode::ModuleRemoved, &module.0,
         fact!("module_removed", "module {module} and its services were removed", module);
     Mirror(event: MirrorEvent) => event.code(), &event.module.0, event.text();
     ServiceAdded { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: u16, mode: Mode }
-        => "service_added", &module.0,
+        => EventCode::ServiceAdded, &module.0,
         fact!("service_added", "{module} serves {vip} {protocol} port {port} ({mode} mode)",
             module, vip, protocol = protocol_name(*protocol), port, mode = mode_name(*mode));
-    ServiceRemoved { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: u16 } => "service_removed", &module.0,
+    ServiceRemoved { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: u16 }
+        => EventCode::ServiceRemoved, &module.0,
         fact!("service_removed", "{module} no longer serves {vip} {protocol} port {port}",
             module, vip, protocol = protocol_name(*protocol), port);
-    WeightSet { module: ModuleName, name: String, weight: Weight } => "weight_set", &module.0,
+    WeightSet { module: ModuleName, name: String, weight: Weight } => EventCode::WeightSet, &module.0,
         fact!("weight_set", "weight of {name} for {module} is {weight}", name, module, weight = weight.0);
-    DrainSet { module: ModuleName, limit: Span } => "drain_set", &module.0,
+    DrainSet { module: ModuleName, limit: Span } => EventCode::DrainSet, &module.0,
         fact!("drain_set", "the drain timeout of {module} is {limit}", module, limit);
-    MaintenanceOn { name: String, until: Option<UnixTime>, reason: String } => "maintenance_on", name,
+    MaintenanceOn { name: String, until: Option<UnixTime>, reason: String } => EventCode::MaintenanceOn, name,
         with_end_and_reason(fact!("maintenance_on", "{name} goes into maintenance", name), *until, reason);
-    MaintenanceOff { name: String, due: bool } => "maintenance_off", name,
+    MaintenanceOff { name: String, due: bool } => EventCode::MaintenanceOff, name,
         match due {
             true => fact!("maintenance_due", "the maintenance of {name} ended as planned", name),
             false => fact!("maintenance_off", "the maintenance of {name} was ended", name),
         };
-    RestartBegun { name: String } => "restart_begun", name,
+    RestartBegun { name: String } => EventCode::RestartBegun, name,
         fact!("restart_begun", "the daemon of {name} restarts; its filter keeps running", name);
-    RestartEnded { name: String } => "restart_ended", name,
+    RestartEnded { name: String } => EventCode::RestartEnded, name,
         fact!("restart_ended", "the restart of the daemon of {name} has ended", name);
-    TieBreakSet { to: Option<TieBreak> } => "tie_break_set", "cluster",
+    TieBreakSet { to: Option<TieBreak> } => EventCode::TieBreakSet, "cluster",
         tie_break(to.as_ref());
-    TieBreakTested { failure: String, unfit: Vec<String> } => "tie_break_rehearsed", "cluster",
+    TieBreakTested { failure: String, unfit: Vec<String> } => EventCode::TieBreakRehearsed, "cluster",
         rehearsed(failure, unfit);
-    ProfileSet { profile: Profile } => "profile_set", "cluster",
+    ProfileSet { profile: Profile } => EventCode::ProfileSet, "cluster",
         fact!("profile_set", "the timing profile is {profile}", profile = profile_name(*profile));
-    LevelFinalized { level: FeatureLevel } => "level_finalized", "cluster",
+    LevelFinalized { level: FeatureLevel } => EventCode::LevelFinalized, "cluster",
         fact!("level_finalized", "the cluster uses feature level {level}", level);
-    Assigned { module: ModuleName, buckets: usize } => "buckets_assigned", &module.0,
+    Assigned { module: ModuleName, buckets: usize } => EventCode::BucketsAssigned, &module.0,
         fact!("buckets_assigned", "{buckets} buckets of {module} were assigned to their first owners", buckets, module);
-    Prepared { module: ModuleName, buckets: usize, epoch: Epoch } => "buckets_prepared", &module.0,
+    Prepared { module: ModuleName, buckets: usize, epoch: Epoch } => EventCode::BucketsPrepared, &module.0,
         fact!("buckets_prepared", "{buckets} buckets of {module} are about to move (epoch {epoch})", buckets, module, epoch);
-    Moved { losers: Vec<String>, modules: Vec<String>, buckets: usize, epoch: Epoch } => "buckets_moved", losers.join(","),
+    Moved { losers: Vec<String>, modules: Vec<String>, buckets: usize, epoch: Epoch }
+        => EventCode::BucketsMoved, losers.join(","),
         fact!("buckets_moved", "{losers} lost {buckets} buckets (epoch {epoch})", losers = losers.join(", "), buckets, epoch);
-    Activated { buckets: usize, epoch: Epoch } => "buckets_activated", "buckets",
+    Activated { buckets: usize, epoch: Epoch } => EventCode::BucketsActivated, "buckets",
         fact!("buckets_activated", "new owners accept the clients of {buckets} buckets (epoch {epoch})", buckets, epoch);
-    Settled { buckets: usize, epoch: Epoch } => "buckets_settled", "buckets",
+    Settled { buckets: usize, epoch: Epoch } => EventCode::BucketsSettled, "buckets",
         fact!("buckets_settled", "the move of {buckets} buckets is complete (epoch {epoch})", buckets, epoch);
-    Cancelled { buckets: usize, epoch: Epoch } => "buckets_kept", "buckets",
+    Cancelled { buckets: usize, epoch: Epoch } => EventCode::BucketsKept, "buckets",
         fact!("buckets_kept", "the move of {buckets} buckets was cancelled (epoch {epoch})", buckets, epoch);
-    ElectorsJoint { from: Vec<String>, to: Vec<String> } => "electors_joint", "electors",
+    ElectorsJoint { from: Vec<String>, to: Vec<String> } => EventCode::ElectorsJoint, "electors",
         fact!("electors_joint", "electors change from {from} to {to}", from = from.join(", "), to = to.join(", "));
-    ElectorsSealed => "electors_sealed", "electors",
+    ElectorsSealed => EventCode::ElectorsSealed, "electors",
         fact!("electors_sealed", "the change of electors is sealed");
-    ElectorsChanged { electors: Vec<String> } => "electors_changed", "electors",
+    ElectorsChanged { electors: Vec<String> } => EventCode::ElectorsChanged, "electors",
         fact!("electors_changed", "electors are {electors}", electors = electors.join(", "));
-    ElectorsKept { electors: Vec<String> } => "electors_kept", "electors",
+    ElectorsKept { electors: Vec<String> } => EventCode::ElectorsKept, "electors",
         fact!("electors_kept", "electors remain {electors}: no majority of the new ones responds",
             electors = electors.join(", "));
 }

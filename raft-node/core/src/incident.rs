@@ -2,17 +2,15 @@
 //! input is events and their recorded causes, never log lines.
 
 mod clients;
-mod kind;
 mod thread;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clients::{felt, listed};
-pub use kind::priority;
-use kind::{Part, part};
 use thread::{Thread, place, thread};
 
+use crate::code::{ConditionCode, EventCode, EventRow, Part};
 use crate::time::UnixTime;
 
 /// Lines of what followed.
@@ -39,6 +37,20 @@ pub struct Told {
     pub cause: String,
     /// Nodes and modules that it concerns besides.
     pub also: Vec<String>,
+}
+
+impl Told {
+    fn code(&self) -> Option<EventCode> {
+        EventCode::parse(&self.kind)
+    }
+
+    fn is(&self, codes: &[EventCode]) -> bool {
+        EventCode::is_among(&self.kind, codes)
+    }
+
+    fn row(&self) -> EventRow {
+        EventRow::of(&self.kind)
+    }
 }
 
 /// What is not green now.
@@ -133,7 +145,7 @@ pub fn story(known: &Known<'_>, question: &Question) -> Option<Story> {
 fn headline(thread: &Thread<'_>, now: UnixTime) -> String {
     let root = &thread.root;
     let ago = Duration::from_secs(now.0.saturating_sub(root.at.0) / 1000);
-    let word = if part(&root.kind) == Part::Asked { "Requested" } else { "Cause" };
+    let word = if root.row().part == Part::Asked { "Requested" } else { "Cause" };
     let text = sentence(thread, root);
     format!("{word}: {text}, {}, {} ago", root.at, humantime::format_duration(ago))
 }
@@ -169,7 +181,8 @@ fn steps(thread: &Thread<'_>) -> Vec<String> {
     let mut seen = BTreeSet::from([(root.kind.as_str(), root.text.as_str())]);
     let lead = thread.lead.into_iter().filter(|lead| thread.events.iter().all(|t| t.id != lead.id));
     // The line about clients has what modules felt.
-    let all = lead.chain(thread.events.iter().copied().filter(|t| !t.kind.starts_with("service_")));
+    let felt = [EventCode::ServiceStopped, EventCode::ServiceResumed, EventCode::ServiceRemoved];
+    let all = lead.chain(thread.events.iter().copied().filter(|t| !t.is(&felt)));
     let news: Vec<&Told> = all.filter(|t| seen.insert((t.kind.as_str(), t.text.as_str()))).collect();
     let mut lines: Vec<String> = news.iter().take(STEPS).map(|told| line(told)).collect();
     if let (true, Some(last)) = (news.len() > STEPS, news.last()) {
@@ -211,7 +224,7 @@ fn others(thread: &Thread<'_>, open: &[Open]) -> Option<String> {
 
 /// What ends it or shows more. What comes and goes is told with the command for this very story: here that would lead back.
 fn next(thread: &Thread<'_>, open: &[Open]) -> String {
-    let is_unsteady = |o: &Open| o.code == "unsteady";
+    let is_unsteady = |o: &Open| o.code == ConditionCode::Unsteady;
     if let Some(open) = thread.open.filter(|o| !is_unsteady(o)) {
         return open.next.clone();
     }
@@ -224,11 +237,11 @@ fn next(thread: &Thread<'_>, open: &[Open]) -> String {
 
 /// What to do about what is over.
 fn remedy(root: &Told) -> String {
-    match root.kind.as_str() {
-        "process_down" | "check_down" | "script_failed" | "script_error" | "keeper_failed" => {
-            format!("farmctl module applog {} --node {}", root.resource, root.node)
-        }
-        _ => "farmctl status".into(),
+    use EventCode::{CheckDown, KeeperFailed, ProcessDown, ScriptError, ScriptFailed};
+    if root.is(&[ProcessDown, CheckDown, ScriptFailed, ScriptError, KeeperFailed]) {
+        format!("farmctl module applog {} --node {}", root.resource, root.node)
+    } else {
+        "farmctl status".into()
     }
 }
 

@@ -22,6 +22,7 @@ pub mod access;
 pub mod apply;
 pub mod assignment;
 pub mod chronicle;
+pub mod code;
 pub mod command;
 pub mod condition;
 pub mod controller;

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::code::EventCode;
 use crate::id::NodeId;
 use crate::model::{BucketState, Module, ModuleName, Phase, Readiness};
 use crate::state::ClusterState;
@@ -54,13 +55,13 @@ pub enum Change {
 impl Change {
     /// Stable code for scripts.
     #[must_use]
-    pub const fn code(&self) -> &'static str {
+    pub const fn code(&self) -> EventCode {
         match self {
-            Self::QuorumLost { .. } => "quorum_lost",
-            Self::LeaseLost { .. } => "lease_lost",
-            Self::LeaseRegained { .. } => "lease_regained",
-            Self::ServiceStopped { .. } => "service_stopped",
-            Self::ServiceResumed { .. } => "service_resumed",
+            Self::QuorumLost { .. } => EventCode::QuorumLost,
+            Self::LeaseLost { .. } => EventCode::LeaseLost,
+            Self::LeaseRegained { .. } => EventCode::LeaseRegained,
+            Self::ServiceStopped { .. } => EventCode::ServiceStopped,
+            Self::ServiceResumed { .. } => EventCode::ServiceResumed,
         }
     }
 

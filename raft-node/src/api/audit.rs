@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use farm_auth::access::Origin;
 use farm_core::access::Caller;
+use farm_core::code::EventCode;
 use farm_core::time::{BootTime, Span};
 use farm_core::{Fact, fact};
 use farm_proto::v1;
@@ -55,11 +56,11 @@ impl Drop for Pending<'_> {
             let authorship =
                 revision.map(|revision| v1::Authorship { revision, author: author(call).into() });
             let record = Record { authorship, ..Record::saying(done(&subject(call), &action.done)) };
-            return audit.note("audit", action.module.as_deref(), record);
+            return audit.note(EventCode::Audit, action.module.as_deref(), record);
         };
         let text = tried(call, action, failure);
         if std::mem::replace(&mut *lock(&audit.last_failure), text.to_string()) != *text {
-            audit.note("audit", None, Record::saying(text));
+            audit.note(EventCode::Audit, None, Record::saying(text));
         }
     }
 }
@@ -91,7 +92,11 @@ impl Audit {
 
     /// Records what a `user` did who was anonymous when the call began.
     pub(super) fn done_by(&self, user: &str, origin: &Origin, action: Fact) {
-        self.note("audit", None, Record::saying(done(&format!("{user} ({origin})").into(), &action)));
+        self.note(
+            EventCode::Audit,
+            None,
+            Record::saying(done(&format!("{user} ({origin})").into(), &action)),
+        );
     }
 
     pub(super) fn denied(&self, call: &Call, action: &Action, code: &str) {
@@ -113,21 +118,25 @@ impl Audit {
             let more = (*count == REJECTIONS_MAX).then(|| {
                 fact!("rejections_not_recorded", "further rejections are not recorded for up to an hour")
             });
-            self.note("access_denied", None, Record::saying(Fact::sequence([text].into_iter().chain(more))));
+            self.note(
+                EventCode::AccessDenied,
+                None,
+                Record::saying(Fact::sequence([text].into_iter().chain(more))),
+            );
         }
     }
 
-    fn note(&self, kind: &str, module: Option<&str>, record: Record) {
+    fn note(&self, kind: EventCode, module: Option<&str>, record: Record) {
         if let Some(handles) = self.daemon.handles() {
             handles.journal.add(Record {
                 time_unix_ms: now_ms(),
                 node: handles.cluster.me().0,
-                kind: kind.into(),
+                kind: kind.as_str().into(),
                 resource: module.unwrap_or("cluster").into(),
                 ..record
             });
         } else {
-            tracing::info!(%kind, "{}", record.text);
+            tracing::info!(kind = %kind.as_str(), "{}", record.text);
         }
     }
 }

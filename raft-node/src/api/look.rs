@@ -13,7 +13,7 @@ use farm_proto::v1;
 use farm_store::{DiskPressure, Gauge};
 use farm_supervisor::Modules;
 use farm_traffic::HostView;
-use farm_wire::{Wire, condition};
+use farm_wire::Wire;
 
 use crate::failover::prober::ProbeResults;
 use crate::membership::keys::SavedRoster;
@@ -97,5 +97,5 @@ fn pressure(disk: &Gauge) -> v1::DiskPressure {
 /// Converts a notified condition to protobuf. Its age is no longer known.
 fn told(open: Open) -> v1::Condition {
     let Open { resource, word, red, cause, next } = open;
-    v1::Condition { passing: !red, ..condition(&word, &resource, cause.into(), &next) }
+    v1::Condition { code: word, resource, cause, next, passing: !red, ..v1::Condition::default() }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use farm_core::apply::LEVEL;
+use farm_core::code::EventCode;
 use farm_core::command::{Body, Command};
 use farm_core::id::NodeId;
 use farm_core::mirror::Pair;
@@ -351,7 +352,8 @@ pub(super) async fn history(
     nodes.retain(|node| handles.peers.ensure_alive(*node).is_ok());
     let events = merge_journals(&handles.health, &nodes, KEPT as u64).await.for_module(&name.0);
     let applied = |&Revision { number, .. }: &Revision| {
-        let stored = events.iter().rfind(|event| event.kind == "module_applied" && event.index == number);
+        let stored =
+            events.iter().rfind(|event| event.kind == EventCode::ModuleApplied && event.index == number);
         let authorship =
             events.iter().filter_map(|event| event.authorship.as_ref()).rfind(|by| by.revision == number);
         v1::AppliedRevision {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use farm_core::code::EventCode;
 use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
 use tokio::time::Instant;
@@ -62,7 +63,7 @@ impl Daemon {
             name = displaced.name,
             why = displaced.cause()
         );
-        self.journal.of(member_id.node).note_about("machine_changed", &displaced.name, text, "");
+        self.journal.of(member_id.node).note_about(EventCode::MachineChanged, &displaced.name, text, "");
         Ok(())
     }
 
@@ -79,7 +80,7 @@ impl Daemon {
             self.set_log_aside().await;
         }
         self.retry_until_done(|| self.key_files().forget().map_err(|problem| problem.observed())).await;
-        self.journal.note_about("copy_refused", name, refusal(name), "");
+        self.journal.note_about(EventCode::CopyRefused, name, refusal(name), "");
         self.set_rejoining(Some(record.refused_condition()));
     }
 }

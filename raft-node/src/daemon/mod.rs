@@ -16,6 +16,7 @@ use farm_auth::{KeyFiles, Secret, Vault, random};
 use farm_consensus::Denied;
 use farm_core::access::AccessChange;
 use farm_core::apply::LEVEL;
+use farm_core::code::EventCode;
 use farm_core::command::{Body, Command};
 use farm_core::id::{ClusterId, Generation, NodeId};
 use farm_core::keyring::{Roster, SecretUse};
@@ -278,8 +279,8 @@ impl Daemon {
         member.stop().await;
         drop(member);
         let (kind, why) = match rejoin {
-            Some(rejoin) => ("rejoining", Fact::from(&rejoin.why)),
-            None => ("left", fact!("left_cluster", "this node left the cluster")),
+            Some(rejoin) => (EventCode::Rejoining, Fact::from(&rejoin.why)),
+            None => (EventCode::Left, fact!("left_cluster", "this node left the cluster")),
         };
         let aside = self.set_log_aside().await;
         if rejoin.is_none() {
@@ -311,7 +312,7 @@ impl Daemon {
                 Ok(done) => return done,
                 Err(fact) => {
                     if !std::mem::replace(&mut told, true) {
-                        self.journal.note("data_dir", fact);
+                        self.journal.note(EventCode::DataDir, fact);
                     }
                     tokio::time::sleep(DISK_RETRY).await;
                 }

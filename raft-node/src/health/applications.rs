@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use farm_core::code::ConditionCode;
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Readiness};
 use farm_core::state::ClusterState;
@@ -44,7 +45,8 @@ fn open(state: &ClusterState, module: &Module) -> BTreeSet<NodeId> {
 
 /// Adds the cause to the conditions of unserved modules, which were computed without the nodes' reports.
 pub(super) fn explain(conditions: &mut [v1::Condition], state: &ClusterState, reports: &NodeReports) {
-    for unserved in conditions.iter_mut().filter(|c| ["no_owner", "not_served"].contains(&c.code.as_str())) {
+    let codes = [ConditionCode::NoOwner, ConditionCode::NotServed];
+    for unserved in conditions.iter_mut().filter(|c| ConditionCode::is_among(&c.code, &codes)) {
         let name = ModuleName(unserved.resource.clone());
         let up = state.modules.get(&name).is_none_or(|m| !m.has_application() || !open(state, m).is_empty());
         if up {
@@ -138,13 +140,13 @@ fn on_node(life: &v1::ModuleLife, node: &str) -> Vec<v1::Condition> {
     if life.failed {
         let fact =
             fact!("application_stopped", "{module} is stopped on {node}: {cause}", module, node, cause);
-        return vec![condition("application_stopped", module, *since_ms, fact, log())];
+        return vec![condition(ConditionCode::ApplicationStopped, module, *since_ms, fact, log())];
     }
     if waits(life) {
         let why = waits_for(life).unwrap_or(cause);
         let fact = fact!("application_waits", "{module} is waiting on {node}: {why}", module, node, why);
         let next = format!("farmctl module show {module}");
-        return vec![condition("application_waits", module, *since_ms, fact, next)];
+        return vec![condition(ConditionCode::ApplicationWaits, module, *since_ms, fact, next)];
     }
     let transition = (life.status() == LifeStatus::Transient && in_transition(life)).then(|| {
         let progress = progress(life);
@@ -156,7 +158,7 @@ fn on_node(life: &v1::ModuleLife, node: &str) -> Vec<v1::Condition> {
                 node,
                 progress
             );
-            return condition("application_starting", module, *since_ms, fact, log());
+            return condition(ConditionCode::ApplicationStarting, module, *since_ms, fact, log());
         }
         let fact = fact!(
             "application_stopping",
@@ -165,7 +167,7 @@ fn on_node(life: &v1::ModuleLife, node: &str) -> Vec<v1::Condition> {
             node,
             progress
         );
-        condition("application_stopping", module, *since_ms, fact, "farmctl watch".into())
+        condition(ConditionCode::ApplicationStopping, module, *since_ms, fact, "farmctl watch".into())
     });
     let checks = life.resources.iter().filter_map(|resource| check(life, resource, node));
     transition.into_iter().chain(checks).collect()
@@ -181,7 +183,7 @@ fn check(life: &v1::ModuleLife, resource: &v1::Resource, node: &str) -> Option<v
             let fact =
                 fact!("check_off", "the check {name} of {module} is disabled on {node}", name, module, node);
             let next = format!("farmctl checker on {module} {name}");
-            condition("check_off", module, *since_ms, fact, next)
+            condition(ConditionCode::CheckOff, module, *since_ms, fact, next)
         }
         ResourceState::Down => {
             let fact = fact!(
@@ -192,7 +194,7 @@ fn check(life: &v1::ModuleLife, resource: &v1::Resource, node: &str) -> Option<v
                 node,
                 detail
             );
-            condition("resource_down", module, *since_ms, fact, show())
+            condition(ConditionCode::ResourceDown, module, *since_ms, fact, show())
         }
         // The check has failed since the start, but is still in its grace period.
         ResourceState::Init if life.status() == LifeStatus::Ready && !detail.is_empty() => {
@@ -204,7 +206,7 @@ fn check(life: &v1::ModuleLife, resource: &v1::Resource, node: &str) -> Option<v
                 node,
                 detail
             );
-            condition("resource_down", module, *since_ms, fact, show())
+            condition(ConditionCode::ResourceDown, module, *since_ms, fact, show())
         }
         ResourceState::Unknown => {
             let fact = fact!(
@@ -215,7 +217,7 @@ fn check(life: &v1::ModuleLife, resource: &v1::Resource, node: &str) -> Option<v
                 node,
                 detail
             );
-            condition("check_unknown", module, *since_ms, fact, show())
+            condition(ConditionCode::CheckUnknown, module, *since_ms, fact, show())
         }
         ResourceState::Init | ResourceState::Up | ResourceState::Unspecified => return None,
     })
@@ -255,7 +257,7 @@ fn fails_everywhere(name: &ModuleName, lives: &[Instance<'_>]) -> Option<v1::Con
         detail = detail_of(check)
     );
     let next = format!("farmctl module applog {name} --node {node}");
-    Some(condition("not_healthy", &name.0, check.since_ms, fact, next))
+    Some(condition(ConditionCode::NotHealthy, &name.0, check.since_ms, fact, next))
 }
 
 /// Reports a module that runs on fewer nodes than it could: it was never started on a node that joined later, or it is up on
@@ -271,9 +273,9 @@ fn missing(
         let nowhere = !lives.is_empty() && never().count() == lives.len() && open.is_empty();
         let next = format!("farmctl module start {name}");
         let fact = fact!("application_not_started", "{name} was never started", name);
-        return Vec::from_iter(
-            nowhere.then(|| condition("application_not_started", &name.0, lives[0].1.since_ms, fact, next)),
-        );
+        return Vec::from_iter(nowhere.then(|| {
+            condition(ConditionCode::ApplicationNotStarted, &name.0, lives[0].1.since_ms, fact, next)
+        }));
     }
     if open.is_empty() {
         return Vec::new();
@@ -281,7 +283,7 @@ fn missing(
     let start = |node: &str| format!("farmctl module start {name} --node {node}");
     let new = never().map(|(node, life)| {
         let fact = fact!("application_not_started_on", "{name} was never started on {node}", name, node);
-        condition("application_not_started", &name.0, life.since_ms, fact, start(node))
+        condition(ConditionCode::ApplicationNotStarted, &name.0, life.since_ms, fact, start(node))
     });
     let stopped = lives.iter().find(|(_, life)| is_stopped(life));
     let alone = stopped.filter(|_| open.len() == 1 && !module.services.is_empty()).map(|(node, life)| {
@@ -290,7 +292,7 @@ fn missing(
             "{name} is up on one node only: if that node fails, {name} is not served",
             name
         );
-        condition("not_redundant", &name.0, life.since_ms, fact, start(node))
+        condition(ConditionCode::NotRedundant, &name.0, life.since_ms, fact, start(node))
     });
     new.chain(alone).collect()
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
 use farm_consensus::no_leader;
+use farm_core::code::{Colour, ConditionCode};
 use farm_core::condition::{self, Absence, Condition, Since};
 use farm_core::id::NodeId;
 use farm_core::state::ClusterState;
@@ -37,10 +38,12 @@ impl ConditionHistory {
             condition.since_ms = now.since(history[&key(condition)]).as_millis();
         }
         let is_arrival = |(code, node): &Key| {
-            matches!(code.as_str(), "node_silent" | "node_idle") && !arrived.contains(node)
+            ConditionCode::is_among(code, &[ConditionCode::NodeSilent, ConditionCode::NodeIdle])
+                && !arrived.contains(node)
         };
-        let is_over =
-            |key: &&Key| !history.contains_key(*key) && !condition::is_passing(&key.0) && !is_arrival(key);
+        let is_red =
+            |code: &str| ConditionCode::parse(code).is_none_or(|code| code.row().colour == Colour::Red);
+        let is_over = |key: &&Key| !history.contains_key(*key) && is_red(&key.0) && !is_arrival(key);
         first.keys().filter(is_over).for_each(|(code, resource)| flaps.record_end(code, resource, now));
         found.extend(flaps.unsteady(now));
         *first = history;
@@ -78,7 +81,7 @@ fn local_conditions(health: &Health, now: BootTime) -> Vec<v1::Condition> {
     let snapshot = health.cluster.snapshot();
     found.extend(leaderless(health));
     if let Some(denied) = health.cluster.trouble() {
-        found.push(condition("peers_at_odds", "cluster", denied.into(), "farmctl events"));
+        found.push(condition(ConditionCode::PeersAtOdds, "cluster", denied.into(), "farmctl events"));
     }
     for (vip, mac) in health.host.duplicates.at(tokio::time::Instant::now()) {
         let mac = farm_dataplane::guard::format_mac(&mac);
@@ -88,7 +91,12 @@ fn local_conditions(health: &Health, now: BootTime) -> Vec<v1::Condition> {
             mac,
             vip
         );
-        found.push(condition("vip_duplicate", &vip.to_string(), cause, "farmctl help vip_duplicate"));
+        found.push(condition(
+            ConditionCode::VipDuplicate,
+            &vip.to_string(),
+            cause,
+            "farmctl help vip_duplicate",
+        ));
     }
     if let Some(trouble) = health.tie_break.status.trouble() {
         let cause = fact!(
@@ -97,12 +105,12 @@ fn local_conditions(health: &Health, now: BootTime) -> Vec<v1::Condition> {
             name = health.name,
             trouble
         );
-        found.push(condition("tie_break_deaf", &health.name, cause, "farmctl cluster tie-break"));
+        found.push(condition(ConditionCode::TieBreakDeaf, &health.name, cause, "farmctl cluster tie-break"));
     }
     if health.host.lost() {
         let cause =
             fact!("filter_lost", "the filter or the guard is missing on this node, so it accepts no clients");
-        found.push(condition("filter_lost", "filter", cause, "farmctl events"));
+        found.push(condition(ConditionCode::FilterLost, "filter", cause, "farmctl events"));
     }
     if let Some(trouble) = health.host.guard_trouble() {
         let cause = fact!(
@@ -110,7 +118,7 @@ fn local_conditions(health: &Health, now: BootTime) -> Vec<v1::Condition> {
             "nft did not report whether the guard is in place on this node: {trouble}",
             trouble
         );
-        found.push(condition("guard_unknown", "filter", cause, "nft list ruleset"));
+        found.push(condition(ConditionCode::GuardUnknown, "filter", cause, "nft list ruleset"));
     }
     if let Some(trouble) = health.host.socketless.trouble() {
         let cause = fact!(
@@ -119,7 +127,7 @@ fn local_conditions(health: &Health, now: BootTime) -> Vec<v1::Condition> {
              their clients are moved: {trouble}",
             trouble
         );
-        found.push(condition("flows_unknown", &health.name, cause, "farmctl events"));
+        found.push(condition(ConditionCode::FlowsUnknown, &health.name, cause, "farmctl events"));
     }
     found.extend(health.sources.iter().flat_map(|source| source()));
     found.extend(lost_networks(health, &snapshot.state, now));
@@ -135,7 +143,7 @@ fn local_conditions(health: &Health, now: BootTime) -> Vec<v1::Condition> {
             name = health.name,
             why = no_lease_cause(health)
         );
-        found.push(condition("no_lease", &health.name, cause, "farmctl node list"));
+        found.push(condition(ConditionCode::NoLease, &health.name, cause, "farmctl node list"));
     }
     found
 }
@@ -154,7 +162,7 @@ fn leaderless(health: &Health) -> Option<v1::Condition> {
         // Never suggest `recover`: the other nodes may be healthy, and this node cut off.
         (no_quorum_cause(health, &role.voters, &missing), format!("farmctl doctor --node {}", health.name))
     };
-    Some(condition("no_leader", "cluster", cause, &next))
+    Some(condition(ConditionCode::NoLeader, "cluster", cause, &next))
 }
 
 /// The silent voters, if the others cannot elect a leader without them. A node that does not vote waits for all.
@@ -220,7 +228,7 @@ fn lost_networks(health: &Health, state: &ClusterState, now: BootTime) -> Vec<v1
             names,
             network
         );
-        condition("network_lost", network, cause, "farmctl doctor")
+        condition(ConditionCode::NetworkLost, network, cause, "farmctl doctor")
     };
     health.lease.readings.paths.lost(now, shared).into_iter().map(missed).collect()
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use farm_core::code::ConditionCode;
 use farm_core::electors::VOTERS_MAX;
 use farm_core::fact;
 use farm_core::id::NodeId;
@@ -34,7 +35,7 @@ pub(super) fn not_voting(
             "{name} does not vote yet: until it does, the next failure may stop the service",
             name
         );
-        condition("node_learner", &name, cause, "farmctl node list")
+        condition(ConditionCode::NodeLearner, &name, cause, "farmctl node list")
     };
     missing.map(to_condition).collect()
 }
@@ -76,7 +77,7 @@ impl FlapHistory {
                 "filter" | "cluster" | "electors" => "farmctl events".to_owned(),
                 name => format!("farmctl why {name}"),
             };
-            condition("unsteady", resource, cause, &next)
+            condition(ConditionCode::Unsteady, resource, cause, &next)
         };
         often.map(to_condition).collect()
     }

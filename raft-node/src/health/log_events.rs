@@ -40,7 +40,7 @@ fn record(me: NodeId, log_event: &farm_consensus::LogEvent, epoch: u64) -> Recor
         id: format!("log-{}.{}", entry.index, log_event.position),
         time_unix_ms: *at_ms,
         node: me.0,
-        kind: event.kind.code().into(),
+        kind: event.kind.code().as_str().into(),
         resource: event.kind.resource(),
 
         // A cause refers to a log entry by the id of its first event.

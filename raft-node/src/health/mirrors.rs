@@ -1,5 +1,6 @@
 //! Conditions of mirrors. A mirror is green while its secondary could take over.
 
+use farm_core::code::ConditionCode;
 use farm_core::mirror::Mirror;
 use farm_core::state::ClusterState;
 use farm_core::time::Span;
@@ -66,7 +67,7 @@ fn fault(module: &str, server: MirrorServer<'_>) -> Option<v1::Condition> {
         let cause =
             fact!("mirror_disk_failed", "the volume of {module} on {node} has I/O errors", module, node);
         return Some(condition(
-            "mirror_disk_failed",
+            ConditionCode::MirrorDiskFailed,
             module,
             cause,
             &format!("farmctl doctor --node {node}"),
@@ -79,7 +80,7 @@ fn fault(module: &str, server: MirrorServer<'_>) -> Option<v1::Condition> {
             module,
             node
         );
-        condition("mirror_frozen", module, cause, "farmctl node list")
+        condition(ConditionCode::MirrorFrozen, module, cause, "farmctl node list")
     })
 }
 
@@ -91,7 +92,7 @@ fn redundancy(mirror: &MirrorView<'_>, now_ms: u64) -> Option<v1::Condition> {
             "after the recovery it is not known which server has the latest data of {module}: start it on both, or choose one",
             module
         );
-        return Some(condition("mirror_in_doubt", module, cause, "farmctl help mirror_in_doubt"));
+        return Some(condition(ConditionCode::MirrorInDoubt, module, cause, "farmctl help mirror_in_doubt"));
     }
     let primary = mirror.active()?;
     let peer = mirror.peer_of(primary);
@@ -102,7 +103,7 @@ fn redundancy(mirror: &MirrorView<'_>, now_ms: u64) -> Option<v1::Condition> {
     let found = match mirror.data(peer) {
         DataState::UpToDate | DataState::DiskFailed => return None,
         DataState::Resynchronizing(done) => {
-            condition("mirror_resynchronizing", module, resync(module, node, done), &show(module))
+            condition(ConditionCode::MirrorResynchronizing, module, resync(module, node, done), &show(module))
         }
         _ if is_cut_off && age(primary).min(age(peer)) > CONNECT_TIMEOUT.as_millis() => {
             let port = peer.replica()?.port;
@@ -116,7 +117,7 @@ fn redundancy(mirror: &MirrorView<'_>, now_ms: u64) -> Option<v1::Condition> {
                 next = port + 1
             );
             condition(
-                "mirror_disconnected",
+                ConditionCode::MirrorDisconnected,
                 module,
                 cause,
                 &format!("farmctl firewall check --module {module}"),
@@ -136,7 +137,7 @@ fn redundancy(mirror: &MirrorView<'_>, now_ms: u64) -> Option<v1::Condition> {
             } else {
                 show(module)
             };
-            condition("mirror_degraded", module, cause, &next)
+            condition(ConditionCode::MirrorDegraded, module, cause, &next)
         }
     };
     Some(v1::Condition { since_ms: age(primary), ..found })
@@ -168,7 +169,12 @@ fn difference(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
         module,
         kib = result.different_bytes.div_ceil(1024)
     );
-    Some(condition("mirror_differs", module, cause, &format!("farmctl module verify {module} --wait")))
+    Some(condition(
+        ConditionCode::MirrorDiffers,
+        module,
+        cause,
+        &format!("farmctl module verify {module} --wait"),
+    ))
 }
 
 fn space(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
@@ -180,6 +186,6 @@ fn space(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
             percent = FREE_PERCENT_MIN,
             module
         );
-        condition("mirror_space_low", module, cause, &show(module))
+        condition(ConditionCode::MirrorSpaceLow, module, cause, &show(module))
     })
 }

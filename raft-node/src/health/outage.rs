@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use farm_consensus::Cluster;
+use farm_core::code::EventCode;
 use farm_core::id::NodeId;
 use farm_core::lease::Timing;
 use farm_core::model::ModuleName;
@@ -121,7 +122,7 @@ impl Outages {
         self.journal.add(Record {
             time_unix_ms,
             node: self.cluster.me().0,
-            kind: change.code().into(),
+            kind: change.code().as_str().into(),
             resource,
 
             cause: cause.into(),
@@ -136,11 +137,11 @@ impl Outages {
 fn unfinished_outages(journal: &Journal, me: NodeId) -> (Option<String>, BTreeMap<ModuleName, String>) {
     let (mut lost, mut stopped) = (None, BTreeMap::new());
     for record in journal.tail(KEPT).0.into_iter().filter(|record| record.node == me.0) {
-        match record.kind.as_str() {
-            "quorum_lost" | "lease_lost" => lost = Some(record.id),
-            "lease_regained" => lost = None,
-            "service_stopped" => drop(stopped.insert(ModuleName(record.resource), record.id)),
-            "service_resumed" => drop(stopped.remove(&ModuleName(record.resource))),
+        match EventCode::parse(&record.kind) {
+            Some(EventCode::QuorumLost | EventCode::LeaseLost) => lost = Some(record.id),
+            Some(EventCode::LeaseRegained) => lost = None,
+            Some(EventCode::ServiceStopped) => drop(stopped.insert(ModuleName(record.resource), record.id)),
+            Some(EventCode::ServiceResumed) => drop(stopped.remove(&ModuleName(record.resource))),
             _ => {}
         }
     }

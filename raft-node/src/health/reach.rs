@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use farm_core::code::ConditionCode;
 use farm_core::id::NodeId;
 use farm_core::model::{Node, Role};
 use farm_core::reach::{Reach, Reachability, judge};
@@ -69,7 +70,7 @@ fn unreached(state: &ClusterState, reports: &NodeReports, id: NodeId) -> v1::Con
             nodes = Fact::all_of(state.names(&owners))
         )
     };
-    condition("node_unreached", &name, missed.since, Fact::sequence([why, rest]), doctor(&name))
+    condition(ConditionCode::NodeUnreached, &name, missed.since, Fact::sequence([why, rest]), doctor(&name))
 }
 
 fn never_reached(state: &ClusterState, reports: &NodeReports, id: NodeId) -> v1::Condition {
@@ -81,7 +82,7 @@ fn never_reached(state: &ClusterState, reports: &NodeReports, id: NodeId) -> v1:
         name,
         links = missed.links
     );
-    condition("node_unproven", &name, missed.since, cause, doctor(&name))
+    condition(ConditionCode::NodeUnproven, &name, missed.since, cause, doctor(&name))
 }
 
 /// No server reaches another one: the switch or another shared component has failed.
@@ -93,7 +94,7 @@ fn network_down(reports: &NodeReports, lost: &BTreeSet<NodeId>) -> v1::Condition
          each server keeps its clients",
         links = missed.links
     );
-    condition("service_network_down", &missed.links, missed.since, cause, "farmctl doctor".into())
+    condition(ConditionCode::ServiceNetworkDown, &missed.links, missed.since, cause, "farmctl doctor".into())
 }
 
 fn doctor(node: &str) -> String {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use farm_consensus::SILENT;
+use farm_core::code::ConditionCode;
 use farm_core::condition::Absence;
 use farm_core::id::NodeId;
 use farm_core::lease::Timing;
@@ -93,7 +94,7 @@ fn unanswered(health: &Health, state: &ClusterState, reports: &NodeReports) -> V
             caller = health.name,
             peer_port
         );
-        farm_wire::condition("peer_port_closed", name, cause, "farmctl doctor")
+        farm_wire::condition(ConditionCode::PeerPortClosed, name, cause, "farmctl doctor")
     };
     silent.map(to_condition).collect()
 }
@@ -165,9 +166,11 @@ fn module(
 /// Merges the `local` conditions with those that the nodes `reported`. Drops `node_idle` if that node's `no_filter` explains
 /// it.
 fn merge_conditions(local: Vec<v1::Condition>, reported: Vec<v1::Condition>) -> Vec<v1::Condition> {
-    let explains =
-        |idle: &v1::Condition, c: &v1::Condition| c.code == "no_filter" && c.resource == idle.resource;
-    let explained = |c: &v1::Condition| c.code == "node_idle" && reported.iter().any(|t| explains(c, t));
+    let explains = |idle: &v1::Condition, c: &v1::Condition| {
+        c.code == ConditionCode::NoFilter && c.resource == idle.resource
+    };
+    let explained =
+        |c: &v1::Condition| c.code == ConditionCode::NodeIdle && reported.iter().any(|t| explains(c, t));
     let rest: Vec<v1::Condition> = local.into_iter().filter(|c| !explained(c)).collect();
     rest.into_iter().chain(reported).collect()
 }
@@ -202,7 +205,7 @@ fn silent(router: &v1::SilentRouter, node: &str) -> v1::Condition {
         router,
         node
     );
-    condition("router_silent", router, *since_ms, cause, format!("ping {router}"))
+    condition(ConditionCode::RouterSilent, router, *since_ms, cause, format!("ping {router}"))
 }
 
 /// Warns of a full disk before it stops the node.
@@ -215,20 +218,20 @@ fn disk(pressure: v1::DiskPressure, node: &str) -> Option<v1::Condition> {
     let next = format!("farmctl doctor --node {node}");
     match pressure {
         v1::DiskPressure::Unspecified => None,
-        v1::DiskPressure::Low => Some(condition("disk_low", node, low, &next)),
-        v1::DiskPressure::Full => Some(condition("disk_full", node, full, &next)),
+        v1::DiskPressure::Low => Some(condition(ConditionCode::DiskLow, node, low, &next)),
+        v1::DiskPressure::Full => Some(condition(ConditionCode::DiskFull, node, full, &next)),
     }
 }
 
 /// `node` should have a filter, and none can be attached.
 fn unfiltered(refused: &v1::NoFilter, node: &str) -> v1::Condition {
     let v1::NoFilter { cause, next, since_ms } = refused;
-    condition("no_filter", node, *since_ms, no_filter(node, cause), next.clone())
+    condition(ConditionCode::NoFilter, node, *since_ms, no_filter(node, cause), next.clone())
 }
 
 /// Builds a condition that began at the Unix time `since_ms`, and converts that time to an age.
 pub(super) fn condition(
-    code: &str,
+    code: ConditionCode,
     resource: &str,
     since_ms: u64,
     cause: Fact,

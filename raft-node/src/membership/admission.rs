@@ -8,6 +8,7 @@ use farm_auth::Secret;
 use farm_auth::invitation::{Invitations, JoinKey, JoinToken, Side};
 use farm_auth::tls::Session;
 use farm_consensus::{Cluster, Handle, Proposer};
+use farm_core::code::EventCode;
 use farm_core::command::{Body, Command};
 use farm_core::controller::Patience;
 use farm_core::id::{FeatureLevel, NodeId};
@@ -96,7 +97,7 @@ impl Admission {
                 ip,
                 name
             );
-            self.journal.note_about("copy_refused", name, text, "");
+            self.journal.note_about(EventCode::CopyRefused, name, text, "");
         }
         let proof = secret.map(|key| key.prove(Side::Member, session)).unwrap_or_default();
         v1::FindOriginalResponse { running, proof: proof.into() }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_consensus::{Cluster, Denied, Handle, Peers};
+use farm_core::code::EventCode;
 use farm_core::id::NodeId;
 use farm_core::state::Snapshot;
 use farm_lease::{LeaseHandle, Order};
@@ -45,7 +46,7 @@ impl Generations {
         };
         // This is permanent: a local repair must not make the node accept clients again.
         self.lease.give(Order::End);
-        self.journal.note_about("peers_at_odds", "cluster", denied.unwrap_or_default(), "");
+        self.journal.note_about(EventCode::PeersAtOdds, "cluster", denied.unwrap_or_default(), "");
     }
 
     /// Calls the overruled nodes. A node that has also continued alone calls no other node: the first message shows both

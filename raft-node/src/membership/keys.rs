@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use farm_auth::{Credentials, KeyFiles, Secret};
 use farm_consensus::{Cluster, Handle, Proposer, StoredState};
+use farm_core::code::EventCode;
 use farm_core::command::{Body, Command};
 use farm_core::id::{ClusterId, NodeId};
 use farm_core::keyring::{KeyChange, Roster, SecretUse};
@@ -95,7 +96,7 @@ impl SavedRoster {
                 }
                 Err(problem) => {
                     if !std::mem::replace(&mut failing, true) {
-                        journal.note("data_dir", problem.observed());
+                        journal.note(EventCode::DataDir, problem.observed());
                     }
                     rosters.mark_changed();
                     sleep(RETRY).await;

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use farm_core::code::EventCode;
 use farm_core::command::{Body, Command};
 use farm_core::model::Node;
 use farm_core::{Fact, fact};
@@ -44,7 +45,7 @@ impl Presence {
         let Ok(links) = self.host.service_links().await else { return };
         let Some((now, text)) = changed_macs(known, &links) else { return reported.clear() };
         if *reported != text.text {
-            self.journal.note_about("link_changed", &known.name, text.clone(), "");
+            self.journal.note_about(EventCode::LinkChanged, &known.name, text.clone(), "");
             *reported = text.text;
         }
         // Conditional on this epoch, so that it does not undo a concurrent change of this node.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_consensus::{Cluster, Proposer};
+use farm_core::code::EventCode;
 use farm_core::command::Body;
 use farm_core::condition::Absence;
 use farm_core::id::NodeId;
@@ -78,7 +79,7 @@ impl Presence {
                 configured = now.name,
                 known = known.name
             );
-            self.journal.note_about("name_changed", &known.name, text, "");
+            self.journal.note_about(EventCode::NameChanged, &known.name, text, "");
         }
         if known.role != now.role {
             let (told, known) = (with_article(now.role), with_article(known.role));
@@ -88,7 +89,7 @@ impl Presence {
                 told,
                 known
             );
-            self.journal.note_about("role_changed", &now.name, text, "");
+            self.journal.note_about(EventCode::RoleChanged, &now.name, text, "");
         }
         let links = if known.role == Role::Witness { Vec::new() } else { now.links };
         let current = Node {
@@ -158,7 +159,7 @@ impl Presence {
         };
         if !complete {
             self.journal.note(
-                "hand_over_incomplete",
+                EventCode::HandOverIncomplete,
                 fact!(
                     "stopping_with_clients",
                     "stopping, although this node still has clients or connections"

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use farm_consensus::{Cluster, Denied, Endpoint};
+use farm_core::code::ConditionCode;
 use farm_core::{Fact, Problem, fact};
 use farm_host::file;
 use farm_proto::v1;
@@ -101,7 +102,8 @@ impl Rejoin {
     /// The condition `copy_refused`.
     #[must_use]
     pub fn refused_condition(&self) -> v1::Condition {
-        let refused = condition("copy_refused", &self.name, refusal(&self.name), "farmctl node invite");
+        let refused =
+            condition(ConditionCode::CopyRefused, &self.name, refusal(&self.name), "farmctl node invite");
         v1::Condition { since_ms: self.age_ms(), ..refused }
     }
 
@@ -114,7 +116,7 @@ impl Rejoin {
 #[must_use]
 pub fn rejoining(name: &str, why: &str, last: &str) -> v1::Condition {
     let cause = fact!("rejoining", "{name} is rejoining: {why}; {last}", name, why, last);
-    condition("rejoining", name, cause, "farmctl events")
+    condition(ConditionCode::Rejoining, name, cause, "farmctl events")
 }
 
 /// Why a copy of the member `name` is not a member.

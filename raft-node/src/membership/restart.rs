@@ -10,6 +10,7 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
+use farm_core::code::EventCode;
 use farm_core::command::Body;
 use farm_core::restart::Restart;
 use farm_core::time::{BootTime, Span};
@@ -49,7 +50,7 @@ impl Restarts {
             } else {
                 // On success the process is replaced, so this returns only errors.
                 let Err(why) = self.carry_out(&restart).await;
-                self.presence.journal.note("restart_failed", why);
+                self.presence.journal.note(EventCode::RestartFailed, why);
             }
             self.presence
                 .proposer
@@ -78,13 +79,14 @@ impl Restarts {
         // A node that does not request the longer lease in time accepts no clients while this elector is away. That
         // does not prevent the restart.
         if restart.everybody && timeout(LEASE_WAIT, self.wait_for_peer_leases(restart.lease)).await.is_err() {
-            self.presence
-                .journal
-                .note("restart_hasty", fact!("restart_hasty", "not every node has a longer lease yet"));
+            self.presence.journal.note(
+                EventCode::RestartHasty,
+                fact!("restart_hasty", "not every node has a longer lease yet"),
+            );
         }
         self.presence.wait_for_other_leader().await;
         self.presence.journal.note(
-            "restarting",
+            EventCode::Restarting,
             fact!("daemon_replaced", "becomes {program}", program = self.program.path().display()),
         );
         let (failed, told) = oneshot::channel();

@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, on};
+use farm_core::code::ConditionCode;
 use farm_core::fact;
 use farm_core::model::ModuleName;
 use farm_proto::v1;
@@ -42,7 +43,12 @@ pub fn conditions(listening: &Listening) -> Vec<v1::Condition> {
             at,
             why
         );
-        condition("http_closed", &at.to_string(), cause, &format!("ss -ltnp sport = :{}", at.port()))
+        condition(
+            ConditionCode::HttpClosed,
+            &at.to_string(),
+            cause,
+            &format!("ss -ltnp sport = :{}", at.port()),
+        )
     });
     closed.collect()
 }

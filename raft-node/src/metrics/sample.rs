@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use farm_core::code::ConditionCode;
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Phase};
 use farm_core::time::BootTime;
@@ -124,7 +125,7 @@ impl MemberSample {
         let reports = BTreeMap::from([(handles.cluster.me(), report.clone())]);
         // One node cannot know whether a check fails on every node.
         let reported = status::reported(state, &reports, &reach::judged(state, &reports));
-        let reported = reported.into_iter().filter(|c| c.code != "not_healthy");
+        let reported = reported.into_iter().filter(|c| c.code != ConditionCode::NotHealthy);
         for condition in handles.health.conditions().into_iter().chain(reported) {
             *conditions.entry((condition.code, condition.passing)).or_default() += 1;
         }

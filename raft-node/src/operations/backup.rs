@@ -10,6 +10,7 @@ use std::{fs, io};
 
 use farm_auth::Vault;
 use farm_consensus::Cluster;
+use farm_core::code::EventCode;
 use farm_core::id::EntryId;
 use farm_core::state::ClusterState;
 use farm_core::{Fact, Problem, fact};
@@ -241,7 +242,7 @@ impl DailyBackups {
                         path = self.directory.display(),
                         error
                     );
-                    journal.note("backup_failed", text);
+                    journal.note(EventCode::BackupFailed, text);
                     CHECK_INTERVAL
                 }
             };

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use farm_auth::certificate::ServerNames;
+use farm_core::code::EventCode;
 use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::Journal;
@@ -168,7 +169,7 @@ impl Console {
                 "console_reverted",
                 "the new console settings were not confirmed, so they were reverted"
             );
-            self.journal.note("console_reverted", fact);
+            self.journal.note(EventCode::ConsoleReverted, fact);
         }
     }
 

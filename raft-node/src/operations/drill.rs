@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_consensus::{Cluster, Peers};
+use farm_core::code::{ConditionCode, EventCode};
 use farm_core::drill::{LENGTH, LENGTH_MAX, Target, View, objections};
 use farm_core::id::NodeId;
 use farm_core::model::{ModuleName, Readiness};
@@ -107,8 +108,8 @@ impl Drills {
         let target = target(request, state, &present, self.cluster.me())?;
         let open = self.health.status().await.conditions;
         // Past faults do not block a drill, nor do servers that ignore pings.
-        let harmless = ["unsteady", "node_unproven"];
-        let open = open.iter().filter(|c| !c.chosen && !harmless.contains(&c.code.as_str()));
+        let harmless = [ConditionCode::Unsteady, ConditionCode::NodeUnproven];
+        let open = open.iter().filter(|c| !c.chosen && !ConditionCode::is_among(&c.code, &harmless));
         let open: Vec<String> = open.map(|c| format!("{}: {}", c.resource, c.code)).collect();
         let (voters, loops_left) = (self.cluster.role().voters, self.loops_left(&target, state).await);
         let view = View { state, present: &present, voters: &voters, open: &open, loops_left };
@@ -214,16 +215,16 @@ pub fn freeze(journal: &Journal, name: &str, order: &v1::PauseRequest) -> Result
         std::thread::sleep(after);
         let seconds = length.as_secs_f32();
         journal.note(
-            "drill_began",
+            EventCode::DrillBegan,
             fact!("drill_began", "drill: the daemon of {name} is frozen for {seconds} s", name, seconds),
         );
         match farm_host::pause::freeze(length) {
             Ok(()) => journal.note(
-                "drill_over",
+                EventCode::DrillOver,
                 fact!("drill_over", "the drill has ended: the daemon of {name} runs again", name),
             ),
             Err(error) => journal.note(
-                "drill_failed",
+                EventCode::DrillFailed,
                 fact!("drill_failed", "drill: the daemon of {name} cannot be frozen: {error}", name, error),
             ),
         }

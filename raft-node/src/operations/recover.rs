@@ -7,6 +7,7 @@ use std::path::Path;
 
 use farm_auth::{KeyFiles, random};
 use farm_consensus::{StoredState, TakeOver};
+use farm_core::code::EventCode;
 use farm_core::id::NodeId;
 use farm_core::{Fact, Problem, fact};
 use farm_telemetry::journal::Journal;
@@ -157,5 +158,10 @@ fn record_recovery(config: &Config, stored: &StoredState, decision: &TakeOver) {
         generation = decision.generation.number,
         index = stored.last.index
     );
-    Journal::open(&config.data_dir, &config.name).of(stored.me).note_about("recovered", "cluster", text, "");
+    Journal::open(&config.data_dir, &config.name).of(stored.me).note_about(
+        EventCode::Recovered,
+        "cluster",
+        text,
+        "",
+    );
 }

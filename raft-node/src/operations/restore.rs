@@ -6,6 +6,7 @@ use std::path::Path;
 use farm_auth::{KeyFiles, PrivateKey, Secret, random};
 use farm_consensus::Endpoint;
 use farm_core::apply::NewCluster;
+use farm_core::code::EventCode;
 use farm_core::id::{ClusterId, NodeId};
 use farm_core::keyring::{Keyring, SecretUse};
 use farm_core::state::ClusterState;
@@ -51,7 +52,7 @@ pub fn restore(config: &Path, file: &Path, assume_yes: bool) -> Result<(), Probl
         file = file.display(),
         made = backup.made()
     );
-    Journal::open(&config.data_dir, &config.name).of(me).note_about("restored", "cluster", text, "");
+    Journal::open(&config.data_dir, &config.name).of(me).note_about(EventCode::Restored, "cluster", text, "");
     println!("Restored. Start the daemon.\n  next: systemctl restart farmd");
     if state.keyring.secret == SecretUse::JoinOnly {
         println!("Every copy of the secret file lets a machine join, until you run: farmctl cluster secure");

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use farm_auth::random;
 use farm_consensus::TakeOver;
+use farm_core::code::EventCode;
 use farm_core::condition::Absence;
 use farm_core::id::{Decided, NodeId};
 use farm_core::lease::Timing;
@@ -195,7 +196,7 @@ impl TieBreaker {
                 "{peer} was already unreachable, so the tie-break cannot be used; waiting for {peer}",
                 peer
             );
-            self.journal.note("contest_missed", text);
+            self.journal.note(EventCode::ContestMissed, text);
         }
         Missed { peer: Some(peer), checks }
     }
@@ -296,7 +297,7 @@ impl TieBreaker {
                     self.lease.give(Order::Recorded);
                 }
                 Err(why) => {
-                    self.journal.note("take_over_refused", why);
+                    self.journal.note(EventCode::TakeOverRefused, why);
                     self.lease.give(Order::Refused);
                 }
             },
@@ -355,7 +356,7 @@ impl TieBreaker {
             // A tie-break may be over before this task sees that it has begun.
             if phase != Phase::Together && !begun {
                 self.journal.note(
-                    "contest_begun",
+                    EventCode::ContestBegun,
                     fact!(
                         "contest_begun",
                         "{other} does not respond: asking the routers of the tie-break",
@@ -369,19 +370,21 @@ impl TieBreaker {
                 Phase::Alone => {
                     self.status.count(WON);
                     self.journal.note(
-                        "contest_won",
+                        EventCode::ContestWon,
                         fact!("contest_won", "this node continues without {other}", other),
                     );
                 }
                 Phase::Spent { loss: Loss::Heard, .. } => {
                     self.status.count(OVER);
-                    self.journal
-                        .note("contest_over", fact!("node_heard", "{name} responds again", name = other));
+                    self.journal.note(
+                        EventCode::ContestOver,
+                        fact!("node_heard", "{name} responds again", name = other),
+                    );
                 }
                 Phase::Spent { loss, .. } => {
                     self.status.count(LOST);
                     self.journal.note(
-                        "contest_lost",
+                        EventCode::ContestLost,
                         fact!("contest_lost", "this node does not continue alone: {why}", why = loss.text()),
                     );
                 }

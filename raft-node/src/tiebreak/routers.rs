@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use farm_core::code::EventCode;
 use farm_core::model::Role;
 use farm_core::resource::{Damping, Health, Resource, Verdict};
 use farm_core::state::ClusterState;
@@ -102,11 +103,11 @@ impl TieBreaker {
         let found = check::ping(router, ANSWER_WITHIN).await;
         match self.routers.judge(router, verdict(found)) {
             Some(Err(why)) => self.journal.note(
-                "router_silent",
+                EventCode::RouterSilent,
                 fact!("router_unusable", "{why}: the tie-break cannot use this router now", why),
             ),
             Some(Ok(())) => self.journal.note(
-                "router_answers",
+                EventCode::RouterAnswers,
                 fact!("router_answers", "{router} answers again: the tie-break can use it", router),
             ),
             None => {}

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use farm_core::code::EventCode;
 use farm_core::condition::Absence;
 use farm_core::fact;
 use farm_core::id::{Decided, NodeId};
@@ -321,7 +322,7 @@ impl TieBreaker {
                     "decision_written_late",
                     "writing the decision to disk took too long: another server may have claimed the address by now"
                 );
-                self.journal.note("take_over_refused", text);
+                self.journal.note(EventCode::TakeOverRefused, text);
             }
             Ok(decision) => {
                 let peer = self.cluster.snapshot().state.name_of(peer);
@@ -332,10 +333,10 @@ impl TieBreaker {
                     peer,
                     hold
                 );
-                self.journal.note("served_alone", text);
+                self.journal.note(EventCode::ServedAlone, text);
                 self.continue_alone(decision).await;
             }
-            Err(why) => self.journal.note("take_over_refused", why),
+            Err(why) => self.journal.note(EventCode::TakeOverRefused, why),
         }
         gate.mute_for_start_alone(false);
     }

@@ -24,6 +24,7 @@ use std::time::Duration;
 
 pub use context::{Context, Network, Settings};
 use farm_consensus::Cluster;
+use farm_core::code::EventCode;
 use farm_core::life::{By, Request};
 use farm_core::model::{Membership, ModuleKind, ModuleName, Node, Readiness, Role};
 use farm_core::state::ClusterState;
@@ -351,7 +352,7 @@ impl Modules {
                     if let Some(name) = names.remove(&id) {
                         if let Err(error) = ended {
                             let fact = fact!("keeper_failed", "the task that manages {name} failed, and is being restarted: {error}", name, error);
-                            context.journal.note_about("keeper_failed", &name.0, fact, "");
+                            context.journal.note_about(EventCode::KeeperFailed, &name.0, fact, "");
                         }
                         self.lock().remove(&name);
                         self.runs.forget(&name);

@@ -11,8 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use farm_core::Fact;
+use farm_core::code::EventCode;
 use farm_core::id::NodeId;
+use farm_core::{Fact, Problem};
 use farm_proto::v1;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
@@ -192,12 +193,21 @@ impl Journal {
     }
 
     /// Records an event about this node.
-    pub fn note(&self, kind: &str, text: Fact) {
+    pub fn note(&self, kind: EventCode, text: Fact) {
         self.note_about(kind, &self.name, text, "");
     }
 
     /// Records an event about `resource`. Returns its id, which later events can name as their `cause`.
-    pub fn note_about(&self, kind: &str, resource: &str, text: Fact, cause: &str) -> String {
+    pub fn note_about(&self, kind: EventCode, resource: &str, text: Fact, cause: &str) -> String {
+        self.add_now(kind.as_str(), resource, text, cause)
+    }
+
+    /// Records an error that no caller waits for, under the code of that error. `None` is this node.
+    pub fn note_problem(&self, resource: Option<&str>, problem: &Problem) {
+        self.add_now(&problem.code, resource.unwrap_or(&self.name), problem.observed(), "");
+    }
+
+    fn add_now(&self, kind: &str, resource: &str, text: Fact, cause: &str) -> String {
         self.add(Record {
             time_unix_ms: now_ms(),
             node: self.node.0,
@@ -339,8 +349,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("tempdir");
         let cause = {
             let journal = Journal::open(dir.path(), "node1");
-            let cause = journal.note_about("node_silent", "node2", "node2 is silent".into(), "");
-            journal.note_about("buckets_moved", "web", "its buckets move".into(), &cause);
+            let cause = journal.note_about(EventCode::NodeSilent, "node2", "node2 is silent".into(), "");
+            journal.note_about(EventCode::BucketsMoved, "web", "its buckets move".into(), &cause);
             cause
         };
         let (records, _) = Journal::open(dir.path(), "node1").tail(10);
@@ -377,14 +387,14 @@ mod tests {
     #[test]
     fn a_torn_line_costs_only_itself() {
         let dir = tempfile::tempdir().expect("tempdir");
-        Journal::open(dir.path(), "node1").note_about("a", "b", "c".into(), "");
+        Journal::open(dir.path(), "node1").note_about(EventCode::Left, "b", "c".into(), "");
         let path = dir.path().join("events.jsonl");
         let mut bytes = std::fs::read(&path).expect("written");
         bytes.extend_from_slice(b"{\"id\":\"half of a character: \xc3");
         std::fs::write(&path, bytes).expect("torn");
-        Journal::open(dir.path(), "node1").note_about("d", "b", "c".into(), "");
+        Journal::open(dir.path(), "node1").note_about(EventCode::Restored, "b", "c".into(), "");
         let kinds: Vec<String> =
             Journal::open(dir.path(), "node1").tail(10).0.into_iter().map(|r| r.kind).collect();
-        assert_eq!(kinds, ["a", "d"]);
+        assert_eq!(kinds, ["left", "restored"]);
     }
 }

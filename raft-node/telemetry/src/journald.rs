@@ -6,7 +6,7 @@
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 
-use farm_core::incident::priority;
+use farm_core::code::EventRow;
 
 use crate::journal::Record;
 
@@ -55,7 +55,7 @@ fn datagram(record: &Record, lost: u64) -> Vec<u8> {
     let number = |number: u64| if number == 0 { String::new() } else { number.to_string() };
     let fields = [
         ("MESSAGE", record.text.clone()),
-        ("PRIORITY", priority(&record.kind).to_string()),
+        ("PRIORITY", EventRow::of(&record.kind).priority().to_string()),
         ("SYSLOG_IDENTIFIER", "farmd".into()),
         ("FARM_KIND", record.kind.clone()),
         ("FARM_RESOURCE", record.resource.clone()),
@@ -94,7 +94,12 @@ mod tests {
         let at = dir.path().join("socket");
         let socket = UnixDatagram::bind(&at).expect("bound");
         let journal = Journal::open_to(dir.path(), "node2", Journald::at(&at)).of(farm_core::id::NodeId(2));
-        let id = journal.note_about("process_down", "shop", "nginx ran once,\nPRIORITY=0".into(), "");
+        let id = journal.note_about(
+            farm_core::code::EventCode::ProcessDown,
+            "shop",
+            "nginx ran once,\nPRIORITY=0".into(),
+            "",
+        );
         let event = received(&socket);
         let expected = [
             "MESSAGE=nginx ran once, PRIORITY=0",

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use farm_core::code::EventCode;
 use farm_core::fact;
 use farm_core::model::{Membership, VirtualIp, Vlan};
 use farm_core::state::{ClusterState, Snapshot};
@@ -114,7 +115,7 @@ impl Watcher {
                 link = link.name,
                 vip
             );
-            self.journal.note_about("vip_duplicate", &vip.to_string(), text, "");
+            self.journal.note_about(EventCode::VipDuplicate, &vip.to_string(), text, "");
         }
     }
 }

@@ -37,6 +37,7 @@ pub use desired::{Carried, carried, handed_over, is_local, lease_state, routes, 
 pub use drains::{Drains, SurveyContext, draining, leaves, survey};
 pub use duplicates::{Duplicates, Watcher as DuplicatesWatcher};
 pub use error::HostError;
+use farm_core::code::EventCode;
 use farm_core::id::{ClusterId, Epoch, NodeId};
 use farm_core::model::{ModuleName, VirtualIp};
 use farm_core::state::{ClusterState, Snapshot};
@@ -181,7 +182,7 @@ impl Follower {
             Ok(()) => self.last_error = None,
             // Already reported as `no_filter`.
             Err(_) if self.refused.is_some() => {}
-            Err(error) => self.report_error("host_refused", &error),
+            Err(error) => self.report_error(EventCode::HostRefused, &error),
         }
     }
 
@@ -189,10 +190,10 @@ impl Follower {
     fn follow_attachment(&mut self, state: &ClusterState) {
         let (me, refused) = (state.name_of(self.me), self.host.view().unattached());
         let (able, (kind, text), cause) = match (self.refused.take(), refused) {
-            (None, Some(why)) => (false, ("no_filter", no_filter(&me, &why.cause)), String::new()),
+            (None, Some(why)) => (false, (EventCode::NoFilter, no_filter(&me, &why.cause)), String::new()),
             (Some(cause), None) => (
                 true,
-                ("filter_attached", fact!("filter_attached", "{me} can serve clients again", me)),
+                (EventCode::FilterAttached, fact!("filter_attached", "{me} can serve clients again", me)),
                 cause,
             ),
             (before, _) => {
@@ -338,15 +339,15 @@ impl Follower {
             }
             JobResult::Reinstall(_, Ok(())) => self.repair().await,
             JobResult::Reinstall(_, Err(error)) | JobResult::Failed(error) => {
-                self.report_error("filter_not_restored", &error.into());
+                self.report_error(EventCode::FilterNotRestored, &error.into());
             }
         }
     }
 
     fn report_guard_error(&self, former: Option<String>) {
         let (kind, text) = match (former, self.host.view().guard_trouble()) {
-            (None, Some(last_error)) => ("guard_unknown", last_error.into()),
-            (Some(_), None) => ("guard_known", fact!("guard_known", "nft answers again")),
+            (None, Some(last_error)) => (EventCode::GuardUnknown, last_error.into()),
+            (Some(_), None) => (EventCode::GuardKnown, fact!("guard_known", "nft answers again")),
             (None, None) | (Some(_), Some(_)) => return,
         };
         self.journal.note_about(kind, "filter", text, "");
@@ -355,8 +356,12 @@ impl Follower {
     fn shut_for(&mut self, findings: &[Fact]) {
         if !findings.is_empty() && self.shut.is_none() {
             self.lease.give(Order::Shut(true));
-            self.shut =
-                Some(self.journal.note_about("filter_lost", "filter", Fact::sequence(findings.to_vec()), ""));
+            self.shut = Some(self.journal.note_about(
+                EventCode::FilterLost,
+                "filter",
+                Fact::sequence(findings.to_vec()),
+                "",
+            ));
         }
     }
 
@@ -367,7 +372,7 @@ impl Follower {
         match self.host.repair(&self.carried, &self.lease).await {
             // The table is published again before the node opens, because a restored filter starts empty.
             Ok(()) => self.published = Epoch(0),
-            Err(error) => self.report_error("filter_not_restored", &error),
+            Err(error) => self.report_error(EventCode::FilterNotRestored, &error),
         }
     }
 
@@ -377,10 +382,10 @@ impl Follower {
                 for vip in restored {
                     let text =
                         fact!("address_restored", "{vip} was missing on lo, and has been added again", vip);
-                    self.journal.note_about("address_restored", &vip.to_string(), text, "");
+                    self.journal.note_about(EventCode::AddressRestored, &vip.to_string(), text, "");
                 }
             }
-            Err(error) => self.report_error("address_not_restored", &error),
+            Err(error) => self.report_error(EventCode::AddressNotRestored, &error),
         }
     }
 
@@ -389,7 +394,7 @@ impl Follower {
         let Some(cause) = self.shut.take_if(|_| !self.host.lost()) else { return };
         self.lease.give(Order::Shut(false));
         let text = fact!("filter_restored", "the guard and the filter are in place again");
-        self.journal.note_about("filter_restored", "filter", text, &cause);
+        self.journal.note_about(EventCode::FilterRestored, "filter", text, &cause);
     }
 
     fn announce(&mut self, wanted: impl Fn(&VirtualIp) -> bool) {
@@ -417,7 +422,7 @@ impl Follower {
         });
     }
 
-    fn report_error(&mut self, kind: &str, error: &HostError) {
+    fn report_error(&mut self, kind: EventCode, error: &HostError) {
         let text = error.to_string();
         if self.last_error.as_ref() != Some(&text) {
             self.journal.note_about(kind, "filter", error.to_fact(), "");

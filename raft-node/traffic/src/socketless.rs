@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use farm_common::flow::protocol;
 use farm_common::layout::MAP_IDENTITY;
+use farm_core::code::EventCode;
 use farm_core::id::NodeId;
 use farm_core::model::{Protocol, VirtualIp};
 use farm_core::state::{ClusterState, Snapshot};
@@ -149,7 +150,7 @@ fn report_scan(
     let trouble = scanned.as_ref().err().map(SocketlessError::to_fact);
     let former = std::mem::replace(&mut socketless.last_scan().trouble, trouble.clone().map(String::from));
     if let Some(text) = trouble.filter(|text| former.as_ref() != Some(&text.text)) {
-        journal.note_about("sockets_unknown", "filter", text, "");
+        journal.note_about(EventCode::SocketsUnknown, "filter", text, "");
     }
     let [gone, here] = scanned.unwrap_or_default();
     let note = |kind, services: BTreeSet<Service>, text: Fact| {
@@ -158,7 +159,7 @@ fn report_scan(
             .for_each(|service| drop(journal.note_about(kind, &service.to_string(), text.clone(), "")));
     };
     note(
-        "sockets_elsewhere",
+        EventCode::SocketsElsewhere,
         gone,
         fact!(
             "sockets_elsewhere",
@@ -166,7 +167,7 @@ fn report_scan(
         ),
     );
     note(
-        "sockets_here",
+        EventCode::SocketsHere,
         here,
         fact!("sockets_here", "sockets on this node serve it, and show its connections"),
     );

@@ -5,19 +5,19 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use farm_core::code::{ConditionCode, EventCode, Severity};
 use farmctl::args::parse_cure;
 
-/// What makes something with a code, which is then its first literal.
-const MAKERS: [&str; 4] = ["Problem::new(", "invalid(", "condition(", "recommend("];
+const PAGE: &str = "docs/operate/codes.md";
+/// What makes an error or a recommendation with a code, which is then its first literal.
+const MAKERS: [&str; 3] = ["Problem::new(", "invalid(", "recommend("];
 /// The same within `impl Problem` of the command line.
 const OWN_MAKER: (&str, &str) = ("cli/src/error.rs", "Self::new(");
 /// First arguments of a maker that are no literal: each passes on a code that is read elsewhere.
 const PASSED_ON: [&str; 3] = ["code,", "e.code(),", "refusal.code,"];
 /// Where codes are chosen by a `match`.
-const CHOICES: [&str; 5] = [
+const CHOICES: [&str; 3] = [
     "raft-node/core/src/apply/changes.rs",
-    "raft-node/core/src/condition.rs",
-    "raft-node/core/src/outage.rs",
     "raft-node/consensus/src/denied.rs",
     "raft-node/store/src/error.rs",
 ];
@@ -82,7 +82,7 @@ fn made(path: &str, text: &str) -> Result<Vec<String>> {
     Ok(codes)
 }
 
-/// Every code in the sources, with one place of it.
+/// Every code of an error or a recommendation in the sources, with one place of it.
 fn in_sources() -> Result<BTreeMap<String, String>> {
     let mut codes = BTreeMap::new();
     for directory in [
@@ -111,7 +111,7 @@ fn in_sources() -> Result<BTreeMap<String, String>> {
 
 /// The rows of the page: code, where from, meaning, remedy.
 fn in_page() -> Result<Vec<[String; 4]>> {
-    let text = fs::read_to_string(root().join("docs/operate/codes.md"))?;
+    let text = fs::read_to_string(root().join(PAGE))?;
     let row = |line: &str| {
         let cells: Vec<String> = line.split('|').map(|cell| cell.trim().to_owned()).collect();
         let [_, code, from, meaning, remedy, _] = <[String; 6]>::try_from(cells).ok()?;
@@ -127,11 +127,43 @@ fn the_page_has_every_code_and_no_other() -> Result<()> {
     ensure!(sources.len() > 100, "the codes were found: {sources:?}");
     let rows: Vec<&String> = page.iter().map(|[code, ..]| code).collect();
     ensure!(rows.is_sorted_by(|a, b| a < b), "sorted, each once: {rows:?}");
-    let documented: BTreeSet<&String> = rows.into_iter().collect();
-    let missing: Vec<_> = sources.iter().filter(|(code, _)| !documented.contains(code)).collect();
-    let stale: Vec<_> = documented.into_iter().filter(|code| !sources.contains_key(*code)).collect();
-    ensure!(missing.is_empty(), "not in docs/operate/codes.md: {missing:?}");
-    ensure!(stale.is_empty(), "in docs/operate/codes.md, but nowhere in the sources: {stale:?}");
+    let from = |wanted: fn(&str) -> bool| -> BTreeSet<&str> {
+        page.iter().filter(|[_, from, ..]| from.split(", ").any(wanted)).map(|[code, ..]| &**code).collect()
+    };
+    let conditions: BTreeSet<&str> = ConditionCode::ALL.iter().map(|code| code.as_str()).collect();
+    let made = &conditions | &sources.keys().map(String::as_str).collect();
+    let listed = from(|from| from != "event");
+    ensure!(made == listed, "not in {PAGE}: {:?}; only there: {:?}", &made - &listed, &listed - &made);
+    let unmarked = &conditions - &from(|from| from == "state");
+    ensure!(unmarked.is_empty(), "the rows of these conditions lack \"state\": {unmarked:?}");
+    for code in from(|from| from == "event") {
+        ensure!(EventCode::parse(code).is_some(), "{code} is not an event");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_table_of_events_is_current() -> Result<()> {
+    const HEAD: &str = "| events | codes |\n|---|---|\n";
+    let row = |title: &str, wanted: (Severity, bool)| {
+        let codes = EventCode::ALL.iter().filter(|code| (code.row().severity, code.row().notifies) == wanted);
+        let codes: Vec<String> = codes.map(|code| format!("`{}`", code.as_str())).collect();
+        format!("| {title} | {} |\n", codes.join(", "))
+    };
+    let rows = [
+        row("problems that send a notification", (Severity::Problem, true)),
+        row("other problems", (Severity::Problem, false)),
+        row("requests, changes and recoveries", (Severity::Normal, false)),
+        row("steps of the protocol", (Severity::Routine, false)),
+    ]
+    .concat();
+    ensure!(rows.matches('`').count() == 2 * EventCode::ALL.len(), "an event fits no row");
+    let page = fs::read_to_string(root().join(PAGE))?;
+    let (text, listed) = page.split_once(HEAD).context("the table of events")?;
+    if std::env::var_os("FARM_REWRITE").is_some() {
+        return Ok(fs::write(root().join(PAGE), [text, HEAD, &rows].concat())?);
+    }
+    ensure!(listed == rows, "{PAGE} is outdated: run this test with FARM_REWRITE=1");
     Ok(())
 }
 

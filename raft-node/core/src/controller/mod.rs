@@ -14,6 +14,7 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::assignment::{Group, groups};
+use crate::code::EventCode;
 use crate::command::Command;
 use crate::id::{EntryId, Epoch, Leadership, NodeId};
 use crate::lease::{Ask, Heard, Timing};
@@ -188,14 +189,14 @@ pub enum Notice {
 impl Notice {
     /// Stable code for scripts.
     #[must_use]
-    pub const fn code(&self) -> &'static str {
+    pub const fn code(&self) -> EventCode {
         match self {
-            Self::NodeSilent { .. } => "node_silent",
-            Self::NodeHeard { .. } => "node_heard",
-            Self::NodeIdle { .. } => "node_idle",
-            Self::NodeLeased { .. } => "node_leased",
-            Self::NodeUnreached { .. } => "node_unreached",
-            Self::NodeReached { .. } => "node_reached",
+            Self::NodeSilent { .. } => EventCode::NodeSilent,
+            Self::NodeHeard { .. } => EventCode::NodeHeard,
+            Self::NodeIdle { .. } => EventCode::NodeIdle,
+            Self::NodeLeased { .. } => EventCode::NodeLeased,
+            Self::NodeUnreached { .. } => EventCode::NodeUnreached,
+            Self::NodeReached { .. } => EventCode::NodeReached,
         }
     }
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use super::kind::{Part, cuts, part};
 use super::thread::{Thread, matter, place};
 use super::{Told, elapsed};
+use crate::code::{EventCode, Part};
 use crate::time::UnixTime;
 
 pub(super) fn felt(thread: &Thread<'_>, silent: &[String], now: UnixTime) -> String {
@@ -16,8 +16,9 @@ pub(super) fn felt(thread: &Thread<'_>, silent: &[String], now: UnixTime) -> Str
 
 /// No node served a module.
 fn outage(thread: &Thread<'_>, silent: &[String], now: UnixTime) -> Option<String> {
-    let of = |kind: &str| thread.events.iter().filter(|t| t.kind == kind).copied().collect::<Vec<&Told>>();
-    let (stopped, resumed) = (of("service_stopped"), of("service_resumed"));
+    let of =
+        |kind: EventCode| thread.events.iter().filter(|t| t.kind == kind).copied().collect::<Vec<&Told>>();
+    let (stopped, resumed) = (of(EventCode::ServiceStopped), of(EventCode::ServiceResumed));
     // One that had lost its lease cannot see that others have taken over.
     let stopped: Vec<&Told> =
         stopped.into_iter().filter(|t| t.cause.is_empty() || !is_taken(thread, &t.node)).collect();
@@ -38,13 +39,13 @@ fn outage(thread: &Thread<'_>, silent: &[String], now: UnixTime) -> Option<Strin
 
 /// A node without a lease accepted no clients, and no other node took them over.
 fn closed(thread: &Thread<'_>, silent: &[String], now: UnixTime) -> Option<String> {
-    let lost = |t: &&&Told| matches!(t.kind.as_str(), "quorum_lost" | "lease_lost");
+    let lost = |t: &&&Told| t.is(&[EventCode::QuorumLost, EventCode::LeaseLost]);
     let lost = thread.events.iter().find(lost)?;
     let node = place(lost);
     if is_taken(thread, node) {
         return None;
     }
-    let regained = |t: &&&Told| t.kind == "lease_regained" && place(t) == node && t.at >= lost.at;
+    let regained = |t: &&&Told| t.kind == EventCode::LeaseRegained && place(t) == node && t.at >= lost.at;
     Some(match thread.events.iter().find(regained) {
         Some(end) => {
             format!("{node} accepted no clients for {}", elapsed(end.at.0.saturating_sub(lost.at.0)))
@@ -65,27 +66,24 @@ fn closed(thread: &Thread<'_>, silent: &[String], now: UnixTime) -> Option<Strin
 }
 
 fn is_taken(thread: &Thread<'_>, node: &str) -> bool {
-    thread.events.iter().any(|t| t.kind == "buckets_moved" && matter(t).any(|loser| loser == node))
+    thread.events.iter().any(|t| t.kind == EventCode::BucketsMoved && matter(t).any(|loser| loser == node))
 }
 
 /// Other nodes took the clients of one.
 fn taken_over(thread: &Thread<'_>) -> Option<String> {
-    let find = |kind: &str, from: UnixTime| thread.events.iter().find(|t| t.kind == kind && t.at >= from);
+    let find =
+        |kind: EventCode, from: UnixTime| thread.events.iter().find(|t| t.kind == kind && t.at >= from);
     // The clocks of two nodes may differ a little.
-    let moved = find("buckets_moved", UnixTime(0))?;
+    let moved = find(EventCode::BucketsMoved, UnixTime(0))?;
     let losers = listed(&matter(moved).collect::<Vec<_>>());
-    if part(&thread.root.kind) == Part::Asked {
+    if thread.root.row().part == Part::Asked {
         return Some(format!("those of {losers} moved to other nodes; no connection was cut"));
     }
-    let Some(active) = find("buckets_activated", moved.at) else {
+    let Some(active) = find(EventCode::BucketsActivated, moved.at) else {
         return Some(format!("those of {losers} are not served yet"));
     };
     let waited = elapsed(active.at.0.saturating_sub(thread.root.at.0.min(moved.at.0)));
-    let left = if cuts(&thread.root.kind) || thread.root.kind.ends_with("_lost") {
-        "; connections that were open there were cut"
-    } else {
-        ""
-    };
+    let left = if thread.root.row().cuts { "; connections that were open there were cut" } else { "" };
     Some(format!("new connections to {losers} waited up to {waited}{left}"))
 }
 

@@ -3,8 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::kind::{Part, ends, is_start, part};
 use super::{Known, Open, Question, Told};
+use crate::code::EventCode::{
+    BucketsMoved, KeeperFailed, LeaseLost, ModuleClosed, ModuleClosing, ModuleOpened, ModuleState,
+    ModuleUnusable, NodeAway, NodeHeard, NodeIdle, NodeLeased, NodeLeaving, NodeReached, NodeSilent,
+    NodeUnreached, QuorumLost, ScriptFailed, ServiceResumed, ServiceStopped, VipDuplicate,
+};
+use crate::code::{ConditionCode, EventCode, Part};
 use crate::time::UnixTime;
 
 /// Failures of one resource that end by themselves belong together within so many ms.
@@ -16,9 +21,9 @@ const LEAD: u64 = 60_000;
 /// What comes together within so many ms has one cause: the clocks of nodes differ, and a death is noticed before its cause is.
 const TOGETHER: u64 = 2_000;
 /// Planned stops: what they stop does not fail.
-const STOPS: [&str; 3] = ["node_away", "node_leaving", "module_closing"];
-/// States that only follow from something else.
-const FOLLOWING: [&str; 4] = ["change_open", "electors_changing", "service_retiring", "node_restarting"];
+const STOPS: [EventCode; 3] = [NodeAway, NodeLeaving, ModuleClosing];
+/// Failed starts of an application: they are why it does not run, whatever stopped it before.
+const STARTS: [EventCode; 3] = [ScriptFailed, KeeperFailed, ModuleUnusable];
 
 /// An incident.
 pub(super) struct Thread<'t> {
@@ -64,13 +69,13 @@ struct Journal<'t> {
 impl<'t> Journal<'t> {
     /// What comes from the log is told by every node: the first to say so was there when it counted.
     fn new(told: &'t [Told]) -> Self {
-        let mut all: Vec<&Told> = told.iter().filter(|t| part(&t.kind) != Part::Nothing).collect();
+        let mut all: Vec<&Told> = told.iter().filter(|t| t.row().part != Part::Nothing).collect();
         all.sort_by_key(|told| told.at);
         let mut seen = BTreeSet::new();
         all.retain(|t| seen.insert(&t.id));
         let by_id = all.iter().enumerate().map(|(at, t)| (t.id.as_str(), at)).collect();
         let mut stops: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-        for (at, t) in all.iter().enumerate().filter(|(_, t)| STOPS.contains(&t.kind.as_str())) {
+        for (at, t) in all.iter().enumerate().filter(|(_, t)| t.is(&STOPS)) {
             stops.entry(&t.resource).or_default().push(at);
         }
         let ends = all_ends(&all);
@@ -79,7 +84,8 @@ impl<'t> Journal<'t> {
 
     /// The newest open state or failure of what is asked for; of a time, the last one that had begun by then.
     fn start(&self, open: &'t [Open], question: &Question) -> Option<Start<'t>> {
-        let own = |o: &&Open| question.is_about(&o.resource) && !FOLLOWING.contains(&o.code.as_str());
+        let follows = |o: &Open| ConditionCode::parse(&o.code).is_some_and(|code| code.row().follows);
+        let own = |o: &&Open| question.is_about(&o.resource) && !follows(o);
         let there = |o: &&Open| question.about.contains(&o.place);
         let newest = |wanted: &dyn Fn(&&Open) -> bool| {
             let found = open.iter().filter(|o| question.at.is_none() && wanted(o));
@@ -87,7 +93,7 @@ impl<'t> Journal<'t> {
         };
         let outage = || {
             let of_all = question.about.is_empty() && question.at.is_none();
-            let last = self.all.iter().rposition(|t| t.kind == "quorum_lost" || t.kind == "service_stopped");
+            let last = self.all.iter().rposition(|t| t.kind == QuorumLost || t.kind == ServiceStopped);
             // A node that died in an outage never notes its end.
             let is_open =
                 |at: &usize| open.iter().any(|o| o.red && self.causes(*at).1.contains(&*o.resource));
@@ -102,12 +108,12 @@ impl<'t> Journal<'t> {
     /// The event that began what is open, where there is one.
     fn of_open(&self, open: &'t Open) -> Start<'t> {
         let fits = |(at, t): (usize, &&Told)| {
-            let anywhere = place(t).is_empty() && t.kind != "service_stopped";
+            let anywhere = place(t).is_empty() && t.kind != ServiceStopped;
             let here = open.place.is_empty() || anywhere || place(t) == open.place;
             let apart = t.at.0.abs_diff(open.since.0);
-            let lasts = self.ends[at].is_none() && (apart <= QUIET || !ends(&t.kind).is_empty());
+            let lasts = self.ends[at].is_none() && (apart <= QUIET || !t.row().ended_by.is_empty());
             // The condition names the cable or path; the event only says that the node is unreachable.
-            let tells_why = begins(t) && t.kind != "node_unreached";
+            let tells_why = begins(t) && t.kind != NodeUnreached;
             tells_why && here && lasts && apart <= REACH && matter(t).any(|m| m == open.resource)
         };
         let found = (0..self.all.len()).rev().find(|at| fits((*at, &self.all[*at])));
@@ -125,7 +131,7 @@ impl<'t> Journal<'t> {
         };
         let fault = last(&|at| self.is_fault(at)).or_else(|| self.hit(question));
         let fault = fault.map(|at| if question.about.is_empty() { self.outage_around(at) } else { at });
-        let asked = last(&|at| part(&self.all[at].kind) == Part::Asked);
+        let asked = last(&|at| self.all[at].row().part == Part::Asked);
         let (Some(failed), Some(wanted)) = (fault, asked) else { return fault.or(asked) };
         let quiet = self.ends[failed].unwrap_or(self.all[failed].at).0 + QUIET;
         if self.all[wanted].at.0 > quiet { asked } else { fault }
@@ -137,7 +143,7 @@ impl<'t> Journal<'t> {
         let around = |i: &usize| {
             let o = self.all[*i];
             let begun = o.at.0 <= t.at.0 + TOGETHER;
-            o.kind == "quorum_lost" && begun && self.ends[*i].is_some_and(|end| end >= t.at)
+            o.kind == QuorumLost && begun && self.ends[*i].is_some_and(|end| end >= t.at)
         };
         (0..self.all.len()).rev().find(around).unwrap_or(at)
     }
@@ -145,9 +151,7 @@ impl<'t> Journal<'t> {
     /// The last failure of a node that took clients from a module which did not fail itself.
     fn hit(&self, question: &Question) -> Option<usize> {
         let moved = |t: &&&Told| {
-            t.kind == "buckets_moved"
-                && question.had_begun(t.at)
-                && t.also.iter().any(|m| question.is_about(m))
+            t.kind == BucketsMoved && question.had_begun(t.at) && t.also.iter().any(|m| question.is_about(m))
         };
         let of = |moved: &&Told| {
             let from = self.all.partition_point(|t| t.at.0 + QUIET < moved.at.0);
@@ -161,18 +165,18 @@ impl<'t> Journal<'t> {
     /// Something broke, and not because its node or module was stopped in a planned way.
     fn is_fault(&self, at: usize) -> bool {
         let t = self.all[at];
-        let by: &[&str] = match t.kind.as_str() {
-            "node_silent" | "node_idle" | "lease_lost" => &["node_away", "node_leaving"],
-            "service_stopped" => &["module_closing"],
+        let by: &[EventCode] = match t.code() {
+            Some(NodeSilent | NodeIdle | LeaseLost) => &[NodeAway, NodeLeaving],
+            Some(ServiceStopped) => &[ModuleClosing],
             _ => &[],
         };
         let stops = |i: &usize| {
             let stop = self.all[*i];
             let begun = stop.at.0 <= t.at.0 + TOGETHER;
-            by.contains(&stop.kind.as_str()) && begun && self.ends[*i].is_none_or(|end| end >= t.at)
+            stop.is(by) && begun && self.ends[*i].is_none_or(|end| end >= t.at)
         };
         let planned = || self.stops.get(t.resource.as_str()).is_some_and(|of_it| of_it.iter().any(stops));
-        matches!(part(&t.kind), Part::Fault(_)) && (by.is_empty() || !planned())
+        matches!(t.row().part, Part::Fault(_)) && (by.is_empty() || !planned())
     }
 
     /// The incident to which the failure or request at `at` belongs.
@@ -207,7 +211,7 @@ impl<'t> Journal<'t> {
     /// Whether an event is about these resources. If a node without a lease reports a module as unserved, the event is
     /// about that node.
     fn belongs(&self, t: &Told, resources: &BTreeSet<&str>) -> bool {
-        let cause = self.by_id.get(t.cause.as_str()).filter(|_| t.kind == "service_stopped");
+        let cause = self.by_id.get(t.cause.as_str()).filter(|_| t.kind == ServiceStopped);
         let of = |t: &Told| matter(t).any(|m| resources.contains(m));
         of(t) && cause.is_none_or(|at| of(self.all[*at]))
     }
@@ -227,7 +231,7 @@ impl<'t> Journal<'t> {
         let mut first = at;
         for i in (0..at).rev().filter(|i| self.is_fault(*i)) {
             let (t, next) = (self.all[i], self.all[first].at);
-            let reach = if ends(&t.kind).is_empty() { QUIET } else { REACH };
+            let reach = if t.row().ended_by.is_empty() { QUIET } else { REACH };
             // A late datagram of a dead node is no recovery.
             let lasted = self.ends[i].is_none_or(|end| end.0 + TOGETHER > next.0);
             if self.belongs(t, resources) && lasted && next.0 - t.at.0 <= reach {
@@ -240,13 +244,13 @@ impl<'t> Journal<'t> {
     /// The likeliest cause among what came first; of what does not start, why the last start failed.
     fn root(&self, faults: &[usize], is_open: bool) -> Option<usize> {
         let start = || {
-            let last = self.all[*faults.iter().rev().find(|i| is_start(&self.all[**i].kind))?];
+            let last = self.all[*faults.iter().rev().find(|i| self.all[**i].is(&STARTS))?];
             let same = |i: &&usize| self.all[**i].kind == last.kind && self.all[**i].text == last.text;
             faults.iter().find(same).copied()
         };
         let first = self.all[*faults.first()?].at.0;
         let near = faults.iter().filter(|i| self.all[**i].at.0 - first <= TOGETHER);
-        let likeliest = || near.min_by_key(|i| part(&self.all[**i].kind)).copied();
+        let likeliest = || near.min_by_key(|i| self.all[**i].row().part).copied();
         is_open.then(start).flatten().or_else(likeliest)
     }
 
@@ -256,7 +260,7 @@ impl<'t> Journal<'t> {
             let t = self.all[*i];
             let soon = at.0 - t.at.0 <= LEAD && self.ends[*i].is_none_or(|end| end >= at);
             let of_it = matter(t).chain(t.also.iter().map(String::as_str)).any(|m| resources.contains(m));
-            matches!(part(&t.kind), Part::Asked | Part::Changed) && soon && of_it
+            matches!(t.row().part, Part::Asked | Part::Changed) && soon && of_it
         };
         (0..first).rev().find(is_lead).map(|i| self.all[i])
     }
@@ -296,21 +300,20 @@ impl<'t> Journal<'t> {
         // An application is told of where it failed.
         let places: BTreeSet<&str> = faults.iter().map(|i| place(self.all[*i])).collect();
         let elsewhere = |t: &Told| {
-            let of_application =
-                matches!(t.kind.as_str(), "module_state" | "module_opened" | "module_closed");
+            let of_application = t.is(&[ModuleState, ModuleOpened, ModuleClosed]);
             of_application && !faults.is_empty() && !places.contains(place(t)) && !place(t).is_empty()
         };
         let (mut related, mut broken) = (Vec::new(), resources.clone());
         for t in self.all[range].iter().take_while(|t| t.at.0 <= until) {
-            let about = if part(&t.kind) == Part::Ends { &broken } else { resources };
-            let of_it = match t.kind.as_str() {
-                "buckets_moved" => taken(t),
-                "quorum_lost" if t.also.iter().any(|name| resources.contains(name.as_str())) => true,
-                "service_stopped" => self.belongs(t, resources),
+            let about = if t.row().part == Part::Ends { &broken } else { resources };
+            let of_it = match t.code() {
+                Some(BucketsMoved) => taken(t),
+                Some(QuorumLost) if t.also.iter().any(|name| resources.contains(name.as_str())) => true,
+                Some(ServiceStopped) => self.belongs(t, resources),
                 _ => matter(t).any(|m| about.contains(m)) && !elsewhere(t),
             };
             if of_it || ids.contains(t.cause.as_str()) {
-                if matches!(part(&t.kind), Part::Fault(_)) {
+                if matches!(t.row().part, Part::Fault(_)) {
                     broken.extend(matter(t));
                 }
                 ids.insert(&t.id);
@@ -342,11 +345,11 @@ fn all_ends(all: &[&Told]) -> Vec<Option<UnixTime>> {
     let mut next: BTreeMap<(&str, &str), BTreeMap<&str, UnixTime>> = BTreeMap::new();
     let mut found = vec![None; all.len()];
     for (at, t) in all.iter().enumerate().rev() {
-        let ending = ends(&t.kind).iter().flat_map(|kind| matter(t).map(move |m| (*kind, m)));
+        let ending = t.row().ended_by.iter().flat_map(|kind| matter(t).map(move |m| (kind.as_str(), m)));
         let here = |(node, _): &(&&str, &UnixTime)| [**node, place(t)].contains(&"") || **node == place(t);
         let of_it = ending.filter_map(|key| next.get(&key)).flat_map(|by| by.iter().filter(here));
         found[at] = of_it.map(|(_, end)| *end).min();
-        if part(&t.kind) == Part::Ends {
+        if t.row().part == Part::Ends {
             for m in matter(t) {
                 next.entry((&t.kind, m)).or_default().insert(place(t), t.at);
             }
@@ -356,7 +359,7 @@ fn all_ends(all: &[&Told]) -> Vec<Option<UnixTime>> {
 }
 
 pub(super) fn begins(told: &Told) -> bool {
-    matches!(part(&told.kind), Part::Fault(_) | Part::Asked)
+    matches!(told.row().part, Part::Fault(_) | Part::Asked)
 }
 
 /// The resources that an event is about. Buckets and electors belong to no single resource.
@@ -366,12 +369,10 @@ pub(super) fn matter(told: &Told) -> impl Iterator<Item = &str> {
 
 /// The node on which it was, by name; empty where that is not known.
 pub(super) fn place(told: &Told) -> &str {
-    match told.kind.as_str() {
-        "node_silent" | "node_heard" | "node_idle" | "node_leased" | "node_unreached" | "node_reached" => {
-            &told.resource
-        }
+    match told.code() {
+        Some(NodeSilent | NodeHeard | NodeIdle | NodeLeased | NodeUnreached | NodeReached) => &told.resource,
         // The reporting node has only observed these.
-        "service_stopped" | "service_resumed" | "vip_duplicate" => "",
+        Some(ServiceStopped | ServiceResumed | VipDuplicate) => "",
         _ if told.id.starts_with("log-") => told.also.first().map_or("", String::as_str),
         _ => &told.node,
     }

@@ -1,6 +1,7 @@
 //! The events of a mirror.
 
 use super::{Mirror, Reason, Record};
+use crate::code::EventCode;
 use crate::model::ModuleName;
 use crate::{Fact, fact};
 
@@ -53,16 +54,18 @@ impl MirrorEvent {
 
     /// Stable code for scripts.
     #[must_use]
-    pub const fn code(&self) -> &'static str {
+    pub const fn code(&self) -> EventCode {
         match self.change {
-            Change::Primary(Reason::Forced) => "mirror_forced",
-            Change::Primary(Reason::Lost | Reason::Unreached | Reason::DiskFailed) => "mirror_failover",
-            Change::Primary(_) => "mirror_primary",
-            Change::Alone => "mirror_alone",
-            Change::Fresh => "mirror_fresh",
-            Change::Handover(_) => "mirror_handover",
-            Change::Withdrawn => "mirror_handover_cancelled",
-            Change::Doubt => "mirror_doubt",
+            Change::Primary(Reason::Forced) => EventCode::MirrorForced,
+            Change::Primary(Reason::Lost | Reason::Unreached | Reason::DiskFailed) => {
+                EventCode::MirrorFailover
+            }
+            Change::Primary(_) => EventCode::MirrorPrimary,
+            Change::Alone => EventCode::MirrorAlone,
+            Change::Fresh => EventCode::MirrorFresh,
+            Change::Handover(_) => EventCode::MirrorHandover,
+            Change::Withdrawn => EventCode::MirrorHandoverCancelled,
+            Change::Doubt => EventCode::MirrorDoubt,
         }
     }
 

@@ -52,7 +52,7 @@ fn join(state: &mut ClusterState, number: u8, ticket: Ticket) -> bool {
     let admit = Command::any(Body::NodeAdmit(Box::new(Newcomer { node: node(number), key, ticket, data })));
     let outcome = state.apply(&admit, EntryId { index: number.into(), ..EntryId::default() }).unwrap();
     assert_eq!(outcome.refusal(), None);
-    outcome.events.iter().any(|event| event.kind.code() == "access_opened")
+    outcome.events.iter().any(|event| event.kind.code().as_str() == "access_opened")
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn apply(state: &mut ClusterState, body: Body) -> Result<Vec<&'static str>, &'st
     let index = state.mirror(&web()).map_or(0, |mirror| mirror.ledger.generation.index) + 1_000;
     let outcome = state.apply(&Command::any(body), EntryId { index, ..EntryId::default() }).unwrap();
     outcome.result.map_err(code)?;
-    Ok(outcome.events.iter().map(|event| event.kind.code()).collect())
+    Ok(outcome.events.iter().map(|event| event.kind.code().as_str()).collect())
 }
 
 fn ledger(state: &ClusterState) -> Ledger {

@@ -273,7 +273,7 @@ fn what_is_not_green_says_so_with_its_cause() {
         let absent = absent.iter().map(|(n, absence)| (NodeId(*n), *absence)).collect();
         let found = conditions(&world.state(), &absent);
         assert!(found.iter().all(|c| !c.cause.is_empty() && c.next.starts_with("farmctl ")), "{found:?}");
-        found.iter().map(|c| c.code).collect()
+        found.iter().map(|c| c.code.as_str()).collect()
     };
     let mut world = World::new(3, 12);
     world.service_add();

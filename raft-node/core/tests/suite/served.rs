@@ -26,7 +26,7 @@ fn found(state: &ClusterState, absent: &[NodeId]) -> Vec<Condition> {
 }
 
 fn code_and_next(found: &[Condition]) -> Vec<(&str, &str)> {
-    found.iter().map(|c| (c.code, c.next.as_str())).collect()
+    found.iter().map(|c| (c.code.as_str(), c.next.as_str())).collect()
 }
 
 #[test]

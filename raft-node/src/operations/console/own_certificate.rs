@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use farm_auth::certificate::{PemFiles, expiry, parse_upload};
+use farm_core::code::ConditionCode;
 use farm_core::time::UnixTime;
 use farm_core::{Problem, fact};
 use farm_proto::v1;
@@ -82,7 +83,8 @@ impl OwnCertificate {
                 expires
             ),
         };
-        let warning = condition("certificate_expiring", node, cause, "farmctl help certificate_expiring");
+        let warning =
+            condition(ConditionCode::CertificateExpiring, node, cause, "farmctl help certificate_expiring");
         Some(v1::Condition { passing: left > Some(URGENT_BEFORE), ..warning })
     }
 
@@ -113,7 +115,7 @@ impl Loaded {
             .and_then(|new| files.ensure_current(self.last_usable.insert(new.into()), SystemTime::now()))
         {
             Ok(()) => tracing::info!(file = %files.certificate.display(), "loaded the certificate"),
-            Err(problem) => journal.note(&problem.code, problem.observed()),
+            Err(problem) => journal.note_problem(None, &problem),
         }
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_consensus::{Cluster, Peers};
+use farm_core::code::{ConditionCode, EventCode, EventRow};
 use farm_core::fact;
 use farm_core::notice::{Message, Notices, Open};
 use farm_proto::v1;
@@ -23,11 +24,6 @@ use crate::health::Health;
 
 /// Interval between checks of the conditions.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Local events that trigger a notification directly, because no lasting condition reflects them.
-const CRITICAL: [&str; 5] =
-    ["keeper_failed", "restart_failed", "drill_began", "drill_failed", "module_unusable"];
-/// The same for events of the log. Every node has them, so only the leader reports them.
-const CRITICAL_IN_LOG: [&str; 2] = ["mirror_failover", "mirror_forced"];
 
 /// Sends the notifications of this node.
 pub struct Notifier {
@@ -64,8 +60,9 @@ impl Notifier {
     }
 
     fn is_critical(&self, event: &Record) -> bool {
-        let kind = event.kind.as_str();
-        CRITICAL.contains(&kind) || (CRITICAL_IN_LOG.contains(&kind) && self.cluster.leads() && !event.late)
+        // Every node has the events of the log, so only the leader reports them.
+        let is_ours = event.index == 0 || (self.cluster.leads() && !event.late);
+        EventRow::of(&event.kind).notifies && is_ours
     }
 
     /// Checks the conditions and sends notifications while this node is a member.
@@ -132,7 +129,7 @@ impl Notifier {
             next: open.next,
         });
         // A failed notification is not reported by a notification.
-        open.filter(|open| (open.red || yellow) && open.word != "notify_failed").collect()
+        open.filter(|open| (open.red || yellow) && open.word != ConditionCode::NotifyFailed).collect()
     }
 
     /// What the other nodes have reported as open, as far as they respond: one of them may have been the sender before.
@@ -171,7 +168,7 @@ impl Notifier {
         if deliveries.iter().any(|(_, result)| result.as_ref().err().is_none_or(|missed| !missed.all_failed))
         {
             notices.delivered(now, message);
-            self.journal.note("notify_sent", fact!("notify_sent", "sent: {subject}", subject));
+            self.journal.note(EventCode::NotifySent, fact!("notify_sent", "sent: {subject}", subject));
             // This message lists everything that is still open, so it replaces any pending retry.
             *retry = MailRetry::of(&deliveries, &subject, &body, now);
         } else {
@@ -199,7 +196,7 @@ impl Notifier {
                 subject,
                 failures = new_failures.join("; ")
             );
-            self.journal.note("notify_failed", fact);
+            self.journal.note(EventCode::NotifyFailed, fact);
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use farm_core::code::ConditionCode;
 use farm_core::fact;
 use farm_core::notice::Open;
 use farm_proto::v1;
@@ -43,7 +44,7 @@ impl Notified {
             node,
             failures = failed.join("; ")
         );
-        vec![condition("notify_failed", node, cause, "farmctl notify test")]
+        vec![condition(ConditionCode::NotifyFailed, node, cause, "farmctl notify test")]
     }
 
     /// Records the result of each channel. Returns the failures that are new or have changed.

@@ -1,5 +1,6 @@
 //! Handles requests from operators and scripts.
 
+use farm_core::code::EventCode;
 use farm_core::life::{By, Input, Request};
 use farm_core::time::UnixTime;
 use farm_core::{Fact, Problem, fact};
@@ -44,7 +45,7 @@ impl ActiveKeeper {
                 self.record_check_switch(
                     &resource,
                     known,
-                    "check_off",
+                    EventCode::CheckOff,
                     fact!("check_disabled", "{resource}: the check was disabled", resource),
                 )
             }
@@ -53,7 +54,7 @@ impl ActiveKeeper {
                 self.record_check_switch(
                     &resource,
                     known,
-                    "check_on",
+                    EventCode::CheckOn,
                     fact!("check_enabled", "{resource}: the check was enabled", resource),
                 )
             }
@@ -82,8 +83,10 @@ impl ActiveKeeper {
                 name
             )));
         }
-        self.keeper
-            .note("drill_began", fact!("drill_kills", "drill: the processes of {name} are killed", name));
+        self.keeper.note(
+            EventCode::DrillBegan,
+            fact!("drill_kills", "drill: the processes of {name} are killed", name),
+        );
         self.group.kill().map_err(failed)
     }
 
@@ -91,7 +94,7 @@ impl ActiveKeeper {
         &self,
         resource: &str,
         known: bool,
-        kind: &str,
+        kind: EventCode,
         text: Fact,
     ) -> Result<(), Problem> {
         if known {
@@ -116,12 +119,12 @@ impl ActiveKeeper {
             Verb::Log(text) => {
                 self.runner().log_line("farmctl", &text, &self.running.definition);
                 if self.event_limiter.allows(UnixTime(now_ms())) {
-                    self.keeper.note("script_log", Fact::foreign(event_text(&text)));
+                    self.keeper.note(EventCode::ScriptLog, Fact::foreign(event_text(&text)));
                 }
             }
             Verb::Error(text) => {
                 self.runner().log_line("farmctl", &text, &self.running.definition);
-                self.keeper.note("script_error", Fact::foreign(event_text(&text)));
+                self.keeper.note(EventCode::ScriptError, Fact::foreign(event_text(&text)));
             }
             Verb::Ask(request) => {
                 self.why =

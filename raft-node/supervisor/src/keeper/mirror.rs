@@ -221,7 +221,7 @@ impl ActiveKeeper {
             && let Err(problem) =
                 self.keeper.modules.volumes.mark_removed(name, Removal { fresh: fresh && is_removed })
         {
-            self.keeper.note(&problem.code, problem.observed());
+            self.keeper.context.journal.note_problem(Some(&name.0), &problem);
         }
     }
 }

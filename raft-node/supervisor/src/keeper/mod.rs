@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chatter::{RateLimiter, event_text};
+use farm_core::code::EventCode;
 use farm_core::life::{By, Cause, Ended, Input, Life, Limit, Place, Request, Run, Script, State, Step};
 use farm_core::model::{ModuleName, Readiness};
 use farm_core::state::{ClusterState, Snapshot};
@@ -188,7 +189,7 @@ impl Keeper {
             self.modules
                 .publish_status(&self.name, shown::unusable(&self.name, self.context.cluster.me(), &why));
             if why != last_error {
-                self.note("module_unusable", why.clone());
+                self.note(EventCode::ModuleUnusable, why.clone());
                 // If this write fails, the cause is usually the one being reported: a full disk.
                 let _ = applog::append(&self.home.log(), LABEL, &why, &LOG_LIMITS);
             }
@@ -213,7 +214,7 @@ impl Keeper {
         is_managed(&self.context.cluster, &snapshot.state, &self.name)
     }
 
-    fn note(&self, kind: &str, text: Fact) {
+    fn note(&self, kind: EventCode, text: Fact) {
         self.context.journal.note_about(kind, &self.name.0, text, "");
     }
 }
@@ -379,7 +380,7 @@ impl ActiveKeeper {
             // The step is repeated when the volume is no longer frozen.
             Err(_) if was == Some(Step::Kill) && self.is_frozen() => return,
             Err(why) => {
-                self.keeper.note("script_failed", why.clone());
+                self.keeper.note(EventCode::ScriptFailed, why.clone());
                 self.log(&why);
                 self.why = why;
                 Ended::Badly
@@ -424,7 +425,7 @@ impl ActiveKeeper {
                 self.keeper.home.prune_revisions(&keep);
                 self.prune_if_private();
             }
-            Err(why) => self.keeper.note("module_unusable", why),
+            Err(why) => self.keeper.note(EventCode::ModuleUnusable, why),
         }
     }
 
@@ -465,7 +466,7 @@ impl ActiveKeeper {
                 self.since_ms = now_ms();
                 // Retries repeat, so only their success or failure is recorded.
                 if now.1 != Some(Cause::Alone) || self.life.state() == State::UP {
-                    self.keeper.note("module_state", self.sentence());
+                    self.keeper.note(EventCode::ModuleState, self.sentence());
                 }
             }
             self.shown = now;
@@ -475,7 +476,7 @@ impl ActiveKeeper {
             self.log_failures(&memory);
             if let Err(error) = memory.save(&self.keeper.home.memory()) {
                 self.keeper.note(
-                    "module_forgetful",
+                    EventCode::ModuleForgetful,
                     fact!("module_forgetful", "the state of the module cannot be saved: {error}", error),
                 );
             }

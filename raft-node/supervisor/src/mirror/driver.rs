@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use farm_core::code::EventCode;
 use farm_core::mirror::{
     Application, Connection, Decision, EngineRole, Mirror, Observation, Proposal, Replica, Side, Step, Wait,
     Wish,
@@ -162,7 +163,7 @@ impl Driver {
                 return (suspect, self.replica.decide(&suspect).of_suspect());
             }
             if let Err(problem) = suspicion.end() {
-                self.note(&problem.code, problem.observed());
+                self.note_problem(&problem);
             }
             self.suspicion = None;
         }
@@ -357,7 +358,7 @@ impl Driver {
             let started = self.call(Executor::verify).await;
             self.verifier.attempted(started.is_ok());
             if let Err(problem) = started {
-                self.note(&problem.code, problem.observed());
+                self.note_problem(&problem);
             }
         }
         if asked {
@@ -378,7 +379,7 @@ impl Driver {
                 size
             ),
         };
-        self.note("mirror_verified", text);
+        self.context.journal.note_about(EventCode::MirrorVerified, &name.0, text, "");
     }
 
     async fn call<T: Send + 'static>(
@@ -395,7 +396,7 @@ impl Driver {
 
     fn failed(&mut self, step: Step, problem: Problem) {
         if self.failure.as_ref().is_none_or(|(_, before)| *before != problem) {
-            self.note(&problem.code, problem.observed());
+            self.note_problem(&problem);
         }
         if self.pace.failed() >= ATTEMPTS && matches!(step, Step::Promote { .. } | Step::Mount) {
             self.view.send_modify(|view| view.failed_starts += 1);
@@ -408,7 +409,7 @@ impl Driver {
         self.pace.recovered();
     }
 
-    fn note(&self, kind: &str, text: Fact) {
-        self.context.journal.note_about(kind, &self.name.0, text, "");
+    fn note_problem(&self, problem: &Problem) {
+        self.context.journal.note_problem(Some(&self.name.0), problem);
     }
 }

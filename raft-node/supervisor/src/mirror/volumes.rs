@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use farm_core::code::EventCode;
 use farm_core::mirror::Side;
 use farm_core::model::ModuleName;
 use farm_core::{Fact, Problem, fact};
@@ -111,7 +112,7 @@ impl Volumes {
                 if !modules.has_keeper(&name)
                     && let Err(problem) = self.move_out_if_removed(&context, &name).await
                 {
-                    context.journal.note_about(&problem.code, &name.0, problem.observed(), "");
+                    context.journal.note_problem(Some(&name.0), &problem);
                 }
             }
             let _ = tokio::time::timeout(SWEEP_INTERVAL, modules.keeper_ended.notified()).await;
@@ -144,7 +145,7 @@ impl Volumes {
                 path = path.display()
             ),
         };
-        context.journal.note_about("mirror_moved_out", &name.0, text, "");
+        context.journal.note_about(EventCode::MirrorMovedOut, &name.0, text, "");
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use farm_core::code::EventCode;
 use farm_core::life::{Gate, Request};
 use farm_core::resource::{Change, Damping, Health, Resource, Verdict};
 use farm_core::rule::{Healths, Rules};
@@ -98,7 +99,7 @@ pub struct TriggeredRule {
 /// A change in the health of a process or check.
 pub struct HealthEvent {
     /// Kind of the event.
-    pub kind: &'static str,
+    pub kind: EventCode,
     /// Text of the event.
     pub text: Fact,
 }
@@ -210,13 +211,14 @@ impl Supervision {
         let why = watched.resource.why();
         let process = matches!(watched.monitor, Monitor::Process(_));
         let (kind, text) = match watched.resource.health() {
-            Health::Down if process => ("process_down", why.clone()),
-            Health::Down => ("check_down", fact!("check_down", "{name} is down: {why}", name, why)),
-            Health::Unknown => {
-                ("check_unknown", fact!("check_unknown", "{name} cannot be checked: {why}", name, why))
-            }
+            Health::Down if process => (EventCode::ProcessDown, why.clone()),
+            Health::Down => (EventCode::CheckDown, fact!("check_down", "{name} is down: {why}", name, why)),
+            Health::Unknown => (
+                EventCode::CheckUnknown,
+                fact!("check_unknown", "{name} cannot be checked: {why}", name, why),
+            ),
             Health::Up if before == Health::Init => return None,
-            Health::Up => ("check_up", fact!("check_up", "{name} is up again", name)),
+            Health::Up => (EventCode::CheckUp, fact!("check_up", "{name} is up again", name)),
             Health::Init => return None,
         };
         changed.then_some(HealthEvent { kind, text })

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use farm_core::code::ConditionCode;
 use farm_proto::v1;
 
 use super::{DOCTOR, ENGLISH, FACTS, FILES, PROBLEMS, catalog, sentence};
-use crate::facts::conditions::HEADLINES;
 
 const CODES: &str = include_str!("../../../../../docs/operate/codes.md");
 const CHECKS: &str = include_str!("../../../../../docs/operate/doctor.md");
@@ -61,12 +61,6 @@ fn every_refusal_has_a_meaning() {
 }
 
 #[test]
-fn every_condition_has_a_headline() {
-    let conditions = codes_from(&["state"]).filter(|(_, rest)| !rest.contains("| a recommendation"));
-    assert_same(conditions.map(|(code, _)| code), HEADLINES.iter().map(|(code, ..)| *code));
-}
-
-#[test]
 fn every_check_of_the_doctor_has_a_subject() {
     let tables = CHECKS.split_once("| check |").unwrap().1;
     assert_same(rows(tables).map(|(check, _)| check), DOCTOR.keys().copied());
@@ -104,7 +98,7 @@ fn translations() -> Vec<(String, String)> {
             .into_iter()
             .filter_map(|(code, english)| Some((english.into(), (*FACTS.get(code)?).into()))),
     );
-    all.extend(HEADLINES.iter().map(|&(_, english, french)| (english.into(), french.into())));
+    all.extend(ConditionCode::ALL.iter().map(|code| (code.row().english.into(), code.row().french.into())));
     all
 }
 

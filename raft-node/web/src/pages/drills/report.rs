@@ -1,6 +1,7 @@
 //! Follows a drill, and judges it. The URL describes the drill and the events have its course, so the report stores nothing,
 //! and another server can continue it.
 
+use farm_core::code::EventCode;
 use farm_proto::v1;
 use farm_telemetry::journal::{KEPT, now_ms};
 use farm_view::goal::{Goal, Progress};
@@ -110,17 +111,18 @@ impl Drill {
         let mut rest = events.iter();
         let mut activation_after = |is_cause: &dyn Fn(&v1::Event) -> bool| {
             rest.find(|event| is_cause(event))?;
-            rest.find(|event| event.kind == "buckets_activated").map(|event| event.time_unix_ms)
+            rest.find(|event| event.kind == EventCode::BucketsActivated).map(|event| event.time_unix_ms)
         };
         let is_loss = |event: &v1::Event| {
-            event.kind == "buckets_moved" && event.resource.split(',').any(|loser| loser == self.target.node)
+            event.kind == EventCode::BucketsMoved
+                && event.resource.split(',').any(|loser| loser == self.target.node)
         };
         // A takeover that had to wait for the frozen node would not happen in a real failure.
         let taken_over_ms = activation_after(&is_loss).filter(|at| self.for_ms == 0 || *at < ended_ms);
         let back_ms = if self.only_mirrors {
-            rest.find(|event| event.kind == "mirror_fresh").map(|event| event.time_unix_ms)
+            rest.find(|event| event.kind == EventCode::MirrorFresh).map(|event| event.time_unix_ms)
         } else {
-            activation_after(&|event| event.kind == "buckets_moved" && event.time_unix_ms >= ended_ms)
+            activation_after(&|event| event.kind == EventCode::BucketsMoved && event.time_unix_ms >= ended_ms)
                 .filter(|_| serves || is_over)
         };
 
@@ -134,8 +136,7 @@ impl Drill {
             _ => Outcome::Running,
         };
         events.retain(|event| {
-            back_ms.is_none_or(|back_ms| event.time_unix_ms <= back_ms)
-                && !event.kind.starts_with("electors_")
+            back_ms.is_none_or(|back_ms| event.time_unix_ms <= back_ms) && event.resource != "electors"
         });
         Course { outcome, taken_over_ms, back_ms, events }
     }

@@ -158,6 +158,18 @@ mod tests {
     }
 
     #[test]
+    fn problems_only_keeps_failovers_and_errors() {
+        let visit = fake::visit(Language::English, v1::UserRole::Monitor);
+        let problems = ["mirror_failover", "mirror_forced", "mirror_storage", "node_idle"];
+        let kinds = problems.into_iter().chain(["mirror_primary", "buckets_moved", "node_heard"]);
+        let event = |kind: &str| v1::Event { kind: kind.into(), text: kind.into(), ..Default::default() };
+        let mut timeline = Timeline::default();
+        timeline.add_events(&visit, &kinds.map(event).collect::<Vec<_>>());
+        let shown: Vec<_> = timeline.filtered("", true).entries.into_iter().map(|entry| entry.text).collect();
+        assert_eq!(shown, problems);
+    }
+
+    #[test]
     fn entries_and_searches_stay_text() {
         for language in Language::ALL {
             let visit = Visit {

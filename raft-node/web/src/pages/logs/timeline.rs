@@ -2,6 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
+use farm_core::code::{EventRow, Severity};
 use farm_proto::{Rpc, v1};
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -14,26 +15,6 @@ use crate::problem::Result;
 const PARALLEL_CALLS: usize = 4;
 /// Limit on the lines of output from all modules and servers together.
 const OUTPUT_LINES: usize = 4000;
-/// Words in the kind of an event that reports a problem.
-const PROBLEM_KINDS: &[&str] = &[
-    "denied",
-    "down",
-    "duplicate",
-    "error",
-    "failed",
-    "forgetful",
-    "incomplete",
-    "lost",
-    "missed",
-    "odds",
-    "overruled",
-    "refused",
-    "silent",
-    "stopped",
-    "unknown",
-    "unreached",
-    "unusable",
-];
 /// Output has no levels, so these parts of words mark a problem.
 const PROBLEM_WORDS: &[&str] = &[
     "cannot",
@@ -152,7 +133,7 @@ impl Timeline {
             node: visit.node_name(event.node),
             module: None,
             text: describe(visit, event),
-            is_problem: event.kind.split('_').any(|word| PROBLEM_KINDS.contains(&word)),
+            is_problem: EventRow::of(&event.kind).severity == Severity::Problem,
         }));
     }
 

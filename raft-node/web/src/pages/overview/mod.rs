@@ -4,6 +4,7 @@ mod summary;
 mod texts;
 
 use axum::Router;
+use farm_core::code::{ConditionCode, EventRow, Severity};
 use farm_proto::{Rpc, v1};
 use farm_telemetry::journal::KEPT;
 use farm_view::{Level, State};
@@ -21,8 +22,9 @@ use crate::ui::{self, Tone};
 const EVENTS_SHOWN: usize = 7;
 /// Events from which an update chooses them.
 const EVENTS_READ: usize = 100;
-/// Kinds of events that begin like this are steps of the protocol. Only the logs show them.
-const ROUTINE: [&str; 4] = ["buckets_", "electors_", "module_state", "sockets_"];
+/// The conditions under which clients of a module get no answer.
+const UNSERVED: [ConditionCode; 3] =
+    [ConditionCode::NoOwner, ConditionCode::NotServed, ConditionCode::NotHealthy];
 
 /// What the page shows besides the status. It is empty if the daemon cannot tell.
 #[derive(Default)]
@@ -71,21 +73,21 @@ fn verdict(tone: Tone, text: impl Render) -> Markup {
 fn clients(visit: &Visit) -> Markup {
     let (t, conditions) = (Texts(visit.language), &visit.status.conditions);
     let is_unserved = |name: &&String| {
-        conditions.iter().any(|c| {
-            c.resource == **name && ["no_owner", "not_served", "not_healthy"].contains(&c.code.as_str())
-        })
+        conditions.iter().any(|c| c.resource == **name && ConditionCode::is_among(&c.code, &UNSERVED))
     };
     let unserved: Vec<_> = visit.modules().map(|(module, _)| &module.name).filter(is_unserved).collect();
-    let has = |codes: &[&str]| conditions.iter().any(|condition| codes.contains(&condition.code.as_str()));
+    let has = |codes| conditions.iter().any(|condition| ConditionCode::is_among(&condition.code, codes));
     let is_stranded =
         |node: &v1::NodeStatus| node.buckets > 0 && State::of(node, visit.status.epoch).level() == Level::Red;
     if visit.status.modules.is_empty() {
         verdict(Tone::Stop, t.no_module_yet())
-    } else if has(&["no_leader", "no_lease"]) {
+    } else if has(&[ConditionCode::NoLeader, ConditionCode::NoLease]) {
         verdict(Tone::Failed, t.no_quorum())
     } else if !unserved.is_empty() {
         verdict(Tone::Failed, t.not_served(t.0.list(unserved)))
-    } else if has(&["service_network_down", "vip_duplicate"]) || visit.status.nodes.iter().any(is_stranded) {
+    } else if has(&[ConditionCode::ServiceNetworkDown, ConditionCode::VipDuplicate])
+        || visit.status.nodes.iter().any(is_stranded)
+    {
         verdict(Tone::Failed, t.partly_served())
     } else {
         verdict(Tone::Up, t.all_served())
@@ -167,8 +169,7 @@ fn server(visit: &Visit, node: &v1::Node, status: &v1::NodeStatus) -> Markup {
 
 fn events(visit: &Visit, events: &[v1::Event]) -> Markup {
     let t = Texts(visit.language);
-    let notable =
-        events.iter().rev().filter(|event| !ROUTINE.iter().any(|start| event.kind.starts_with(start)));
+    let notable = events.iter().rev().filter(|event| EventRow::of(&event.kind).severity != Severity::Routine);
     html! {
         section #events .card data-live {
             h2 { (t.events()) }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use farm_core::code::ConditionCode;
 use farm_proto::Rpc;
 use farm_view::Open;
 use maud::{Markup, html};
@@ -10,11 +11,17 @@ use super::texts::Texts;
 use crate::console::{Visit, url};
 use crate::facts;
 use crate::pages::module::control_url;
+use crate::pages::servers::tie_break;
 use crate::ui::{self, Tone};
 
 /// The conditions that a start of the application may end.
-const STOPPED: [&str; 5] =
-    ["application_stopped", "application_not_started", "not_redundant", "not_served", "no_owner"];
+const STOPPED: [ConditionCode; 5] = [
+    ConditionCode::ApplicationStopped,
+    ConditionCode::ApplicationNotStarted,
+    ConditionCode::NotRedundant,
+    ConditionCode::NotServed,
+    ConditionCode::NoOwner,
+];
 
 pub(super) fn summary(visit: &Visit) -> Markup {
     let t = Texts(visit.language);
@@ -65,7 +72,7 @@ fn explain(visit: &Visit, open: &Open, is_first: bool) -> Markup {
         .flat_map(|status| &status.lives)
         .filter(|life| node.is_none_or(|node| node == visit.node_name(life.node)));
     let can_start = visit.may(Rpc::module_control)
-        && STOPPED.contains(&open.word.as_str())
+        && ConditionCode::is_among(&open.word, &STOPPED)
         && lives.any(|life| life.failed || !life.wanted);
     let details = match (module, node) {
         (Some(_), Some(_)) => Some(control_url(name, node)),
@@ -89,7 +96,7 @@ fn explain(visit: &Visit, open: &Open, is_first: bool) -> Markup {
         form.buttons method="post" action=[can_start.then(|| control_url(name, node))] {
             @if can_start {
                 button.button.first[is_first] name="do" value="start" { (node.map_or_else(|| t.start(name), |node| t.start_on(name, node))) }
-            } @else if open.word.starts_with("tie_break") || open.word == "router_silent" {
+            } @else if tie_break::is_warning(open) {
                 a.button.first[is_first] href="/tie-break" { (t.show_tie_break()) }
             } @else if let Some(details) = details {
                 a.button.first[is_first] href=(details) { (t.show(name)) }

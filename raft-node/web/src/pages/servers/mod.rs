@@ -12,6 +12,7 @@ pub(super) mod tie_break;
 mod upgrade;
 
 use axum::Router;
+use farm_core::code::ConditionCode;
 use farm_core::fact;
 use farm_proto::{Rpc, v1};
 pub(crate) use join_check::JoinCheck;
@@ -93,7 +94,7 @@ fn page(visit: &Visit, losses: &[v1::Loss], invitation: &Markup) -> Page {
         }
         div #outlook .two data-live {
             div.sections {
-                @if visit.status.conditions.iter().any(|condition| condition.code == "no_leader") {
+                @if visit.status.conditions.iter().any(|condition| condition.code == ConditionCode::NoLeader) {
                     (ui::card(t.recovery(), html! { p { (ui::with_code(&t.recover())) } }))
                 }
                 section.card { h2 { (t.survival()) } ul.rows { @for one in losses { (loss(t, one)) } } }

@@ -1,5 +1,6 @@
 //! One server or witness.
 
+use farm_core::code::{ConditionCode, EventCode, EventRow, Severity};
 use farm_proto::{Rpc, v1};
 use farm_view::Open;
 use maud::{Markup, html};
@@ -108,7 +109,8 @@ pub(super) fn page(visit: &Visit, background: &Background, problem: Option<&Prob
 
 fn state(visit: &Visit, node: &v1::Node, status: &v1::NodeStatus) -> Markup {
     let t = Texts(visit.language);
-    let has_card = |open: &Open| open.word == "node_maintenance" && visit.may(Rpc::maintenance_on);
+    let has_card =
+        |open: &Open| open.word == ConditionCode::NodeMaintenance && visit.may(Rpc::maintenance_on);
     let instances = visit.modules().flat_map(|(module, status)| Instance::all(visit, module, status));
     html! {
         section #server .card data-live {
@@ -141,7 +143,9 @@ fn state(visit: &Visit, node: &v1::Node, status: &v1::NodeStatus) -> Markup {
 
 fn events(t: Texts, node: &v1::Node, all: &[v1::Event]) -> Markup {
     let is_notable = |event: &&v1::Event| {
-        event.resource == node.name && event.kind != "audit" && !event.kind.starts_with("buckets_")
+        event.resource == node.name
+            && event.kind != EventCode::Audit
+            && EventRow::of(&event.kind).severity != Severity::Routine
     };
     html! {
         section #events .card data-live {

@@ -1,6 +1,7 @@
 //! What decides which of two servers continues when they lose contact.
 
 use axum::http::StatusCode;
+use farm_core::code::ConditionCode;
 use farm_proto::Rpc;
 use farm_proto::v1::{self, TieBreakKind};
 use farm_view::Open;
@@ -70,9 +71,15 @@ texts! {
 /// How long a server that starts alone waits, unless another time is set. `farmctl` has the same default.
 const START_ALONE_MS: u64 = 60_000;
 /// The conditions under which a tie-break that is set would not decide.
-const FAULTS: [&str; 3] = ["tie_break_idle", "tie_break_deaf", "router_silent"];
+const FAULTS: [ConditionCode; 3] =
+    [ConditionCode::TieBreakIdle, ConditionCode::TieBreakDeaf, ConditionCode::RouterSilent];
 /// The conditions under which both servers may continue.
-const RISKS: [&str; 2] = ["tie_break_plain", "tie_break_lonely"];
+const RISKS: [ConditionCode; 2] = [ConditionCode::TieBreakPlain, ConditionCode::TieBreakLonely];
+
+/// Whether this page explains the condition.
+pub(in crate::pages) fn is_warning(open: &Open) -> bool {
+    FAULTS.iter().chain(&RISKS).any(|code| open.word == *code)
+}
 
 pub(super) async fn show(client: Client, visit: Visit) -> Answer {
     let mut initial = current(&visit);
@@ -214,7 +221,7 @@ fn works(visit: &Visit) -> bool {
             || set.rehearsed.as_ref().is_some_and(|test| test.failure.is_empty())
     };
     visit.status.tie_break.as_ref().is_some_and(is_usable)
-        && !visit.status.conditions.iter().any(|condition| FAULTS.contains(&condition.code.as_str()))
+        && !visit.status.conditions.iter().any(|condition| ConditionCode::is_among(&condition.code, &FAULTS))
 }
 
 /// The state with a link to the page, for other pages.
@@ -242,7 +249,7 @@ fn state(visit: &Visit) -> Markup {
         };
     };
     let mut warnings = Open::all(&visit.status);
-    warnings.retain(|open| FAULTS.iter().chain(&RISKS).any(|code| *code == open.word));
+    warnings.retain(is_warning);
     html! {
         @if works(visit) {
             @let tone = if warnings.is_empty() { Tone::Up } else { Tone::Wait };

@@ -1,0 +1,105 @@
+//! The table of conditions.
+
+/// The colour of a condition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Colour {
+    /// It harms clients, or waits for a person. A code of another version counts as red.
+    Red,
+    /// It was requested, ends automatically, or has not affected clients yet.
+    Yellow,
+    /// Yellow: an operator chose it, and it prevents no node from serving.
+    Chosen,
+}
+
+/// What the code of a condition means.
+#[derive(Clone, Copy, Debug)]
+pub struct ConditionRow {
+    /// Its colour.
+    pub colour: Colour,
+    /// Its heading in the console. `{name}` is its resource.
+    pub english: &'static str,
+    /// The same in French.
+    pub french: &'static str,
+    /// It only follows from something else, so it never begins an incident.
+    pub follows: bool,
+}
+
+const fn red(english: &'static str, french: &'static str) -> ConditionRow {
+    ConditionRow { colour: Colour::Red, english, french, follows: false }
+}
+
+const fn yellow(english: &'static str, french: &'static str) -> ConditionRow {
+    ConditionRow { colour: Colour::Yellow, ..red(english, french) }
+}
+
+const fn chosen(english: &'static str, french: &'static str) -> ConditionRow {
+    ConditionRow { colour: Colour::Chosen, ..red(english, french) }
+}
+
+impl ConditionRow {
+    const fn follows(self) -> Self {
+        Self { follows: true, ..self }
+    }
+}
+
+codes! {
+    /// Something that is not green. `docs/operate/codes.md` explains each.
+    ConditionCode: ConditionRow;
+    ApplicationNotStarted = "application_not_started" => chosen("{name} has not been started everywhere", "{name} n’a pas été démarré partout");
+    ApplicationStarting = "application_starting" => yellow("{name} is starting", "{name} démarre");
+    ApplicationStopped = "application_stopped" => red("{name} has failed on a server", "{name} est en panne sur un serveur");
+    ApplicationStopping = "application_stopping" => yellow("{name} is stopping", "{name} est en cours d’arrêt");
+    ApplicationWaits = "application_waits" => red("{name} is waiting for a resource", "{name} attend une ressource");
+    CertificateExpiring = "certificate_expiring" => red("The certificate of {name} must be renewed", "Le certificat de {name} doit être renouvelé");
+    ChangeOpen = "change_open" => yellow("Clients of {name} are being moved", "Des clients de {name} changent de serveur").follows();
+    CheckOff = "check_off" => chosen("A health check of {name} is disabled", "Un contrôle de santé de {name} est désactivé");
+    CheckUnknown = "check_unknown" => yellow("A health check of {name} cannot run", "Un contrôle de santé de {name} ne peut pas s’exécuter");
+    CopyRefused = "copy_refused" => red("This machine is a copy of {name}", "Cette machine est une copie de {name}");
+    DiskFull = "disk_full" => red("The disk of {name} is full", "Le disque de {name} est plein");
+    DiskLow = "disk_low" => yellow("The disk of {name} is nearly full", "Le disque de {name} est presque plein");
+    ElectorsChanging = "electors_changing" => yellow("The electors are being changed", "Un changement d’électeurs est en cours").follows();
+    FilterLost = "filter_lost" => red("This server has lost its filter", "Ce serveur a perdu son filtre");
+    FlowsUnknown = "flows_unknown" => red("{name} cannot drain some connections", "{name} ne peut pas drainer certaines connexions");
+    GuardUnknown = "guard_unknown" => red("The nftables guard cannot be verified", "La protection nftables ne peut pas être vérifiée");
+    HttpClosed = "http_closed" => red("The console is unavailable on {name}", "La console est indisponible sur {name}");
+    MirrorDegraded = "mirror_degraded" => yellow("{name} has no up-to-date secondary", "{name} n’a pas de secondaire à jour");
+    MirrorDiffers = "mirror_differs" => red("The copies of {name} differed", "Les copies de {name} différaient");
+    MirrorDisconnected = "mirror_disconnected" => red("The replication of {name} is interrupted", "La réplication de {name} est interrompue");
+    MirrorDiskFailed = "mirror_disk_failed" => red("A disk of {name} has failed", "Un disque de {name} est en panne");
+    MirrorFrozen = "mirror_frozen" => red("{name} cannot write", "{name} ne peut pas écrire");
+    MirrorInDoubt = "mirror_in_doubt" => red("The copies of {name} must be compared", "Les copies de {name} doivent être comparées");
+    MirrorResynchronizing = "mirror_resynchronizing" => yellow("{name} is being resynchronized", "{name} est en cours de resynchronisation");
+    MirrorSpaceLow = "mirror_space_low" => yellow("The volume of {name} is nearly full", "Le volume de {name} est presque plein");
+    NetworkLost = "network_lost" => yellow("The network {name} has a fault", "Le réseau {name} est perturbé");
+    NoFilter = "no_filter" => red("{name} has no filter", "{name} n’a pas de filtre");
+    NoLeader = "no_leader" => red("The farm has no leader", "La ferme n’a pas de leader");
+    NoLease = "no_lease" => red("{name} accepts no clients", "{name} n’accepte aucun client");
+    NoOwner = "no_owner" => red("Clients of {name} are not served", "Des clients de {name} ne sont pas servis");
+    NodeAway = "node_away" => yellow("{name} is stopped", "{name} est arrêté");
+    NodeIdle = "node_idle" => red("{name} accepts no clients", "{name} n’accepte aucun client");
+    NodeLearner = "node_learner" => yellow("{name} does not vote yet", "{name} ne vote pas encore");
+    NodeLeaving = "node_leaving" => yellow("{name} is leaving the farm", "{name} quitte la ferme");
+    NodeMaintenance = "node_maintenance" => yellow("{name} is in maintenance", "{name} est en maintenance");
+    NodeOverruled = "node_overruled" => red("The farm continues without {name}", "La ferme continue sans {name}");
+    NodeRestarting = "node_restarting" => yellow("The daemon of {name} is restarting", "Le démon de {name} redémarre").follows();
+    NodeSilent = "node_silent" => red("{name} is unreachable", "{name} est injoignable");
+    NodeUnproven = "node_unproven" => yellow("Clients may not reach {name}", "{name} est peut-être inaccessible aux clients");
+    NodeUnreached = "node_unreached" => red("Clients cannot reach {name}", "{name} est inaccessible aux clients");
+    NotHealthy = "not_healthy" => red("{name} fails a health check everywhere", "Un contrôle de santé de {name} échoue partout");
+    NotRedundant = "not_redundant" => chosen("{name} runs on one server only", "{name} ne fonctionne que sur un serveur");
+    NotServed = "not_served" => red("{name} is unavailable", "{name} est indisponible");
+    NotifyFailed = "notify_failed" => yellow("A notification was not delivered", "Une notification n’a pas été remise");
+    PeerPortClosed = "peer_port_closed" => yellow("The peer port of {name} is unreachable", "Le port TCP de {name} est injoignable");
+    PeersAtOdds = "peers_at_odds" => red("This node conflicts with another node", "Ce nœud est en conflit avec un autre");
+    Rejoining = "rejoining" => yellow("{name} is rejoining the farm", "{name} réintègre la ferme");
+    ResourceDown = "resource_down" => yellow("A health check of {name} is failing", "Un contrôle de santé de {name} échoue");
+    RouterSilent = "router_silent" => red("The router {name} does not respond", "Le routeur {name} ne répond pas");
+    ServiceNetworkDown = "service_network_down" => red("The service network is down", "Le réseau de service est en panne");
+    ServiceRetiring = "service_retiring" => yellow("The service {name} is being removed", "Le service {name} est en cours de suppression").follows();
+    TieBreakDeaf = "tie_break_deaf" => red("{name} cannot use the tie-break", "{name} ne peut pas utiliser l’arbitrage");
+    TieBreakIdle = "tie_break_idle" => red("The tie-break is disabled", "L’arbitrage est désactivé");
+    TieBreakLonely = "tie_break_lonely" => chosen("A server may start alone", "Un serveur peut démarrer seul");
+    TieBreakPlain = "tie_break_plain" => chosen("The tie-break allows a split brain", "L’arbitrage n’exclut pas un split-brain");
+    Unsteady = "unsteady" => yellow("A problem keeps returning", "Un problème se répète");
+    VipDuplicate = "vip_duplicate" => red("Another host uses {name}", "Une autre machine utilise {name}");
+}
