@@ -7,7 +7,7 @@ use std::path::Path;
 use farm_core::code::ConditionCode;
 use farm_proto::v1;
 
-use super::{DOCTOR, ENGLISH, FACTS, FILES, PROBLEMS, catalog, sentence};
+use super::{DOCTOR, ENGLISH, FACTS, PROBLEMS, catalog, sentence};
 
 const CODES: &str = include_str!("../../../../../docs/operate/codes.md");
 const CHECKS: &str = include_str!("../../../../../docs/operate/doctor.md");
@@ -68,8 +68,7 @@ fn every_check_of_the_doctor_has_a_subject() {
 
 #[test]
 fn catalogs_are_sorted_and_have_each_code_once() {
-    assert_eq!(FILES.into_iter().flat_map(str::lines).count(), FACTS.len(), "a code is in two files");
-    for lines in FILES.into_iter().chain([include_str!("problems.txt"), include_str!("doctor.txt")]) {
+    for lines in [include_str!("facts.txt"), include_str!("problems.txt"), include_str!("doctor.txt")] {
         let codes: Vec<_> = lines.lines().map(|line| line.split_once('\t').expect(line).0).collect();
         assert_eq!(codes.windows(2).find(|pair| pair[0] >= pair[1]), None);
     }

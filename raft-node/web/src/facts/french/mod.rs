@@ -31,18 +31,9 @@ const CAUSES: [&str; 10] =
     ["cause", "detail", "down", "error", "failure", "failures", "last", "progress", "trouble", "why"];
 
 const ENGLISH: &str = include_str!("../../../../../proto/facts.txt");
-const FILES: [&str; 7] = [
-    include_str!("facts.txt"),
-    include_str!("console.txt"),
-    include_str!("mirror-api.txt"),
-    include_str!("mirror-drbd.txt"),
-    include_str!("mirror-life.txt"),
-    include_str!("mirror-md.txt"),
-    include_str!("mirror-record.txt"),
-];
 
 /// The sentences of `proto/facts.txt`.
-static FACTS: LazyLock<Catalog> = LazyLock::new(|| FILES.into_iter().flat_map(catalog).collect());
+static FACTS: LazyLock<Catalog> = LazyLock::new(|| catalog(include_str!("facts.txt")));
 /// The meanings of the refusals in `docs/operate/codes.md`.
 pub(super) static PROBLEMS: LazyLock<Catalog> = LazyLock::new(|| catalog(include_str!("problems.txt")));
 /// The subjects of the checks in `docs/operate/doctor.md`.
