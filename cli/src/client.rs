@@ -137,7 +137,12 @@ fn unreachable(global: &Global, shown: &str, error: &(dyn std::error::Error + 's
         return problem.into();
     }
     let fact = format!("no daemon responds at {shown}: {}", innermost(error));
-    let denied = fact.contains("Permission denied");
+    let mut causes = std::iter::successors(Some(error), |error| error.source());
+    let denied = causes.any(|cause| {
+        cause
+            .downcast_ref::<std::io::Error>()
+            .is_some_and(|io| io.kind() == std::io::ErrorKind::PermissionDenied)
+    });
     let cure = match &global.server {
         None if denied => format!("sudo farmctl --socket {shown} cluster status"),
         Some(_) | None => START.into(),

@@ -27,6 +27,11 @@ impl Fact {
         Some((&value.text, (!value.code.is_empty()).then(nested)))
     }
 
+    /// Its values that are not sentences, in order: names, numbers and foreign text. A list gives each of its items.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.values.iter().filter(|value| value.code.is_empty()).flat_map(|value| value.text.split(", "))
+    }
+
     /// The fact that belongs to the message of `status`.
     #[must_use]
     pub fn of_status(status: &Status) -> Option<Self> {

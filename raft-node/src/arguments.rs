@@ -37,6 +37,9 @@ struct Arguments {
     /// support the level, and the kernel must accept its filter.
     #[arg(long, requires = "check", value_name = "LEVEL")]
     needs_level: Option<u32>,
+    /// With --check: also print an error as JSON, on standard output.
+    #[arg(long, requires = "check")]
+    json: bool,
     #[command(subcommand)]
     part: Option<Part>,
 }
@@ -112,10 +115,11 @@ pub fn main() -> ExitCode {
     if !matches!(arguments.part, Some(Part::Man { .. })) {
         farm_host::file::set_private_umask();
     }
+    let json = arguments.json;
     let done = match arguments {
         Arguments { part: Some(Part::Applog(log)), .. } => applog(&log),
         Arguments { part: Some(Part::Doctor(options)), config, role, .. } => {
-            return exit_code(doctor(&options, &config, role));
+            return exit_code(doctor(&options, &config, role), options.json);
         }
         Arguments { part: Some(Part::Recover(options)), config, .. } => recover(&config, options.yes),
         Arguments { part: Some(Part::Restore(options)), config, .. } => {
@@ -123,17 +127,24 @@ pub fn main() -> ExitCode {
         }
         Arguments { part: Some(Part::Cleanup), config, .. } => cleanup(&config),
         Arguments { part: Some(Part::Man { directory }), .. } => manual(&directory),
-        Arguments { check: true, config, role, needs_level, part: None } => {
+        Arguments { check: true, config, role, needs_level, part: None, .. } => {
             check(&config, role, needs_level.map(FeatureLevel))
         }
         Arguments { config, role, .. } => run(&config, role),
     };
-    exit_code(done.map(|()| ExitCode::SUCCESS))
+    exit_code(done.map(|()| ExitCode::SUCCESS), json)
 }
 
-fn exit_code(done: Result<ExitCode, Problem>) -> ExitCode {
+fn exit_code(done: Result<ExitCode, Problem>, json: bool) -> ExitCode {
     done.unwrap_or_else(|problem| {
         eprintln!("farmd: error{problem}");
+        if json {
+            let Problem { code, fact, cure, .. } = problem;
+            println!(
+                "{}",
+                serde_json::json!({ "schema": 1, "error": { "code": code, "fact": fact, "cure": cure } })
+            );
+        }
         ExitCode::FAILURE
     })
 }

@@ -273,7 +273,7 @@ fn open(model: &Model, problems: &[Open], width: usize) -> Vec<Line<'static>> {
         let word = if open.level == Level::Red { "red" } else { "yellow" };
         let text = format!("{word} {}: {}", title(open), open.cause);
         let style = model.style(Some(open.level));
-        let part = move |(at, line): (usize, String)| match line.strip_prefix(word) {
+        let part = move |(at, line): (usize, String)| match line.get(word.len()..) {
             Some(rest) if at == 0 => Line::from(vec![Span::styled(word, style), Span::raw(rest.to_owned())]),
             _ => Line::from(line),
         };

@@ -103,7 +103,7 @@ fn tie_break() -> v1::TieBreak {
             failure,
             profile: v1::Profile::Fast.into(),
             again: false,
-            unfit: vec![],
+            ..Default::default()
         }),
     }
 }

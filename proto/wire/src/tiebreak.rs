@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use farm_core::Fact;
 use farm_core::model::Profile;
 use farm_core::tiebreak::decide::Kind;
 use farm_core::tiebreak::{Mac, SelfTest, TieBreak};
 use farm_core::time::{Span, UnixTime};
 use farm_proto::v1;
 
-use super::{Wire, WireError, text};
+use super::{Wire, WireError, coded, fact_from_wire, text};
 
 wire_enum!(Kind = TieBreakKind, "TieBreak.kind", { Plain, Exclusive });
 
@@ -45,12 +46,16 @@ impl Wire for SelfTest {
     type Proto = v1::Rehearsal;
 
     fn to_wire(&self) -> v1::Rehearsal {
-        let unfit =
-            |(ip, why): (&IpAddr, &String)| v1::UnfitRouter { router: ip.to_string(), why: why.clone() };
+        let unfit = |(ip, why): (&IpAddr, &Fact)| v1::UnfitRouter {
+            router: ip.to_string(),
+            why: why.text.clone(),
+            coded_why: coded(why),
+        };
         v1::Rehearsal {
             at_ms: self.at.0,
             nodes: self.nodes.iter().map(|id| id.0).collect(),
-            failure: self.failure.clone(),
+            failure: self.failure.text.clone(),
+            coded_failure: coded(&self.failure),
             profile: self.profile.to_wire(),
             again: self.again,
             unfit: self.unfit.iter().map(unfit).collect(),
@@ -61,8 +66,11 @@ impl Wire for SelfTest {
         let nodes =
             p.nodes.into_iter().map(|id| text::node("Rehearsal.nodes", id)).collect::<Result<_, _>>()?;
         let (at, profile) = (UnixTime(p.at_ms), Profile::from_wire(p.profile)?);
-        let unfit = |r: v1::UnfitRouter| Ok((text::ip("UnfitRouter.router", &r.router)?, r.why));
+        let unfit = |r: v1::UnfitRouter| {
+            Ok((text::ip("UnfitRouter.router", &r.router)?, fact_from_wire(&r.why, r.coded_why.as_ref())))
+        };
         let unfit = p.unfit.into_iter().map(unfit).collect::<Result<_, WireError>>()?;
-        Ok(Self { at, nodes, failure: p.failure, profile, again: p.again, unfit })
+        let failure = fact_from_wire(&p.failure, p.coded_failure.as_ref());
+        Ok(Self { at, nodes, failure, profile, again: p.again, unfit })
     }
 }

@@ -132,8 +132,9 @@ fn service() -> impl Strategy<Value = Service> {
 }
 
 fn rehearsal() -> impl Strategy<Value = SelfTest> {
-    let unfit = btree_map(ip(), name(), 0..2);
-    (any::<u64>(), btree_set(node_id(), 0..3), profile(), name(), any::<bool>(), unfit).prop_map(
+    let why = || name().prop_map(farm_core::Fact::from);
+    let unfit = btree_map(ip(), why(), 0..2);
+    (any::<u64>(), btree_set(node_id(), 0..3), profile(), why(), any::<bool>(), unfit).prop_map(
         |(at, nodes, profile, failure, again, unfit)| SelfTest {
             at: UnixTime(at),
             nodes,

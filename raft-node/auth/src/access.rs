@@ -13,6 +13,7 @@ use std::net::IpAddr;
 use farm_core::access::{Access, Caller, Denial};
 pub use farm_core::access::{Level, UserRole};
 use farm_core::time::UnixTime;
+use farm_core::{Fact, fact};
 
 use crate::Vault;
 
@@ -102,17 +103,20 @@ impl Origin {
     }
 }
 
-impl fmt::Display for Origin {
+impl Origin {
     /// The channel and the address, for audit events.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self::Network { channel, encrypted, .. } = self else { return f.write_str("Unix socket") };
-        let channel = match (channel, encrypted) {
-            (Channel::Grpc, false) => "gRPC",
-            (Channel::Grpc, true) => "gRPC with TLS",
-            (Channel::Http, false) => "HTTP",
-            (Channel::Http, true) => "HTTPS",
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
+        let Self::Network { channel, encrypted, .. } = self else {
+            return fact!("origin_socket", "Unix socket");
         };
-        write!(f, "{channel}, {}", self.address())
+        let address = self.address();
+        match (channel, encrypted) {
+            (Channel::Grpc, false) => format!("gRPC, {address}").into(),
+            (Channel::Grpc, true) => fact!("origin_grpc_tls", "gRPC with TLS, {address}", address),
+            (Channel::Http, false) => format!("HTTP, {address}").into(),
+            (Channel::Http, true) => format!("HTTPS, {address}").into(),
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use farm_core::keyring::SecretUse;
 use farm_core::lease::Heard;
 use farm_core::state::{ClusterState, Snapshot};
 use farm_core::time::{BootTime, Span};
-use farm_core::{Problem, model};
+use farm_core::{Fact, Problem, model};
 use tokio::sync::watch;
 
 use crate::{Denied, Handle, Role, servers_only};
@@ -136,8 +136,8 @@ impl Cluster {
 
     /// Why peers and this node refuse each other, if they do.
     #[must_use]
-    pub fn trouble(&self) -> Option<String> {
-        self.trouble.borrow().as_ref().map(ToString::to_string)
+    pub fn trouble(&self) -> Option<Fact> {
+        self.trouble.borrow().as_ref().map(Denied::to_fact)
     }
 
     /// Waits until this node has been removed from the cluster.

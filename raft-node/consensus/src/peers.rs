@@ -141,7 +141,7 @@ type Links = BTreeMap<(NodeId, Purpose), Arc<tokio::sync::Mutex<Link>>>;
 macro_rules! ask {
     ($peers:ident, $node:ident, $call:ident($request:ident), $purpose:expr, $timeout:expr) => {
         if let Some((own, from)) = $peers.own($node) {
-            own.$call(from, $request).await.map_err(|status| not_responding(&status))
+            own.$call(from, $request).await.map_err(|status| not_responding(&Fact::foreign(status)))
         } else {
             let call = |mut client: Client| async move { client.$call($request).await };
             $peers.call(($node, $purpose), $timeout, call).await.map_err(|error| failed(&error))
@@ -388,7 +388,7 @@ impl Peers {
     /// `node_silent`.
     pub async fn examine(&self, node: NodeId) -> Result<v1::ExamineResponse, Problem> {
         if let Some((own, from)) = self.own(node) {
-            return own.examine(from).await.map_err(|status| not_responding(&status));
+            return own.examine(from).await.map_err(|status| not_responding(&Fact::foreign(status)));
         }
         let call = |mut client: Client| async move { client.examine(v1::ExamineRequest {}).await };
         let ask = || self.call((node, Purpose::Examine), EXAMINE_TIMEOUT, call);
@@ -397,7 +397,7 @@ impl Peers {
             Err(CallError::Unreachable { .. }) => ask().await,
             answer => answer,
         };
-        answer.map_err(|error| not_responding(&error))
+        answer.map_err(|error| not_responding(&error.to_fact()))
     }
 
     /// Makes `node` send echo requests from the tie-break address. Returns whether they were answered.
@@ -406,11 +406,15 @@ impl Peers {
     /// `node_silent`, or the reason why it cannot send.
     pub async fn echoes(&self, node: NodeId, request: v1::EchoesRequest) -> Result<bool, Problem> {
         let answer = ask!(self, node, echoes(request), Purpose::Examine, SELF_TEST_TIMEOUT);
-        let v1::EchoesResponse { answered, problem } = answer?;
+        let v1::EchoesResponse { answered, problem, coded_problem } = answer?;
         if problem.is_empty() {
             Ok(answered)
         } else {
-            Err(Problem::new("tie_break", Fact::foreign(problem), "ip route"))
+            Err(Problem::new(
+                "tie_break",
+                farm_wire::fact_from_wire(&problem, coded_problem.as_ref()),
+                "ip route",
+            ))
         }
     }
 
@@ -453,10 +457,10 @@ fn check_refusal(refused: Option<v1::Refusal>) -> Result<(), Problem> {
 
 fn failed(error: &CallError) -> Problem {
     let denied = matches!(error, CallError::Status { status, .. } if status.code() == Code::PermissionDenied);
-    if denied { servers_only() } else { not_responding(error) }
+    if denied { servers_only() } else { not_responding(&error.to_fact()) }
 }
 
-fn not_responding(error: &dyn std::fmt::Display) -> Problem {
+fn not_responding(error: &Fact) -> Problem {
     Problem::new(
         "node_silent",
         fact!("peer_call_failed", "the node does not respond: {error}", error),

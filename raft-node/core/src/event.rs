@@ -119,7 +119,7 @@ kinds! {
         fact!("restart_ended", "the restart of the daemon of {name} has ended", name);
     TieBreakSet { to: Option<TieBreak> } => EventCode::TieBreakSet, "cluster",
         tie_break(to.as_ref());
-    TieBreakTested { failure: String, unfit: Vec<String> } => EventCode::TieBreakRehearsed, "cluster",
+    TieBreakTested { failure: Fact, unfit: Vec<Fact> } => EventCode::TieBreakRehearsed, "cluster",
         rehearsed(failure, unfit);
     ProfileSet { profile: Profile } => EventCode::ProfileSet, "cluster",
         fact!("profile_set", "the timing profile is {profile}", profile = profile_name(*profile));
@@ -219,7 +219,7 @@ fn tie_break(to: Option<&TieBreak>) -> Fact {
     }
 }
 
-fn rehearsed(failure: &str, unfit: &[String]) -> Fact {
+fn rehearsed(failure: &Fact, unfit: &[Fact]) -> Fact {
     if !failure.is_empty() {
         return fact!(
             "self_test_failed",
@@ -234,7 +234,12 @@ fn rehearsed(failure: &str, unfit: &[String]) -> Fact {
     if unfit.is_empty() {
         passed
     } else {
-        fact!("routers_not_used", "{passed}; not used: {routers}", passed, routers = unfit.join("; "))
+        fact!(
+            "routers_not_used",
+            "{passed}; not used: {routers}",
+            passed,
+            routers = Fact::sequence(unfit.to_vec())
+        )
     }
 }
 

@@ -1,9 +1,10 @@
 //! Sentences for people that keep their code and values, so that the console can write them in another language.
 
 use std::cmp::Ordering;
-use std::fmt;
+use std::error::Error;
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;
+use std::{fmt, io, iter};
 
 /// Builds a [`Fact`] like `format!`, from a code, a sentence, and all values that the sentence names.
 ///
@@ -57,6 +58,20 @@ impl Fact {
     #[must_use]
     pub fn foreign(text: impl fmt::Display) -> Self {
         text.to_string().into()
+    }
+
+    /// The message of `error`. It keeps its code if the error only wraps a fact, as `io::Error::other(fact)` does.
+    #[must_use]
+    pub fn of_error(error: &(dyn Error + 'static)) -> Self {
+        let mut chain = iter::successors(Some(error), |&error| match error.downcast_ref::<io::Error>() {
+            Some(error) => Some(error.get_ref()?),
+            None => error.source(),
+        });
+        let whole = Self::foreign(error);
+        chain
+            .find_map(|error| error.downcast_ref().filter(|inner| **inner == whole))
+            .cloned()
+            .unwrap_or(whole)
     }
 
     /// Adds a value, for [`fact!`].
@@ -128,11 +143,7 @@ impl From<&str> for Fact {
     }
 }
 
-impl From<Fact> for String {
-    fn from(fact: Fact) -> Self {
-        fact.text
-    }
-}
+impl Error for Fact {}
 
 impl Deref for Fact {
     type Target = str;
@@ -180,6 +191,16 @@ impl PartialEq<&str> for Fact {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fact_keeps_its_code_inside_an_error() {
+        let wrapped = io::Error::other(io::Error::other(fact!("killed", "it was killed")));
+        assert_eq!(Fact::of_error(&wrapped).code, "killed");
+        let foreign = Fact::of_error(&io::Error::other("it was killed"));
+        assert_eq!([foreign.text, foreign.code], ["it was killed", ""]);
+    }
+
     #[test]
     fn a_fact_inside_another_keeps_its_code_and_values() {
         let cause = &fact!("killed", "{script} was killed", script = "{node}");

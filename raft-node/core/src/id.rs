@@ -2,6 +2,8 @@
 
 use core::fmt;
 
+use crate::{Fact, fact};
+
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident($inner:ty), $prefix:literal) => {
         $(#[$doc])*
@@ -109,13 +111,27 @@ pub enum Decided {
     People,
 }
 
-impl fmt::Display for Generation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Generation {
+    /// Its number and its origin, for people.
+    #[must_use]
+    pub fn to_fact(&self) -> Fact {
         let Self { number, lonely, survivor, .. } = self;
         match lonely {
-            0 => write!(f, "{number} (begun by node {survivor})"),
-            _ => write!(f, "{number}.{lonely} (begun by node {survivor}, which had started alone)"),
+            0 => fact!("generation", "{number} (begun by node {survivor})", number, survivor),
+            _ => fact!(
+                "generation_lonely",
+                "{number}.{lonely} (begun by node {survivor}, which had started alone)",
+                number,
+                lonely,
+                survivor
+            ),
         }
+    }
+}
+
+impl fmt::Display for Generation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.to_fact())
     }
 }
 

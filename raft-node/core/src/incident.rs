@@ -33,6 +33,8 @@ pub struct Told {
     pub resource: String,
     /// In a sentence.
     pub text: String,
+    /// The nodes and modules that `text` names, among its other values.
+    pub names: Vec<String>,
     /// Id of what caused it, or empty.
     pub cause: String,
     /// Nodes and modules that it concerns besides.
@@ -68,6 +70,8 @@ pub struct Open {
     pub red: bool,
     /// Why, in a sentence.
     pub cause: String,
+    /// The nodes and modules that `cause` names, among its other values.
+    pub names: Vec<String>,
     /// The command that ends it or shows more.
     pub next: String,
 }
@@ -154,15 +158,12 @@ fn headline(thread: &Thread<'_>, now: UnixTime) -> String {
 fn sentence(thread: &Thread<'_>, told: &Told) -> String {
     let alike = thread.events.iter().filter(|t| t.kind == told.kind && t.text == told.text);
     let nodes: BTreeSet<&str> = alike.map(|t| place(t)).chain([place(told)]).collect();
-    let nodes: Vec<&str> = nodes.into_iter().filter(|n| !n.is_empty() && !names(&told.text, n)).collect();
+    let nodes: Vec<&str> =
+        nodes.into_iter().filter(|n| !n.is_empty() && !told.names.iter().any(|name| name == n)).collect();
     if nodes.is_empty() || told.id.starts_with("log-") {
         return told.text.clone();
     }
     format!("{} (on {})", told.text, listed(&nodes))
-}
-
-fn names(text: &str, name: &str) -> bool {
-    text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '-')).any(|word| word == name)
 }
 
 fn repeated(thread: &Thread<'_>) -> Option<String> {
@@ -214,7 +215,7 @@ fn others(thread: &Thread<'_>, open: &[Open]) -> Option<String> {
     let told = |o: &&Open| {
         let of_it = thread.events.iter().any(|t| thread::matter(t).any(|m| m == o.resource));
         let is_name = !o.resource.contains(' ') && !["cluster", "electors"].contains(&o.resource.as_str());
-        let news = o.resource != thread.root.resource && !names(&thread.root.text, &o.resource);
+        let news = o.resource != thread.root.resource && !thread.root.names.contains(&o.resource);
         o.red && is_name && news && !of_it
     };
     let names: BTreeSet<&str> = open.iter().filter(told).map(|o| o.resource.as_str()).collect();

@@ -6,8 +6,9 @@ const NOW: UnixTime = UnixTime(START + 60_000);
 /// An event of the node's own; those of the log have names in `also`.
 fn told(at: u64, node: &str, kind: &str, resource: &str, text: &str) -> Told {
     let id = format!("{node}-{at}-{kind}-{resource}");
+    let names = text.split([' ', ',', ':']).map(str::to_owned).collect();
     let [node, kind, resource, text] = [node, kind, resource, text].map(str::to_owned);
-    Told { at: UnixTime(START + at), id, node, kind, resource, text, ..Told::default() }
+    Told { at: UnixTime(START + at), id, node, kind, resource, text, names, ..Told::default() }
 }
 
 fn logged(at: u64, kind: &str, resource: &str, also: &[&str], text: &str) -> Told {
@@ -48,6 +49,7 @@ fn stopped(since: u64, node: &str, module: &str) -> Open {
         since: UnixTime(START + since),
         red: true,
         cause: format!("{module} is stopped on {node}"),
+        names: vec![module.into(), node.into()],
         next: format!("farmctl module applog {module} --node {node}"),
     }
 }
@@ -60,6 +62,7 @@ fn absent(since: u64, node: &str) -> Open {
         since: UnixTime(START + since),
         red: true,
         cause: format!("{node} does not respond"),
+        names: vec![node.into()],
         next: "farmctl node list".into(),
     }
 }

@@ -1,5 +1,5 @@
 //! What an operator is told when something is refused: a stable code, the observed fact, and the command
-//! or edit that cures it. Written once, shown alike by the log, the API and `farmctl`.
+//! that cures it. Written once, shown alike by the log, the API and `farmctl`.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -13,7 +13,7 @@ pub struct Problem {
     pub code: Cow<'static, str>,
     /// What was observed, naming the thing.
     pub fact: String,
-    /// The command to type or the edit to make.
+    /// The command to type. An instruction belongs in `fact`, where it can be translated.
     pub cure: String,
     /// `fact` with its code and values, if it has them. Boxed, because a problem is the error of many results.
     pub coded: Option<Box<Fact>>,

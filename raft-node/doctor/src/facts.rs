@@ -5,12 +5,13 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use farm_core::Fact;
 use farm_dataplane::attach::Inspected;
 
 use crate::firewall::{Manager, Packet, Ruling};
 
 /// What was looked at, or why it could not be.
-pub type Looked<T> = Result<T, String>;
+pub type Looked<T> = Result<T, Fact>;
 
 pub use farm_dataplane::attach::XdpMode as Mode;
 
@@ -56,9 +57,9 @@ pub struct Facts {
     /// Release of the kernel, as `uname -r`.
     pub kernel: Looked<String>,
     /// Whether the kernel takes the filter, as machine code; else what it says against it.
-    pub filter: Result<bool, String>,
+    pub filter: Result<bool, Fact>,
     /// Why the clock of this process is not that of the filter.
-    pub clock: Result<(), String>,
+    pub clock: Result<(), Fact>,
     /// The kernel's clock source.
     pub clock_source: Looked<String>,
     /// How the clock is steered.
@@ -167,9 +168,9 @@ pub struct Pair {
     /// Its ports.
     pub ports: Ports,
     /// Its port for peers can be connected to; else why not.
-    pub peer_port: Looked<Result<(), String>>,
+    pub peer_port: Looked<Result<(), Fact>>,
     /// Its port for leases answers; else why not.
-    pub lease_port: Looked<Result<(), String>>,
+    pub lease_port: Looked<Result<(), Fact>>,
     /// What the interface here carries, and what comes to the peer and back; 0: not even a small packet.
     pub mtu: Looked<(u16, u16)>,
 }

@@ -40,7 +40,8 @@ pub struct Finding {
     /// How bad it is.
     pub level: Level,
     /// What it is about: an interface, a directory, a peer and its network.
-    pub resource: String,
+    #[serde(serialize_with = "as_text")]
+    pub resource: Fact,
     /// What was observed, in one sentence.
     #[serde(serialize_with = "as_text")]
     pub fact: Fact,
@@ -56,7 +57,7 @@ fn as_text<S: Serializer>(fact: &Fact, serializer: S) -> Result<S::Ok, S::Error>
 impl Finding {
     /// All is well.
     #[must_use]
-    pub fn ok(check: &'static str, resource: impl Into<String>, fact: Fact) -> Self {
+    pub fn ok(check: &'static str, resource: impl Into<Fact>, fact: Fact) -> Self {
         Self::new(check, Level::Ok, resource, fact, "")
     }
 
@@ -65,7 +66,7 @@ impl Finding {
     pub fn new(
         check: &'static str,
         level: Level,
-        resource: impl Into<String>,
+        resource: impl Into<Fact>,
         fact: Fact,
         remedy: impl Into<Fact>,
     ) -> Self {
@@ -76,8 +77,8 @@ impl Finding {
     #[must_use]
     pub fn unknown(
         check: &'static str,
-        resource: impl Into<String>,
-        why: &str,
+        resource: impl Into<Fact>,
+        why: &Fact,
         remedy: impl Into<Fact>,
     ) -> Self {
         Self::new(

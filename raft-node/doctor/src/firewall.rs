@@ -35,11 +35,24 @@ impl Protocol {
     }
 }
 
+/// What a port of Farm is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Purpose {
+    /// Calls of other nodes.
+    Peers,
+    /// Renewals and grants.
+    Leases,
+    /// Calls of remote clients.
+    Api,
+    /// Health, metrics and the console.
+    Http,
+}
+
 /// The first packet of a connection to this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Packet {
     /// What the port is for.
-    pub what: &'static str,
+    pub what: Purpose,
     /// The protocol.
     pub protocol: Protocol,
     /// The address of this node.
@@ -282,7 +295,7 @@ mod tests {
     use super::*;
 
     fn packet(protocol: Protocol, port: u16) -> Packet {
-        Packet { what: "peers", protocol, to: "10.0.0.1".parse().unwrap(), port }
+        Packet { what: Purpose::Peers, protocol, to: "10.0.0.1".parse().unwrap(), port }
     }
 
     fn chain(name: &str, policy: &str) -> Value {

@@ -36,9 +36,7 @@ pub fn longest_realtime_stall(watch: Duration, priority: u8) -> io::Result<Durat
         round_robin(priority)?;
         Ok(longest_stall(watch))
     })?;
-    thread
-        .join()
-        .unwrap_or_else(|_| Err(io::Error::other(fact!("doctor_thread_ended", "its thread ended").text)))
+    thread.join().unwrap_or_else(|_| Err(io::Error::other(fact!("doctor_thread_ended", "its thread ended"))))
 }
 
 /// Up to `count` durable writes into a file of `directory` that has no name: nothing of it is left, however this ends.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use farm_core::fact;
+use farm_core::{Fact, fact};
 
 use crate::{Finding, Level};
 
@@ -19,7 +19,7 @@ pub struct Node {
     /// Its name.
     pub name: String,
     /// What it said; else why it did not.
-    pub answered: Result<Answered, String>,
+    pub answered: Result<Answered, Fact>,
 }
 
 /// What a node said of itself.
@@ -182,7 +182,7 @@ mod tests {
         let bad = across(&nodes).into_iter().filter(|f| f.level != Level::Ok);
         bad.map(|f| {
             assert!(!f.remedy.is_empty(), "{f}");
-            (f.check.to_owned(), f.level, f.resource)
+            (f.check.to_owned(), f.level, f.resource.text)
         })
         .collect()
     }
@@ -215,7 +215,7 @@ mod tests {
     fn who_does_not_answer_is_a_fault() {
         let nodes = [node("node1", |_| ()), Node { name: "node2".into(), answered: Err("no route".into()) }];
         let fault = across(&nodes).into_iter().find(|f| f.level == Level::Fault).expect("a fault");
-        assert_eq!((fault.check, fault.resource.as_str()), ("silent", "node2"));
+        assert_eq!((fault.check, &*fault.resource), ("silent", "node2"));
         assert!(fault.fact.contains("no route"));
         assert_eq!(across(&nodes).len(), 1, "nobody to compare node1 with");
     }

@@ -65,8 +65,8 @@ pub async fn look(plan: &Plan, pairs: Vec<Pair>) -> Facts {
     }
 }
 
-fn words(error: std::io::Error) -> String {
-    error.to_string()
+fn words(error: std::io::Error) -> Fact {
+    Fact::of_error(&error)
 }
 
 /// What blocks, in a thread of its own. Where the machine hangs the thread stays until it does no more.
@@ -84,22 +84,21 @@ async fn within_limit<T: Send + 'static>(
 ) -> Looked<T> {
     match timeout(limit, spawn_blocking(work)).await {
         Ok(Ok(looked)) => looked,
-        Ok(Err(_)) => Err(fact!("doctor_probe_failed", "the probe failed").text),
+        Ok(Err(_)) => Err(fact!("doctor_probe_failed", "the probe failed")),
         Err(_) => Err(fact!(
             "doctor_probe_timed_out",
             "{what} did not answer within {seconds} s",
             what,
             seconds = limit.as_secs()
-        )
-        .text),
+        )),
     }
 }
 
 /// Whether the kernel takes the filter, and reads the same clock.
-async fn own_filter() -> (Result<bool, String>, Result<(), String>) {
+async fn own_filter() -> (Result<bool, Fact>, Result<(), Fact>) {
     let filter =
-        || farm_dataplane::attach::rehearse().and_then(|loaded| loaded.jitted()).map_err(|e| e.to_string());
-    let clock = || farm_dataplane::clock::refuse_time_namespace().map_err(|e| e.to_string());
+        || farm_dataplane::attach::rehearse().and_then(|loaded| loaded.jitted()).map_err(Fact::foreign);
+    let clock = || farm_dataplane::clock::refuse_time_namespace().map_err(Fact::foreign);
     tokio::join!(
         within_limit(LOAD_LIMIT, fact!("the_kernel", "the kernel"), filter),
         within(fact!("the_kernel", "the kernel"), clock)
@@ -110,10 +109,9 @@ async fn links(plan: &Plan) -> Vec<Link> {
     let mut links = Vec::new();
     for (device, filter) in &plan.links {
         let (name, pins, mode) = (filter.clone(), plan.pin_dir.clone(), plan.mode);
-        let inspect =
-            move || farm_dataplane::attach::inspect(&pins, &name, mode).map_err(|error| error.to_string());
+        let inspect = move || farm_dataplane::attach::inspect(&pins, &name, mode).map_err(Fact::foreign);
         let inspected = within(fact!("the_kernel", "the kernel"), inspect).await;
-        let arp = farm_host::sysctl::in_force(device).map_err(|error| error.to_string());
+        let arp = farm_host::sysctl::in_force(device).map_err(|error| error.to_fact());
         links.push(Link { device: device.clone(), filter: filter.clone(), inspected, arp });
     }
     links

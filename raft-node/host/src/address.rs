@@ -43,7 +43,7 @@ pub async fn add_virtual(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
 }
 
 async fn put_on_loopback(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
-    let action = || fact!("host_add_address", "add virtual address {ip} to lo", ip).text;
+    let action = || fact!("host_add_address", "add virtual address {ip} to lo", ip);
     let lo = loopback(netlink).await?;
     let addresses = netlink.handle(action)?.address();
     let mut request = addresses.add(lo.ifindex, ip, host_prefix(ip).prefix_len()).replace();
@@ -63,7 +63,7 @@ async fn put_on_loopback(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
 }
 
 async fn local_route(mut routes: Watch, ip: IpAddr) -> Result<(), Error> {
-    let action = || fact!("host_await_route", "wait for the local route of virtual address {ip}", ip).text;
+    let action = || fact!("host_await_route", "wait for the local route of virtual address {ip}", ip);
     let entered = async {
         while let Some(notice) = routes.next().await {
             if matches!(&notice, Notice::Change(message) if is_local_route(message, ip)) {
@@ -90,7 +90,7 @@ fn is_local_route(message: &RouteNetlinkMessage, ip: IpAddr) -> bool {
 /// # Errors
 /// [`Error::System`], usually for lack of `CAP_NET_ADMIN`.
 pub async fn remove_virtual(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
-    let action = || fact!("host_remove_address", "remove virtual address {ip} from lo", ip).text;
+    let action = || fact!("host_remove_address", "remove virtual address {ip} from lo", ip);
     let lo = loopback(netlink).await?;
     let addresses = netlink.handle(action)?.address();
     // The same message that adds it names it.

@@ -85,8 +85,7 @@ fn frame(own: Mac, vip: IpAddr, claimed: Mac, target: Target) -> io::Result<Vec<
                 "host_other_family",
                 "{ip} cannot ask for it: name the requester's address of the same family",
                 ip
-            )
-            .text;
+            );
             Err(io::Error::new(io::ErrorKind::InvalidInput, text))
         }
     }

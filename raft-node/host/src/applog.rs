@@ -9,7 +9,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use farm_core::fact;
 use nix::fcntl::{Flock, FlockArg};
 
 /// The file that is written; older ones have a number behind it.
@@ -73,7 +72,7 @@ pub fn pump(input: impl Read, directory: &Path, label: &str, limits: &Limits) ->
 }
 
 fn too_fast(lines: u64) -> String {
-    fact!("log_too_fast", "{lines} lines were written too fast and are lost", lines).text
+    format!("{lines} lines were written too fast and are lost")
 }
 
 /// A log that may fail for a while.
@@ -95,12 +94,7 @@ impl Log<'_> {
 
     fn tell_lost(&mut self) -> io::Result<()> {
         if self.lost > 0 {
-            let text = fact!(
-                "log_not_written",
-                "{lines} lines could not be written and are lost",
-                lines = self.lost
-            )
-            .text;
+            let text = format!("{} lines could not be written and are lost", self.lost);
             append(self.directory, self.label, &text, self.limits)?;
             self.lost = 0;
         }
@@ -165,14 +159,7 @@ pub fn since(directory: &Path, cursor: Cursor) -> io::Result<(Vec<String>, Curso
     let known = files.last().is_some_and(|(_, id)| *id == cursor.file);
     let mut found = Vec::new();
     if !known && cursor != Cursor::default() && !files.is_empty() {
-        found.push(
-            fact!(
-                "log_deleted",
-                "{mark} output that was written here has been deleted",
-                mark = CUT.trim_start()
-            )
-            .text,
-        );
+        found.push(format!("{} output that was written here has been deleted", CUT.trim_start()));
     }
     let (mut at, mut left) = (cursor, NEWS_BYTES);
     let newest = files.len().saturating_sub(1);

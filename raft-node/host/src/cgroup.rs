@@ -109,14 +109,11 @@ impl Cgroup {
             }
             killed.extend(left);
         }
-        Err(io::Error::other(
-            fact!(
-                "cgroup_keeps_growing",
-                "processes of {group} come faster than they end",
-                group = self.0.display()
-            )
-            .text,
-        ))
+        Err(io::Error::other(fact!(
+            "cgroup_keeps_growing",
+            "processes of {group} come faster than they end",
+            group = self.0.display()
+        )))
     }
 
     /// Returns when nothing runs in it any more.
@@ -221,8 +218,7 @@ fn below_mount(name: &str) -> io::Result<PathBuf> {
     let mut parts = Path::new(name).components();
     if name.is_empty() || !parts.all(|part| matches!(part, Component::Normal(_))) {
         let why =
-            fact!("cgroup_name_invalid", "`{name}` is not the name of a control group below the mount", name)
-                .text;
+            fact!("cgroup_name_invalid", "`{name}` is not the name of a control group below the mount", name);
         return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
     }
     Ok(mount()?.join(name))
@@ -251,8 +247,7 @@ fn mount() -> io::Result<PathBuf> {
             fact!(
                 "cgroup_not_mounted",
                 "no cgroup2 file system is mounted; mount -t cgroup2 none /sys/fs/cgroup"
-            )
-            .text,
+            ),
         )
     })
 }

@@ -12,7 +12,7 @@ pub enum Error {
     /// A system call or netlink request failed.
     System {
         /// What was attempted, as an infinitive: `add 192.0.2.1 to lo`.
-        action: String,
+        action: Fact,
         /// The kernel's answer.
         source: io::Error,
     },
@@ -21,21 +21,21 @@ pub enum Error {
     /// IPv6 is disabled on an interface that needs it.
     NoIpv6 {
         /// What was attempted.
-        action: String,
+        action: Fact,
         /// The interface's name.
         interface: String,
     },
     /// The kernel answered with something else than the interface defines.
     Malformed {
         /// What was attempted.
-        action: String,
+        action: Fact,
         /// What came instead.
-        detail: String,
+        detail: Box<Fact>,
     },
     /// The task that drives the netlink socket has ended, with its runtime.
     Closed {
         /// What was attempted.
-        action: String,
+        action: Fact,
     },
 }
 
@@ -60,7 +60,7 @@ impl Error {
                 "host_invalid_answer",
                 "cannot {action}: the kernel's answer is not valid ({detail}); is this kernel 5.14 or newer?",
                 action,
-                detail
+                detail = **detail
             ),
             Self::Closed { action } => fact!(
                 "host_closed",
@@ -94,16 +94,16 @@ impl Error {
         }
     }
 
-    pub(crate) fn system(action: impl Into<String>, source: impl Into<io::Error>) -> Self {
+    pub(crate) fn system(action: impl Into<Fact>, source: impl Into<io::Error>) -> Self {
         Error::System { action: action.into(), source: source.into() }
     }
 
-    pub(crate) fn rtnetlink(action: impl Into<String>, error: rtnetlink::Error) -> Self {
+    pub(crate) fn rtnetlink(action: impl Into<Fact>, error: rtnetlink::Error) -> Self {
         let action = action.into();
         match error {
             rtnetlink::Error::NetlinkError(message) => Error::System { action, source: message.to_io() },
             rtnetlink::Error::RequestFailed => Error::Closed { action },
-            other => Error::Malformed { action, detail: other.to_string() },
+            other => Error::Malformed { action, detail: Fact::foreign(other).into() },
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::{Error, Mac, Netlink, links};
 /// # Errors
 /// [`Error::NoSuchInterface`]; [`Error::System`] when the device refuses or `CAP_NET_ADMIN` lacks.
 pub async fn add_unicast(netlink: &Netlink, ifname: &str, mac: Mac) -> Result<(), Error> {
-    let action = || fact!("host_add_unicast", "add a unicast filter entry to {ifname}", ifname).text;
+    let action = || fact!("host_add_unicast", "add a unicast filter entry to {ifname}", ifname);
     let link = links::by_name(netlink, ifname).await?;
     // Without EXCL (`replace`) the kernel takes an entry that exists as success.
     let request = netlink.handle(action)?.neighbours().add_bridge(link.ifindex, &mac).replace();
@@ -36,7 +36,7 @@ pub async fn add_unicast(netlink: &Netlink, ifname: &str, mac: Mac) -> Result<()
 /// # Errors
 /// As [`add_unicast`].
 pub async fn del_unicast(netlink: &Netlink, ifname: &str, mac: Mac) -> Result<(), Error> {
-    let action = || fact!("host_remove_unicast", "remove a unicast filter entry from {ifname}", ifname).text;
+    let action = || fact!("host_remove_unicast", "remove a unicast filter entry from {ifname}", ifname);
     let link = links::by_name(netlink, ifname).await?;
     let deleted = netlink.handle(action)?.neighbours().del(entry(link.ifindex, mac)).execute().await;
     match deleted.map_err(|e| Error::rtnetlink(action(), e)) {
@@ -56,7 +56,6 @@ async fn receive_all(netlink: &Netlink, ifname: &str, ifindex: u32, all: bool) -
             ifname,
             state = if all { "on" } else { "off" }
         )
-        .text
     };
     let request = LinkUnspec::new_with_index(ifindex).promiscuous(all).build();
     netlink.handle(action)?.link().set(request).execute().await.map_err(|e| Error::rtnetlink(action(), e))

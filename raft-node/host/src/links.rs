@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use farm_core::fact;
+use farm_core::{Fact, fact};
 use futures::{Stream, StreamExt};
 use ipnet::IpNet;
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
@@ -365,10 +365,10 @@ fn address(message: &AddressMessage) -> Option<IpNet> {
     IpNet::new(local.or(address)?, message.header.prefix_len).ok()
 }
 
-fn list_action() -> String {
-    fact!("host_list_interfaces", "list the interfaces").text
+fn list_action() -> Fact {
+    fact!("host_list_interfaces", "list the interfaces")
 }
 
-fn addresses_action() -> String {
-    fact!("host_list_addresses", "list the addresses").text
+fn addresses_action() -> Fact {
+    fact!("host_list_addresses", "list the addresses")
 }

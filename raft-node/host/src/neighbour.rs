@@ -30,7 +30,7 @@ pub struct Neighbour {
 /// [`Error::System`] when the dump is refused.
 pub async fn lookup(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<Option<Neighbour>, Error> {
     let entries = move |handle: &Handle| handle.neighbours().get().set_address_family(family(ip)).execute();
-    let entries = netlink.dump(|| fact!("host_list_neighbours", "list the neighbours").text, entries).await?;
+    let entries = netlink.dump(|| fact!("host_list_neighbours", "list the neighbours"), entries).await?;
     Ok(entries.iter().find_map(|entry| reachable(entry, ifindex, ip)))
 }
 
@@ -59,7 +59,7 @@ pub async fn resolve(
 
 /// As `ip neigh add IP dev X use` does: the kernel resolves as if there were traffic.
 async fn solicit(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<(), Error> {
-    let action = || fact!("host_resolve_neighbour", "ask for the neighbour {ip}", ip).text;
+    let action = || fact!("host_resolve_neighbour", "ask for the neighbour {ip}", ip);
     let request = netlink.handle(action)?.neighbours().add(ifindex, ip).replace();
     let asked = request.state(NeighbourState::None).flags(NeighbourFlags::Use).execute().await;
     asked.map_err(|e| Error::rtnetlink(action(), e))
@@ -78,7 +78,7 @@ async fn outcome(watch: &mut Watch, ifindex: u32, ip: IpAddr) -> Result<Option<N
             return Ok(Some(neighbour));
         }
     }
-    Err(Error::Closed { action: fact!("host_await_neighbour", "wait for the neighbour {ip}", ip).text })
+    Err(Error::Closed { action: fact!("host_await_neighbour", "wait for the neighbour {ip}", ip) })
 }
 
 /// The entry as a neighbour, if it is about `ip` and its hardware address counts.

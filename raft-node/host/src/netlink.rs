@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use farm_core::fact;
+use farm_core::{Fact, fact};
 use futures::{TryStream, TryStreamExt};
 use rtnetlink::Handle;
 use tokio::sync::Mutex;
@@ -33,7 +33,7 @@ impl Netlink {
         Ok(Netlink { handle, driver: Driver::spawn(connection), turn: Arc::default() })
     }
 
-    pub(crate) fn handle(&self, action: impl FnOnce() -> String) -> Result<&Handle, Error> {
+    pub(crate) fn handle(&self, action: impl FnOnce() -> Fact) -> Result<&Handle, Error> {
         if self.driver.0.is_finished() {
             return Err(Error::Closed { action: action() });
         }
@@ -44,7 +44,7 @@ impl Netlink {
     /// with `EBUSY` (`__netlink_dump_start`). A cancelled dump is still read to its end.
     pub(crate) async fn dump<S>(
         &self,
-        action: fn() -> String,
+        action: fn() -> Fact,
         request: impl FnOnce(&Handle) -> S + Send + 'static,
     ) -> Result<Vec<S::Ok>, Error>
     where

@@ -180,7 +180,7 @@ impl Watch {
                 // The processes that are known still run, although systemd, which is being replaced, cannot name others.
                 if self.count() == 0 {
                     let is_first = matches!(self.told, None | Some(Verdict::Unknown(_)));
-                    let why = error.to_string().into();
+                    let why = Fact::of_error(&error);
                     return if is_first && timed_out { Verdict::Unknown(why) } else { Verdict::Down(why) };
                 }
             }
@@ -391,15 +391,15 @@ impl Group {
 async fn look_at(systemctl: &Path, unit: &str) -> io::Result<Unit> {
     let mut systemctl = tokio::process::Command::new(systemctl);
     systemctl.args(SHOW).arg(unit).stdin(Stdio::null()).kill_on_drop(true);
-    let fact = |why: &str| {
+    let fact = |why: Fact| {
         fact!("unit_state_unknown", "systemd does not report the state of {unit}: {why}", unit, why)
     };
-    let failed = |why: &str| io::Error::other(fact(why).text);
+    let failed = |why: &str| io::Error::other(fact(why.into()));
     let output = match timeout(SYSTEMD_LIMIT, systemctl.output()).await {
         Ok(output) => output.map_err(|error| failed(&format!("systemctl: {error}")))?,
         Err(_) => {
             let why = fact!("no_response", "it does not respond");
-            return Err(io::Error::new(io::ErrorKind::TimedOut, fact(&why).text));
+            return Err(io::Error::new(io::ErrorKind::TimedOut, fact(why)));
         }
     };
     if !output.status.success() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use farm_core::fact;
+use farm_core::{Fact, fact};
 use futures::{Stream, StreamExt};
 use netlink_packet_sock_diag::SockDiagMessage;
 use netlink_packet_sock_diag::constants::{
@@ -61,8 +61,8 @@ pub struct SockDiag {
     _driver: Driver,
 }
 
-fn action() -> String {
-    fact!("host_list_sockets", "list the sockets").text
+fn action() -> Fact {
+    fact!("host_list_sockets", "list the sockets")
 }
 
 impl SockDiag {
@@ -219,6 +219,6 @@ fn state(code: u8) -> Option<State> {
     }
 }
 
-fn malformed(detail: impl Into<String>) -> Error {
-    Error::Malformed { action: action(), detail: detail.into() }
+fn malformed(detail: impl Into<Fact>) -> Error {
+    Error::Malformed { action: action(), detail: Box::new(detail.into()) }
 }

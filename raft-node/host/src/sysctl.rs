@@ -114,8 +114,8 @@ fn put_back(change: &Change) -> Result<(), Error> {
 fn read(path: &Path) -> Result<u32, Error> {
     let text = fs::read_to_string(path).map_err(|e| failed("read", path, e))?;
     text.trim().parse().map_err(|_| Error::Malformed {
-        action: format!("read {}", path.display()),
-        detail: fact!("host_not_a_number", "`{text}` is not a number", text = text.trim()).text,
+        action: format!("read {}", path.display()).into(),
+        detail: fact!("host_not_a_number", "`{text}` is not a number", text = text.trim()).into(),
     })
 }
 

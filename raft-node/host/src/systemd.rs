@@ -140,9 +140,8 @@ pub fn full_name(unit: &str) -> String {
 /// What it prints.
 async fn run(command: &mut Command) -> io::Result<String> {
     let output = timeout(LIMIT, command.stdin(Stdio::null()).kill_on_drop(true).output());
-    let output = output
-        .await
-        .map_err(|_| io::Error::other(fact!("systemd_silent", "systemd does not respond").text))??;
+    let output =
+        output.await.map_err(|_| io::Error::other(fact!("systemd_silent", "systemd does not respond")))??;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }

@@ -4,8 +4,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use farm_core::fact;
 use farm_core::id::NodeId;
+use farm_core::{Fact, fact};
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
@@ -25,14 +25,12 @@ pub async fn answers(
     to: SocketAddr,
     node: NodeId,
     sealer: &Sealer,
-) -> Result<Result<(), String>, String> {
+) -> Result<Result<(), Fact>, Fact> {
     match exchange(own, to, node, sealer).await {
         Ok(true) => Ok(Ok(())),
-        Ok(false) => {
-            Ok(Err(fact!("lease_call_unanswered", "no answer to {count} datagrams", count = TRIES).text))
-        }
-        Err(error) if is_network_error(&error) => Ok(Err(error.to_string())),
-        Err(error) => Err(error.to_string()),
+        Ok(false) => Ok(Err(fact!("lease_call_unanswered", "no answer to {count} datagrams", count = TRIES))),
+        Err(error) if is_network_error(&error) => Ok(Err(Fact::of_error(&error))),
+        Err(error) => Err(Fact::of_error(&error)),
     }
 }
 
@@ -47,9 +45,8 @@ async fn exchange(own: IpAddr, to: SocketAddr, node: NodeId, sealer: &Sealer) ->
     socket.connect(to).await?;
     let nonce: Nonce = farm_host::random()?;
     let call = sealer.seal(&LeaseMessage::Call(nonce), sealer.key_for(node));
-    let call = call.ok_or_else(|| {
-        io::Error::other(fact!("lease_call_without_key", "the node has been shut out").text)
-    })?;
+    let call =
+        call.ok_or_else(|| io::Error::other(fact!("lease_call_without_key", "the node has been shut out")))?;
     for _ in 0..TRIES {
         socket.send(&call).await?;
         if let Ok(heard) = timeout(WAIT, echo(&socket, sealer, nonce)).await {

@@ -49,10 +49,10 @@ fn windows(byte: &u8) -> char {
     special.unwrap_or(char::from(*byte))
 }
 
-/// Messages of the TOML parser, and their wording for readers who are not programmers.
-const WORDS: [(&str, &str); 5] = [
-    ("invalid float, expected `nan`", "a text needs quotation marks"),
-    ("invalid float, expected nothing", "a text needs quotation marks"),
+/// What the TOML parser says about a word without quotation marks.
+const UNQUOTED: [&str; 2] = ["invalid float, expected `nan`", "invalid float, expected nothing"];
+/// Other messages of the TOML parser, and their wording for readers who are not programmers.
+const WORDS: [(&str, &str); 3] = [
     ("invalid type: map, expected a sequence", "there may be several of these: write [[…]] around its name"),
     ("expected a sequence", "expected a list, as [\"…\"]"),
     ("expected u16", "expected a whole number from 0 to 65535, without quotation marks"),
@@ -68,9 +68,11 @@ pub fn toml_fact(text: &str, error: &toml::de::Error) -> (Option<usize>, String)
 /// Like [`toml_fact`]. The parser's own messages have no code.
 pub(crate) fn coded_toml_fact(text: &str, error: &toml::de::Error) -> (Option<usize>, Fact) {
     let message = error.message().replace('\n', "; ");
-    let fact = WORDS.iter().fold(message, |fact, (from, to)| fact.replace(from, to));
-    let unquoted = fact!("toml_unquoted", "a text needs quotation marks");
-    let fact = if unquoted.text == fact { unquoted } else { fact.into() };
+    let fact = if UNQUOTED.contains(&message.as_str()) {
+        fact!("toml_unquoted", "a text needs quotation marks")
+    } else {
+        WORDS.iter().fold(message, |fact, (from, to)| fact.replace(from, to)).into()
+    };
     // What is missing altogether is missing at 0..0.
     let part = error.span().filter(|span| *span != (0..0));
     let Some(before) = part.and_then(|part| text.get(..part.start)) else { return (None, fact) };

@@ -92,11 +92,7 @@ impl Audit {
 
     /// Records what a `user` did who was anonymous when the call began.
     pub(super) fn done_by(&self, user: &str, origin: &Origin, action: Fact) {
-        self.note(
-            EventCode::Audit,
-            None,
-            Record::saying(done(&format!("{user} ({origin})").into(), &action)),
-        );
+        self.note(EventCode::Audit, None, Record::saying(done(&user_at(user, origin), &action)));
     }
 
     pub(super) fn denied(&self, call: &Call, action: &Action, code: &str) {
@@ -166,9 +162,9 @@ fn author(call: &Call) -> &str {
 fn subject(call: &Call) -> Fact {
     let origin = &call.origin;
     match &call.caller {
-        Caller::User { name, .. } => format!("{name} ({origin})").into(),
+        Caller::User { name, .. } => user_at(name, origin),
         Caller::Token { name, .. } => fact!("subject_token", "the token {name} ({origin})", name, origin),
-        Caller::Root => format!("root ({origin})").into(),
+        Caller::Root => user_at("root", origin),
         Caller::Anonymous | Caller::Rejected(_) => {
             fact!("subject_anonymous", "an anonymous client ({origin})", origin)
         }
@@ -192,6 +188,10 @@ fn revision_in(response: &dyn Any) -> Option<u64> {
         .downcast_ref::<v1::ModuleApplyResponse>()
         .map(|applied| applied.revision)
         .filter(|revision| *revision != 0)
+}
+
+fn user_at(name: &str, origin: &Origin) -> Fact {
+    fact!("subject_user", "{name} ({origin})", name, origin)
 }
 
 fn code_of(status: &Status) -> &str {

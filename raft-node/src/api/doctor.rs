@@ -23,7 +23,7 @@ pub(super) async fn doctor(
     let ask = |id: NodeId| {
         let name = snapshot.state.name_of(id);
         async move {
-            let answer = handles.peers.examine(id).await.map_err(|problem| problem.fact);
+            let answer = handles.peers.examine(id).await.map_err(|problem| problem.observed());
             // Read the time immediately, because it is used to compute the node's clock offset.
             (name, answer, now_ms())
         }
@@ -60,6 +60,7 @@ fn advice(recommendation: v1::Recommendation) -> v1::DoctorFinding {
         remedy: recommendation.next,
         coded_fact: recommendation.coded_text,
         coded_remedy: None,
+        coded_resource: None,
     }
 }
 

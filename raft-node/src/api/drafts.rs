@@ -71,8 +71,11 @@ async fn probe_servers(
     let state = &snapshot.state;
     let ask = |id: NodeId| async move {
         let answer = handles.peers.probe_draft(id, request.clone()).await;
-        let answer =
-            answer.unwrap_or_else(|problem| v1::ProbedServer { failed: problem.fact, ..Default::default() });
+        let answer = answer.unwrap_or_else(|problem| v1::ProbedServer {
+            coded_failed: farm_wire::coded(&problem.observed()),
+            failed: problem.fact,
+            ..Default::default()
+        });
         v1::ProbedServer { node: state.name_of(id), ..answer }
     };
     let servers: Vec<NodeId> = state
@@ -129,6 +132,6 @@ fn note(Note { file, line, outcome, text }: Note) -> v1::ImportNote {
         line,
         outcome: outcome.into(),
         coded_text: farm_wire::coded(&text),
-        text: text.into(),
+        text: text.text,
     }
 }

@@ -28,6 +28,7 @@ pub(super) async fn check(
                 node: handles.cluster.snapshot().state.name_of(node),
                 manager: String::new(),
                 commands: vec![local_command(&request.module)],
+                coded_failed: farm_wire::coded(&problem.observed()),
                 failed: problem.fact,
             }),
         }

@@ -265,7 +265,7 @@ fn change(change: farm_module::Change) -> v1::ModuleChange {
         Effect::NextRun => v1::ChangeEffect::NextRun,
         Effect::Stopped => v1::ChangeEffect::Stopped,
     };
-    v1::ModuleChange { coded_text: coded(&change.text), text: change.text.into(), effect: effect.into() }
+    v1::ModuleChange { coded_text: coded(&change.text), text: change.text.text, effect: effect.into() }
 }
 
 /// Returns `None` if the module is new, or was created by single commands.

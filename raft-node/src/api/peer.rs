@@ -12,7 +12,7 @@ use farm_core::id::{Epoch, FeatureLevel, Leadership, NodeId};
 use farm_core::lease::{Ask, Expiry};
 use farm_core::model::{BucketSet, ModuleName, Role};
 use farm_core::state::Snapshot;
-use farm_core::{Problem, fact};
+use farm_core::{Fact, Problem, fact};
 use farm_module::{Definition, Files};
 use farm_proto::v1;
 use farm_wire::{Wire, WireError, problem_to_wire};
@@ -212,8 +212,12 @@ impl PeerHandler for PeerApi {
 
     async fn echoes(&self, _: Caller, request: v1::EchoesRequest) -> Result<v1::EchoesResponse, Status> {
         let done = RouterTest::from_wire(request).map_err(invalid_argument)?.run(&self.raft).await;
-        let problem = done.as_ref().err().map(ToString::to_string).unwrap_or_default();
-        Ok(v1::EchoesResponse { answered: done.unwrap_or_default(), problem })
+        let problem = done.as_ref().err().map(|error| Fact::of_error(error)).unwrap_or_default();
+        Ok(v1::EchoesResponse {
+            answered: done.unwrap_or_default(),
+            coded_problem: farm_wire::coded(&problem),
+            problem: problem.text,
+        })
     }
 
     async fn examine(&self, _: Caller) -> Result<v1::ExamineResponse, Status> {
@@ -257,7 +261,7 @@ impl PeerApi {
 fn parse_draft(module: &str, packed: &[u8]) -> Result<Definition, Status> {
     let draft = Files::unpack(packed).ok().and_then(|files| Definition::parse(module, files).ok());
     draft.ok_or_else(|| {
-        Status::invalid_argument(fact!("draft_unreadable", "this version cannot read the draft"))
+        Status::invalid_argument(fact!("draft_unreadable", "this version cannot read the draft").text)
     })
 }
 

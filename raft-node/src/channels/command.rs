@@ -3,7 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use farm_core::fact;
+use farm_core::{Fact, fact};
 use farm_telemetry::redact::excerpt;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -36,12 +36,12 @@ impl Command {
     ///
     /// # Errors
     /// The program cannot be started, fails, or times out.
-    pub async fn run(&self, subject: &str, body: &str) -> Result<(), String> {
+    pub async fn run(&self, subject: &str, body: &str) -> Result<(), Fact> {
         let mut command = tokio::process::Command::new(&self.0[0]);
         command.args(&self.0[1..]).env("FARM_SUBJECT", subject).process_group(0);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().map_err(|error| {
-            fact!("program_not_run", "{path} cannot be run: {error}", path = self.0[0], error).text
+            fact!("program_not_run", "{path} cannot be run: {error}", path = self.0[0], error)
         })?;
         let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         let input = child.stdin.take();
@@ -65,14 +65,13 @@ impl Command {
                     "it did not end within {limit}",
                     limit = format!("{TIMEOUT:?}")
                 )
-                .text
             })?
             .map_err(|e| e.to_string())?;
         if output.status.success() {
             return Ok(());
         }
         let stderr = excerpt(String::from_utf8_lossy(&output.stderr).trim(), STDERR_BYTES_MAX);
-        Err(format!("{}: {stderr}", output.status))
+        Err(format!("{}: {stderr}", output.status).into())
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use farm_core::fact;
+use farm_core::{Fact, fact};
 use farm_telemetry::redact::redact;
 use futures::{StreamExt, stream};
 use lettre::address::Envelope;
@@ -31,14 +31,14 @@ pub struct Undelivered {
     /// Whether no recipient got it.
     pub all_failed: bool,
     /// The recipients that did not get it, and what the server said.
-    pub why: String,
+    pub why: Fact,
     /// The same server, with the recipients for which it may accept the mail later.
     pub later: Option<Box<Smtp>>,
 }
 
 /// Why a recipient did not get a mail.
 struct Refusal {
-    why: String,
+    why: Fact,
     /// Whether a retry may succeed.
     transient: bool,
 }
@@ -126,7 +126,7 @@ impl Smtp {
     /// # Errors
     /// The recipients that failed, with the server's reply or the timeout.
     pub async fn send(&self, subject: &str, body: &str) -> Result<(), Undelivered> {
-        let total_failure = |why| Undelivered { all_failed: true, why, later: None };
+        let total_failure = |why: String| Undelivered { all_failed: true, why: why.into(), later: None };
         let mail = self.mail(subject, body).map_err(total_failure)?;
         let transport = self.transport().await.map_err(total_failure)?;
         let sent: Vec<_> = self.to.iter().map(|to| self.send_to(to, &mail, &transport)).collect();
@@ -136,7 +136,7 @@ impl Smtp {
 
     /// Combines the results for the recipients into one.
     fn combine_results(&self, sent: &[Result<(), Refusal>]) -> Result<(), Undelivered> {
-        let mut missed: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut missed: BTreeMap<&Fact, Vec<&str>> = BTreeMap::new();
         let mut later = Vec::new();
         for (to, sent) in self.to.iter().zip(sent) {
             if let Err(Refusal { why, transient }) = sent {
@@ -148,12 +148,12 @@ impl Smtp {
             return Ok(());
         }
         let all_failed = sent.iter().all(Result::is_err);
-        let each = missed.iter().map(|(why, to)| match missed.len() {
+        let each = missed.iter().map(|(&why, to)| match missed.len() {
             // The error is about the server, not about a recipient.
-            1 if all_failed => (*why).to_owned(),
-            _ => fact!("mail_not_delivered", "not delivered to {to}: {why}", to = to.join(", "), why).text,
+            1 if all_failed => why.clone(),
+            _ => fact!("mail_not_delivered", "not delivered to {to}: {why}", to = to.join(", "), why),
         });
-        let why = format!("{}: {}", self.server, each.collect::<Vec<_>>().join("; "));
+        let why = Fact::from(&self.server).because(Fact::sequence(each));
         let later = (!later.is_empty()).then(|| Box::new(Self { to: later, ..self.clone() }));
         Err(Undelivered { all_failed, why, later })
     }
@@ -165,19 +165,18 @@ impl Smtp {
         transport: &AsyncSmtpTransport<Tokio1Executor>,
     ) -> Result<(), Refusal> {
         let envelope = Envelope::new(Some(self.from.email.clone()), vec![to.email.clone()]);
-        let envelope = envelope.map_err(|error| Refusal { why: error.to_string(), transient: false })?;
+        let envelope = envelope.map_err(|error| Refusal { why: Fact::foreign(error), transient: false })?;
         let sent = timeout(SEND_TIMEOUT, transport.send_raw(&envelope, mail)).await;
         let late = |_| Refusal {
             why: fact!(
                 "mail_timed_out",
                 "it did not accept the mail within {limit}",
                 limit = format!("{SEND_TIMEOUT:?}")
-            )
-            .text,
+            ),
             transient: true,
         };
         sent.map_err(late)?.map(drop).map_err(|error| Refusal {
-            why: redact(&describe_error(&error)),
+            why: redact(&describe_error(&error)).into(),
             transient: !error.is_permanent() && !error.is_client(),
         })
     }

@@ -279,7 +279,7 @@ impl Daemon {
         member.stop().await;
         drop(member);
         let (kind, why) = match rejoin {
-            Some(rejoin) => (EventCode::Rejoining, Fact::from(&rejoin.why)),
+            Some(rejoin) => (EventCode::Rejoining, rejoin.why()),
             None => (EventCode::Left, fact!("left_cluster", "this node left the cluster")),
         };
         let aside = self.set_log_aside().await;

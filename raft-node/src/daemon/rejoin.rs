@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_core::id::NodeId;
-use farm_core::{Problem, fact};
+use farm_core::{Fact, Problem, fact};
 use futures::future::BoxFuture;
 
 use super::Daemon;
@@ -35,9 +35,9 @@ impl Daemon {
     }
 
     /// Asks each peer once. Returns the last error, unless one adds this node or shows that it is a copy.
-    async fn ask_all(self: &Arc<Self>, rejoin: &Rejoin) -> Result<(), String> {
+    async fn ask_all(self: &Arc<Self>, rejoin: &Rejoin) -> Result<(), Fact> {
         let mut last =
-            fact!("rejoin_without_peers", "it knows no other member: run farmctl node invite on one").text;
+            fact!("rejoin_without_peers", "it knows no other member: run farmctl node invite on one");
         for peer in &rejoin.peers {
             let mut asked = self.join_as(&self.name(), *peer, NodeId(rejoin.former), JoinCause::Rejoin).await;
             // The node may have been renamed in farmd.toml, so retry with the name that the cluster knows. This does
@@ -53,7 +53,7 @@ impl Daemon {
                     self.give_up_identity(&rejoin.name).await;
                     return Ok(());
                 }
-                Err(problem) => last = problem.fact,
+                Err(problem) => last = problem.observed(),
             }
         }
         Err(last)

@@ -81,7 +81,7 @@ fn local_conditions(health: &Health, now: BootTime) -> Vec<v1::Condition> {
     let snapshot = health.cluster.snapshot();
     found.extend(leaderless(health));
     if let Some(denied) = health.cluster.trouble() {
-        found.push(condition(ConditionCode::PeersAtOdds, "cluster", denied.into(), "farmctl events"));
+        found.push(condition(ConditionCode::PeersAtOdds, "cluster", denied, "farmctl events"));
     }
     for (vip, mac) in health.host.duplicates.at(tokio::time::Instant::now()) {
         let mac = farm_dataplane::guard::format_mac(&mac);

@@ -107,6 +107,7 @@ fn told(at: UnixTime, event: &v1::Event, node: String) -> Told {
         resource: if event.resource == "filter" { node.clone() } else { event.resource.clone() },
         node,
         text: event.text.clone(),
+        names: names(event.coded_text.as_ref(), &event.resource),
         cause: event.cause.clone(),
         also: event.also.clone(),
     }
@@ -114,9 +115,9 @@ fn told(at: UnixTime, event: &v1::Event, node: String) -> Told {
 
 /// Converts a condition for [`story`]. The resource `filter` becomes the name of this node, `me`.
 fn open(state: &ClusterState, me: &str, now: UnixTime, c: v1::Condition) -> Open {
-    let is_node = |name: &&str| state.nodes.values().any(|node| node.name == *name);
-    let words = c.cause.split(|c: char| !(c.is_ascii_alphanumeric() || c == '-'));
-    let place = [c.resource.as_str()].into_iter().chain(words).find(is_node).unwrap_or_default().to_owned();
+    let is_node = |name: &&String| state.nodes.values().any(|node| node.name == **name);
+    let names = names(c.coded_cause.as_ref(), &c.resource);
+    let place = [&c.resource].into_iter().chain(&names).find(is_node).cloned().unwrap_or_default();
     Open {
         code: c.code,
         resource: if c.resource == "filter" { me.to_owned() } else { c.resource },
@@ -124,8 +125,14 @@ fn open(state: &ClusterState, me: &str, now: UnixTime, c: v1::Condition) -> Open
         since: UnixTime(now.0.saturating_sub(c.since_ms)),
         red: !c.passing,
         cause: c.cause,
+        names,
         next: c.next,
     }
+}
+
+/// The names in a sentence. One without a code is taken to name its resource only.
+fn names(coded: Option<&v1::Fact>, resource: &str) -> Vec<String> {
+    coded.map_or_else(|| vec![resource.into()], |fact| fact.names().map(String::from).collect())
 }
 
 /// Whether a node or a module has this name.

@@ -9,7 +9,7 @@ use farm_core::reach::{Reach, Reachability, judge};
 use farm_core::state::ClusterState;
 use farm_core::{Fact, fact};
 use farm_proto::v1;
-use farm_wire::Wire;
+use farm_wire::{Wire, fact_from_wire};
 
 use super::status::{NodeReports, condition};
 
@@ -53,8 +53,11 @@ pub(super) fn conditions(
 
 fn unreached(state: &ClusterState, reports: &NodeReports, id: NodeId) -> v1::Condition {
     let (name, missed) = (state.name_of(id), FailedProbes::of(reports, &[id].into()));
-    let why = match reports.get(&id).map(|report| report.service_down.as_str()) {
-        None | Some("") => {
+    let down = reports
+        .get(&id)
+        .map(|report| fact_from_wire(&report.service_down, report.coded_service_down.as_ref()));
+    let why = match down.filter(|down| !down.is_empty()) {
+        None => {
             fact!("unreached_on", "no other server reaches {name} on {links}", name, links = missed.links)
         }
         Some(down) => fact!("link_down_on", "{down} on {name}", down, name),

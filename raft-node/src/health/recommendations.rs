@@ -36,5 +36,5 @@ pub(super) fn of(state: &ClusterState, me: NodeId, configured_open: Option<bool>
 }
 
 fn recommend(code: &str, text: Fact, next: &str) -> v1::Recommendation {
-    v1::Recommendation { code: code.into(), coded_text: coded(&text), text: text.into(), next: next.into() }
+    v1::Recommendation { code: code.into(), coded_text: coded(&text), text: text.text, next: next.into() }
 }

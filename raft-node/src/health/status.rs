@@ -225,8 +225,9 @@ fn disk(pressure: v1::DiskPressure, node: &str) -> Option<v1::Condition> {
 
 /// `node` should have a filter, and none can be attached.
 fn unfiltered(refused: &v1::NoFilter, node: &str) -> v1::Condition {
-    let v1::NoFilter { cause, next, since_ms } = refused;
-    condition(ConditionCode::NoFilter, node, *since_ms, no_filter(node, cause), next.clone())
+    let v1::NoFilter { cause, next, since_ms, coded_cause } = refused;
+    let cause = farm_wire::fact_from_wire(cause, coded_cause.as_ref());
+    condition(ConditionCode::NoFilter, node, *since_ms, no_filter(node, &cause), next.clone())
 }
 
 /// Builds a condition that began at the Unix time `since_ms`, and converts that time to an age.

@@ -187,13 +187,16 @@ impl Join<'_> {
             );
             return Err(Problem::new("secret_missing", fact, INVITE));
         }
-        Secret::load(self.secret_file)
-            .map_err(|problem| Problem { cure: problem.cure.replace("PEER", &self.host()), ..problem })
+        Secret::load(self.secret_file).map_err(|problem| match &*problem.code {
+            "secret_missing" | "secret_short" => Problem { cure: self.copy_secret(), ..problem },
+            _ => problem,
+        })
     }
 
-    /// The member as a host for scp, which needs brackets around IPv6 addresses.
-    fn host(&self) -> String {
-        if self.peer.is_ipv4() { self.peer.ip().to_string() } else { format!("[{}]", self.peer.ip()) }
+    /// The command that copies the secret from the member. scp needs brackets around IPv6 addresses.
+    fn copy_secret(&self) -> String {
+        let (ip, path) = (self.peer.ip(), self.secret_file.display());
+        if ip.is_ipv4() { format!("scp {ip}:{path} {path}") } else { format!("scp [{ip}]:{path} {path}") }
     }
 
     fn wrong_secret(&self) -> Problem {
@@ -204,7 +207,7 @@ impl Join<'_> {
             peer = self.peer,
             shown
         );
-        Problem::new("peer_refused", fact, format!("scp {}:{shown} {shown}", self.host()))
+        Problem::new("peer_refused", fact, self.copy_secret())
     }
 
     fn wrong_peer(&self, fault: &Fact) -> Problem {

@@ -17,10 +17,13 @@ use farm_wire::condition;
 use serde::{Deserialize, Serialize};
 
 /// A rejoin in progress.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Rejoin {
     /// Why its membership is over.
     pub why: String,
+    /// The code and the values of `why`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coded_why: Option<v1::Fact>,
     /// Since when, Unix time in ms.
     pub since_ms: u64,
     /// The name of the node in the cluster.
@@ -46,6 +49,7 @@ impl Rejoin {
         let peers: BTreeSet<SocketAddr> = others.flat_map(|n| Endpoint::of(n).0).chain(reporter).collect();
         Self {
             why: why.to_string(),
+            coded_why: farm_wire::coded(&why.to_fact()),
             since_ms: now_ms(),
             name: snapshot.state.name_of(cluster.me()),
             former: if matches!(why, Denied::HigherGeneration { .. }) { cluster.me().0 } else { 0 },
@@ -57,8 +61,16 @@ impl Rejoin {
     /// The record of a copy of the running member `name`. It has no peers, so that earlier versions do not rejoin either.
     #[must_use]
     pub fn refused(name: &str) -> Self {
-        let why = refusal(name).text;
-        Self { why, since_ms: now_ms(), name: name.into(), former: 0, peers: Vec::new(), refused: true }
+        let (coded_why, why) = (farm_wire::coded(&refusal(name)), refusal(name).text);
+        Self {
+            why,
+            coded_why,
+            since_ms: now_ms(),
+            name: name.into(),
+            former: 0,
+            peers: Vec::new(),
+            refused: true,
+        }
     }
 
     /// Loads the rejoin that is saved in `data_dir`, if any.
@@ -95,8 +107,8 @@ impl Rejoin {
 
     /// The condition `rejoining`. `last` is the result of the last attempt.
     #[must_use]
-    pub fn condition(&self, name: &str, last: &str) -> v1::Condition {
-        v1::Condition { since_ms: self.age_ms(), ..rejoining(name, &self.why, last) }
+    pub fn condition(&self, name: &str, last: &Fact) -> v1::Condition {
+        v1::Condition { since_ms: self.age_ms(), ..rejoining(name, &self.why(), last) }
     }
 
     /// The condition `copy_refused`.
@@ -107,6 +119,12 @@ impl Rejoin {
         v1::Condition { since_ms: self.age_ms(), ..refused }
     }
 
+    /// Why its membership is over.
+    #[must_use]
+    pub fn why(&self) -> Fact {
+        farm_wire::fact_from_wire(&self.why, self.coded_why.as_ref())
+    }
+
     fn age_ms(&self) -> u64 {
         now_ms().saturating_sub(self.since_ms)
     }
@@ -114,7 +132,7 @@ impl Rejoin {
 
 /// The condition of a node that is not a member again yet. `last` is the result of the last attempt.
 #[must_use]
-pub fn rejoining(name: &str, why: &str, last: &str) -> v1::Condition {
+pub fn rejoining(name: &str, why: &Fact, last: &Fact) -> v1::Condition {
     let cause = fact!("rejoining", "{name} is rejoining: {why}; {last}", name, why, last);
     condition(ConditionCode::Rejoining, name, cause, "farmctl events")
 }
@@ -151,6 +169,7 @@ mod tests {
         assert_eq!(Rejoin::load(directory.path()).unwrap(), None);
         let peers = vec!["192.0.2.1:7601".parse().unwrap()];
         let rejoin = Rejoin {
+            coded_why: None,
             why: "a survivor".into(),
             since_ms: 7,
             name: "node1".into(),

@@ -206,13 +206,10 @@ impl DailyBackups {
         let rest = self.due_in(&backup.state.name, SystemTime::now())?;
         if rest.is_zero() {
             if !disk.has_room() {
-                return Err(io::Error::other(
-                    fact!(
-                        "backup_disk_full",
-                        "the disk is almost full: the remaining space is reserved for the log"
-                    )
-                    .text,
-                ));
+                return Err(io::Error::other(fact!(
+                    "backup_disk_full",
+                    "the disk is almost full: the remaining space is reserved for the log"
+                )));
             }
             let path = self.write(backup)?;
             tracing::info!(path = %path.display(), "backed up the state of the cluster");
@@ -240,7 +237,7 @@ impl DailyBackups {
                         "backup_failed",
                         "no backup was written to {path}: {error}",
                         path = self.directory.display(),
-                        error
+                        error = Fact::of_error(&error)
                     );
                     journal.note(EventCode::BackupFailed, text);
                     CHECK_INTERVAL

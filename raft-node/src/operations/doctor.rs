@@ -75,7 +75,7 @@ impl Doctor {
         findings.extend(self.module_files(&state));
         findings.extend(engine_findings(&self.credentials.vault(), &state, &state.name_of(self.me)).await);
         let after = self.flooded(&state);
-        let known = |(network, mtu): (String, Result<u16, String>)| Some((network, mtu.ok()?.into()));
+        let known = |(network, mtu): (String, Result<u16, _>)| Some((network, mtu.ok()?.into()));
         v1::ExamineResponse {
             findings: findings.into_iter().map(|finding| wire(finding, &self.config.name)).collect(),
             version: env!("CARGO_PKG_VERSION").into(),
@@ -137,8 +137,7 @@ impl Doctor {
         let mtu = async {
             let own = facts.mtus.get(&peer.network).cloned();
             let own = own.unwrap_or_else(|| {
-                Err(fact!("doctor_not_on_network", "this node is not on {network}", network = peer.network)
-                    .text)
+                Err(fact!("doctor_not_on_network", "this node is not on {network}", network = peer.network))
             })?;
             Ok((own, farm_doctor::carried(peer.ip, own).await?))
         };
@@ -232,7 +231,8 @@ pub fn wire(finding: Finding, node: &str) -> v1::DoctorFinding {
         check: finding.check.into(),
         level: level.into(),
         node: node.into(),
-        resource: finding.resource,
+        coded_resource: farm_wire::coded(&finding.resource),
+        resource: finding.resource.text,
         coded_fact: farm_wire::coded(&finding.fact),
         coded_remedy: farm_wire::coded(&finding.remedy),
         fact: finding.fact.text,

@@ -48,7 +48,7 @@ impl Firewall {
             module_rules(state, vault, me, &ModuleName(module.into())).await
         };
         let wanted =
-            wanted.map_err(|error| Problem::new("firewall_failed", Fact::foreign(error), "ip address"))?;
+            wanted.map_err(|error| Problem::new("firewall_failed", error.to_fact(), "ip address"))?;
         let (manager, mut commands) = (active_manager().await, Vec::new());
         for (interface, rules) in wanted.iter().filter(|(_, rules)| !rules.is_empty()) {
             match manager {
@@ -101,7 +101,7 @@ impl Firewall {
             node: self.node.clone(),
             manager: self.manager.map_or("", Manager::name).into(),
             commands: self.commands.iter().map(|command| for_shell(command)).collect(),
-            failed: String::new(),
+            ..Default::default()
         }
     }
 }
@@ -177,7 +177,7 @@ async fn zone(manager: Manager, interface: &str) -> Option<String> {
 }
 
 /// Returns the output of a command, or its complaint.
-async fn run(words: &[impl AsRef<std::ffi::OsStr>]) -> Result<String, String> {
+async fn run(words: &[impl AsRef<std::ffi::OsStr>]) -> Result<String, Fact> {
     let mut command = Command::new(&words[0]);
     // ufw translates its output.
     command
@@ -188,7 +188,7 @@ async fn run(words: &[impl AsRef<std::ffi::OsStr>]) -> Result<String, String> {
         .kill_on_drop(true);
     let ended = tokio::time::timeout(COMMAND_TIMEOUT, command.output())
         .await
-        .map_err(|_| fact!("timed_out", "it timed out").text)?;
+        .map_err(|_| fact!("timed_out", "it timed out"))?;
     let ended = ended.map_err(|error| error.to_string())?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if ended.status.success() {
@@ -197,7 +197,8 @@ async fn run(words: &[impl AsRef<std::ffi::OsStr>]) -> Result<String, String> {
     Err([text(&ended.stderr), text(&ended.stdout)]
         .into_iter()
         .find(|text| !text.is_empty())
-        .unwrap_or_else(|| ended.status.to_string()))
+        .unwrap_or_else(|| ended.status.to_string())
+        .into())
 }
 
 fn for_shell(words: &[String]) -> String {

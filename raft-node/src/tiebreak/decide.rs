@@ -64,11 +64,11 @@ impl Plan {
 /// # Errors
 /// No interface is in that network.
 pub async fn link_to(router: IpAddr) -> io::Result<(u32, Mac)> {
-    let netlink = Netlink::open().map_err(io::Error::other)?;
-    let all = links::list(&netlink).await.map_err(io::Error::other)?;
+    let netlink = Netlink::open().map_err(|error| io::Error::other(error.to_fact()))?;
+    let all = links::list(&netlink).await.map_err(|error| io::Error::other(error.to_fact()))?;
     let link = all.iter().find(|link| link.addresses.iter().any(|a| a.contains(&router)));
     link.map(|link| (link.ifindex, link.mac)).ok_or_else(|| {
-        io::Error::other(fact!("router_not_on_link", "{router} is in no network of this machine; a router of the tie-break must be on one of its links", router).text)
+        io::Error::other(fact!("router_not_on_link", "{router} is in no network of this machine; a router of the tie-break must be on one of its links", router))
     })
 }
 
@@ -108,14 +108,14 @@ async fn next(armed: &mut Option<Armed>) -> Decision {
 }
 
 /// The routes to the routers, and the error if one has none. The remaining routers may be enough to decide.
-async fn routes(plan: &Plan) -> (Vec<Route>, Option<String>) {
+async fn routes(plan: &Plan) -> (Vec<Route>, Option<Fact>) {
     let (mut found, mut trouble) = (Vec::new(), None);
     for (router, mac) in &plan.routers {
         match plan.address {
             None => found.push(Route::Plain(*router)),
             Some(address) => match place(address, *router, *mac).await {
                 Ok(place) => found.push(Route::Lock(place)),
-                Err(error) => trouble = Some(error.to_string()),
+                Err(error) => trouble = Some(Fact::of_error(&error)),
             },
         }
     }
@@ -135,7 +135,7 @@ fn open_router(route: &Route) -> io::Result<Router> {
 /// The router is not on a local link, or an address is not IPv4.
 pub async fn place(address: IpAddr, router: IpAddr, router_mac: Mac) -> io::Result<Place> {
     let (IpAddr::V4(address), IpAddr::V4(v4)) = (address, router) else {
-        return Err(io::Error::other(fact!("claim_needs_ipv4", "only IPv4 addresses can be claimed").text));
+        return Err(io::Error::other(fact!("claim_needs_ipv4", "only IPv4 addresses can be claimed")));
     };
     let (ifindex, own) = link_to(router).await?;
     Ok(Place { ifindex, own, address, router: v4, router_mac })
@@ -248,7 +248,7 @@ impl TieBreaker {
     fn arm(&self, plan: Plan, routes: Vec<Route>) -> Option<Armed> {
         let routers: io::Result<Vec<Router>> = routes.iter().map(open_router).collect();
         if let Err(error) = &routers {
-            self.status.set_trouble(Some(error.to_string()));
+            self.status.set_trouble(Some(Fact::of_error(error)));
         }
         let routers = routers.ok()?;
         let decider = Decider::new(plan.rules, plan.kind, routers.len(), plan.later).of(plan.all);

@@ -87,12 +87,12 @@ fn shared_address_error(router: IpAddr, macs: &BTreeSet<Mac>) -> Fact {
 }
 
 /// Returns the reason if a host other than the pinned one answers for `router`.
-async fn mac_mismatch(router: IpAddr, pinned: Mac) -> Option<String> {
+async fn mac_mismatch(router: IpAddr, pinned: Mac) -> Option<Fact> {
     // A router that cannot be resolved now is judged by the pings.
     let found = who_has(router, RESOLVE_AGAIN_WITHIN).await.ok()?;
     (found.len() > 1 || found.first().is_some_and(|mac| *mac != pinned)).then(|| {
         if found.len() > 1 {
-            return shared_address_error(router, &found).text;
+            return shared_address_error(router, &found);
         }
         let now = found.first().map(format_mac).unwrap_or_default();
         fact!(
@@ -102,7 +102,6 @@ async fn mac_mismatch(router: IpAddr, pinned: Mac) -> Option<String> {
             router,
             before = format_mac(&pinned)
         )
-        .text
     })
 }
 
@@ -145,7 +144,7 @@ async fn refuse_used(address: IpAddr) -> Result<(), Problem> {
             );
             Err(Problem::new("tie_break", fact, format!("ip neigh show {address}")))
         }
-        Err(error) => Err(Problem::new("tie_break", Fact::foreign(error), CURE)),
+        Err(error) => Err(Problem::new("tie_break", Fact::of_error(&error), CURE)),
     }
 }
 
@@ -193,9 +192,10 @@ impl RouterTest {
     pub async fn run(&self, raft: &Handle) -> io::Result<bool> {
         if raft.gate().is_muted() {
             // A self-test must not take the lock from a real tie-break.
-            return Err(io::Error::other(
-                fact!("self_test_during_contest", "it is deciding whether to continue alone").text,
-            ));
+            return Err(io::Error::other(fact!(
+                "self_test_during_contest",
+                "it is deciding whether to continue alone"
+            )));
         }
         let mut states = raft.state();
         let known = states.wait_for(|s| {
@@ -203,15 +203,14 @@ impl RouterTest {
             tie_break.as_ref() == Some(&self.tie_break) && s.state.profile == self.profile
         });
         if !tokio::time::timeout(LEARNT_WITHIN, known).await.is_ok_and(|known| known.is_ok()) {
-            return Err(io::Error::other(
-                fact!("self_test_too_early", "it does not know this tie-break or timing profile yet").text,
-            ));
+            return Err(io::Error::other(fact!(
+                "self_test_too_early",
+                "it does not know this tie-break or timing profile yet"
+            )));
         }
         let (Some(address), Some(mac)) = (self.tie_break.address, self.tie_break.routers.get(&self.router))
         else {
-            return Err(io::Error::other(
-                fact!("no_claim_address", "the tie-break has no address to claim").text,
-            ));
+            return Err(io::Error::other(fact!("no_claim_address", "the tie-break has no address to claim")));
         };
         let port = Port::open(place(address, self.router, *mac).await?)?;
         if !self.claim {
@@ -272,7 +271,7 @@ async fn test_routers(
         at: UnixTime(now_ms()),
         nodes: servers.iter().copied().collect(),
         profile,
-        failure: String::new(),
+        failure: Fact::default(),
         again: false,
         unfit: BTreeMap::new(),
     };
@@ -290,8 +289,8 @@ async fn test_routers(
     }
     let after = TieBreak { rehearsed: Some(found.clone()), ..tried.clone() };
     if !after.decides_where(|_| true) {
-        let why: BTreeSet<&str> = found.unfit.values().map(String::as_str).collect();
-        found.failure = why.into_iter().collect::<Vec<_>>().join("; ");
+        let why: BTreeSet<Fact> = found.unfit.values().cloned().collect();
+        found.failure = Fact::sequence(why);
     }
     found
 }
@@ -306,26 +305,39 @@ async fn test_router(
     address: IpAddr,
     test: &RouterTest,
     servers: &[NodeId],
-) -> Result<(), String> {
+) -> Result<(), Fact> {
     let snapshot = breaker.cluster.snapshot();
     let name = |id: NodeId| snapshot.state.name_of(id);
     let router = test.router;
     let asked = async |id: NodeId, claim: bool| {
         let test = RouterTest { claim, ..test.clone() };
         let answered = breaker.peers.echoes(id, test.to_wire()).await;
-        answered.map_err(|problem| format!("{}: {}", name(id), problem.fact))
+        answered.map_err(|problem| Fact::from(name(id)).because(problem.observed()))
     };
     let mut before: Option<NodeId> = None;
     // Once around, and the first one again.
     for node in servers.iter().chain(servers.first()) {
         // Retry once, because occasional loss on a busy link does not make a router unfit.
         if !asked(*node, true).await? && !asked(*node, true).await? {
-            return Err(fact!("router_unsteady", "{router} does not answer {node} at {address} as steadily as a failover needs: it is down or slow, ignores the claim, or limits pings", router, node = name(*node), address).text);
+            return Err(fact!(
+                "router_unsteady",
+                "{router} does not answer {node} at {address} as steadily as a failover needs: it is down or slow, ignores the claim, or limits pings",
+                router,
+                node = name(*node),
+                address
+            ));
         }
         if let Some(before) = before.filter(|before| before != node)
             && asked(before, false).await?
         {
-            return Err(fact!("router_answers_both", "{router} still answers {before} after {node} has claimed {address}: it cannot decide between servers", router, before = name(before), node = name(*node), address).text);
+            return Err(fact!(
+                "router_answers_both",
+                "{router} still answers {before} after {node} has claimed {address}: it cannot decide between servers",
+                router,
+                before = name(before),
+                node = name(*node),
+                address
+            ));
         }
         before = Some(*node);
     }

@@ -55,7 +55,7 @@ struct Locks {
 impl Locks {
     async fn open(tie_break: &TieBreak) -> io::Result<Self> {
         let address = tie_break.address.ok_or_else(|| {
-            io::Error::other(fact!("no_claim_address", "the tie-break has no address to claim").text)
+            io::Error::other(fact!("no_claim_address", "the tie-break has no address to claim"))
         })?;
         let mut ports = Vec::new();
         for (router, mac) in tie_break.fit() {
@@ -69,9 +69,10 @@ impl Locks {
         let (answered, all) = (vec![false; ports.len()], tie_break.routers.len());
         if !Kind::Exclusive.suffices(ports.len(), all) {
             // The caller retries, because a link may still come up.
-            return Err(io::Error::other(
-                fact!("too_few_routers", "too few routers are on a link of this machine").text,
-            ));
+            return Err(io::Error::other(fact!(
+                "too_few_routers",
+                "too few routers are on a link of this machine"
+            )));
         }
         Ok(Self { ports, all, number: 0, answered })
     }
@@ -101,9 +102,10 @@ impl Locks {
                     Heard::Asked(question) if claims => port.answer(&question)?,
                     Heard::Asked(_) => {}
                     Heard::Foreign(_) => {
-                        return Err(io::Error::other(
-                            fact!("claimed_by_other_host", "another host has claimed the address").text,
-                        ));
+                        return Err(io::Error::other(fact!(
+                            "claimed_by_other_host",
+                            "another host has claimed the address"
+                        )));
                     }
                 }
             }
@@ -252,8 +254,7 @@ impl TieBreaker {
     async fn locks(&self) -> io::Result<Locks> {
         let tie_break = self.cluster.snapshot().state.tie_break.clone();
         Locks::open(
-            &tie_break
-                .ok_or_else(|| io::Error::other(fact!("no_tie_break", "there is no tie-break").text))?,
+            &tie_break.ok_or_else(|| io::Error::other(fact!("no_tie_break", "there is no tie-break")))?,
         )
         .await
     }

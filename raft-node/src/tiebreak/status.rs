@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use farm_core::Fact;
 use farm_core::tiebreak::decide::Phase;
 
 /// How a tie-break can end: this node continues alone, or does not, or its peer responds again.
@@ -17,7 +18,7 @@ pub(super) const OVER: &str = "over";
 pub struct TieBreakStatus {
     /// The current phase.
     pub phase: tokio::sync::watch::Sender<Phase>,
-    trouble: Mutex<Option<String>>,
+    trouble: Mutex<Option<Fact>>,
     counts: Mutex<BTreeMap<&'static str, u64>>,
     /// The router that a self-test is using. The mutex is held while the other routers are claimed.
     pub(crate) test: tokio::sync::Mutex<Option<IpAddr>>,
@@ -51,7 +52,7 @@ impl TieBreakStatus {
         matches!(*self.phase.borrow(), Phase::Claiming { .. } | Phase::Recording { .. })
     }
 
-    pub(super) fn set_trouble(&self, trouble: Option<String>) {
+    pub(super) fn set_trouble(&self, trouble: Option<Fact>) {
         *lock(&self.trouble) = trouble;
     }
 
@@ -67,7 +68,7 @@ impl TieBreakStatus {
 
     /// Why no router can be asked.
     #[must_use]
-    pub fn trouble(&self) -> Option<String> {
+    pub fn trouble(&self) -> Option<Fact> {
         lock(&self.trouble).clone()
     }
 }

@@ -100,11 +100,7 @@ impl ScriptRunner {
         let starts = run.script.starts_application();
         let taken = if starts { taken_port(definition, self.cgroup.clone()).await } else { None };
         if let Some(holder) = &taken {
-            self.log_line(
-                LABEL,
-                &fact!("before_script", "before {name}: {cause}", name, cause = holder.fact()),
-                definition,
-            );
+            self.log_line(LABEL, &format!("before {name}: {holder}"), definition);
         }
         let output = self.pump(name, definition).map_err(|e| {
             fact!("script_log_failed", "{name}: its log cannot be written: {error}", name, error = e)
@@ -193,7 +189,7 @@ impl ScriptRunner {
                 "kill_failed",
                 "the remaining processes of {module} cannot be killed: {error}",
                 module = self.module,
-                error
+                error = Fact::of_error(&error)
             )
         };
         let group = Cgroup::at(&self.cgroup);

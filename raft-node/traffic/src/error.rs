@@ -25,7 +25,7 @@ pub enum HostError {
     #[error(transparent)]
     Sysctl(farm_host::Error),
     /// The last attempt to attach the filter failed for this reason, and the next one is not due yet.
-    Paused(String),
+    Paused(Fact),
     /// A link does not match the configuration.
     Link(LinkMismatch),
     /// A virtual IP was configured on this node outside of Farm.
@@ -55,7 +55,7 @@ impl HostError {
             Self::Host(error) | Self::Sysctl(error) => error.to_fact(),
             Self::Guard(error) => Fact::foreign(error),
             Self::Attach(error) => Fact::foreign(error),
-            Self::Paused(cause) => cause.into(),
+            Self::Paused(cause) => cause.clone(),
         }
     }
 }

@@ -64,7 +64,7 @@ pub struct SocketlessServices {
 #[derive(Debug, Default)]
 struct LastScan {
     services: BTreeSet<Service>,
-    trouble: Option<String>,
+    trouble: Option<Fact>,
 }
 
 impl SocketlessServices {
@@ -87,7 +87,7 @@ impl SocketlessServices {
 
     /// The error of the last scan. While scans fail, the flows of such services end when their bucket moves.
     #[must_use]
-    pub fn trouble(&self) -> Option<String> {
+    pub fn trouble(&self) -> Option<Fact> {
         self.last_scan().trouble.clone()
     }
 
@@ -148,8 +148,8 @@ fn report_scan(
     scanned: Result<[BTreeSet<Service>; 2], SocketlessError>,
 ) {
     let trouble = scanned.as_ref().err().map(SocketlessError::to_fact);
-    let former = std::mem::replace(&mut socketless.last_scan().trouble, trouble.clone().map(String::from));
-    if let Some(text) = trouble.filter(|text| former.as_ref() != Some(&text.text)) {
+    let former = std::mem::replace(&mut socketless.last_scan().trouble, trouble.clone());
+    if let Some(text) = trouble.filter(|text| former.as_ref() != Some(text)) {
         journal.note_about(EventCode::SocketsUnknown, "filter", text, "");
     }
     let [gone, here] = scanned.unwrap_or_default();

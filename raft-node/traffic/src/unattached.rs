@@ -17,7 +17,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_sec
 #[derive(Clone, Debug)]
 pub struct Unattached {
     /// The error message.
-    pub cause: String,
+    pub cause: Fact,
     /// The command that fixes or diagnoses the error.
     pub cure: String,
     /// Since when, as Unix time.
@@ -33,7 +33,7 @@ impl Unattached {
         let loads = before.map_or(0, |before| before.loads).saturating_add(u32::from(!error.is_cheap()));
         let pause = if error.is_cheap() { PAUSES.0 } else { pause(loads) };
         Self {
-            cause: error.to_string(),
+            cause: error.to_fact(),
             cure: error.cure(),
             since_ms: before.map_or_else(now_ms, |before| before.since_ms),
             loads,
@@ -44,7 +44,12 @@ impl Unattached {
     /// Converts to protobuf, for the status on other nodes.
     #[must_use]
     pub fn to_wire(&self) -> v1::NoFilter {
-        v1::NoFilter { cause: self.cause.clone(), next: self.cure.clone(), since_ms: self.since_ms }
+        v1::NoFilter {
+            cause: self.cause.text.clone(),
+            coded_cause: farm_wire::coded(&self.cause),
+            next: self.cure.clone(),
+            since_ms: self.since_ms,
+        }
     }
 
     /// Whether it is too early for another try.
@@ -55,7 +60,7 @@ impl Unattached {
 
 /// The message that `node` has no filter because of `cause`.
 #[must_use]
-pub fn no_filter(node: &str, cause: &str) -> Fact {
+pub fn no_filter(node: &str, cause: &Fact) -> Fact {
     fact!(
         "no_filter",
         "{node} accepts no clients, because its filter cannot be attached: {cause}",

@@ -3,8 +3,10 @@
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use farm_core::{Fact, fact};
 use farm_proto::schema::{Described, Field, Object, Shape};
 use farm_proto::v1;
+use farm_wire::{coded, fact_from_wire};
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -26,6 +28,7 @@ pub(crate) struct Problem {
 #[derive(Debug, Default)]
 pub(crate) struct Details {
     pub(crate) coded_fact: Option<v1::Fact>,
+    pub(crate) coded_remedy: Option<v1::Fact>,
     pub(crate) findings: Vec<v1::Finding>,
     pub(crate) nodes: Vec<v1::ModuleControlled>,
     pub(crate) headers: HeaderMap,
@@ -33,13 +36,30 @@ pub(crate) struct Details {
 
 impl Problem {
     /// A problem with status 400.
-    pub(crate) fn new(code: &str, fact: impl Into<String>, remedy: impl Into<String>) -> Self {
-        let (code, fact, remedy) = (code.into(), fact.into(), remedy.into());
-        Self { status: StatusCode::BAD_REQUEST, code, fact, remedy, details: Box::default() }
+    pub(crate) fn new(code: &str, fact: impl Into<Fact>, remedy: impl Into<Fact>) -> Self {
+        let (fact, remedy) = (fact.into(), remedy.into());
+        let details =
+            Details { coded_fact: coded(&fact), coded_remedy: coded(&remedy), ..Details::default() }.into();
+        Self {
+            status: StatusCode::BAD_REQUEST,
+            code: code.into(),
+            fact: fact.text,
+            remedy: remedy.text,
+            details,
+        }
     }
 
-    pub(crate) fn bad_request(fact: impl Into<String>) -> Self {
-        Problem::new("bad_request", fact, "correct the request; /api/v1/openapi.json describes it")
+    pub(crate) fn bad_request(fact: impl Into<Fact>) -> Self {
+        Problem::new(
+            "bad_request",
+            fact,
+            fact!("correct_request", "correct the request; /api/v1/openapi.json describes it"),
+        )
+    }
+
+    /// What was observed, with its code and values.
+    pub(crate) fn observed(&self) -> Fact {
+        fact_from_wire(&self.fact, self.details.coded_fact.as_ref())
     }
 
     pub(crate) fn with_status(self, status: StatusCode) -> Self {

@@ -115,7 +115,7 @@ pub(super) async fn run_for_join(
     let mut steps = Steps { out, done: Vec::new() };
     let state = match make_member(setup, global, &mut steps).await {
         // Only setup has options such as --address, and it needs the invitation too.
-        Err(Error::Problem(problem)) if problem.cure.starts_with("farmctl setup --") => {
+        Err(Error::Problem(problem)) if ["usage", "address_unclear"].contains(&&*problem.code) => {
             return Err(Problem { cure: problem.cure + &options, ..problem }.into());
         }
         state => state?,

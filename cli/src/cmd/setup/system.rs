@@ -161,14 +161,13 @@ struct Finding {
 /// the firewall is ignored, because setup opens it.
 fn check(config: &Path, manual_rules: Option<&str>) -> Result<(), Problem> {
     let of = |words: &[&str]| words.iter().map(Into::into).chain([config.into()]).collect::<Vec<_>>();
-    let checked = FARMD.output::<std::ffi::OsString>(of(&["--check", "--config"]))?;
+    let checked = FARMD.output::<std::ffi::OsString>(of(&["--check", "--json", "--config"]))?;
     if !checked.status.success() {
-        let told = String::from_utf8_lossy(&checked.stderr).replace(".toml.new", ".toml");
-        return Err(refused(&told));
+        return Err(refused(&checked.stdout, &checked.stderr));
     }
     let examined = FARMD.output::<std::ffi::OsString>(of(&["doctor", "--json", "--config"]))?;
-    let Examined { findings } = serde_json::from_slice(&examined.stdout)
-        .map_err(|_| refused(&String::from_utf8_lossy(&examined.stderr)))?;
+    let Examined { findings } =
+        serde_json::from_slice(&examined.stdout).map_err(|_| refused(&examined.stdout, &examined.stderr))?;
     let fault = findings
         .into_iter()
         .find(|f| f.level == "fault" && (manual_rules.is_some() || f.check != "firewall"));
@@ -184,12 +183,13 @@ fn check(config: &Path, manual_rules: Option<&str>) -> Result<(), Problem> {
     })
 }
 
-/// The error that farmd has printed, with its fix.
-fn refused(told: &str) -> Problem {
-    let said = told.trim().strip_prefix("farmd: error").unwrap_or(told.trim());
-    let (fact, cure) = said.split_once("\n  try: ").unwrap_or((said, "farmd --check"));
-    let (_, fact) = fact.split_once("]: ").unwrap_or(("", fact));
-    Problem::new(Exit::Local, "cannot_work", fact, cure.lines().next().unwrap_or(cure))
+/// The error that farmd has printed as JSON; after a crash, its other output.
+fn refused(stdout: &[u8], stderr: &[u8]) -> Problem {
+    let json: serde_json::Value = serde_json::from_slice(stdout).unwrap_or_default();
+    // The file that was checked is a draft of the configuration.
+    let field = |name: &str| json["error"][name].as_str().map(|text| text.replace(".toml.new", ".toml"));
+    let fact = field("fact").unwrap_or_else(|| String::from_utf8_lossy(stderr).trim().into());
+    Problem::new(Exit::Local, "cannot_work", fact, field("cure").unwrap_or_else(|| "farmd --check".into()))
 }
 
 /// Starts farmd now and at boot. A running one is restarted if its configuration has `changed`.
@@ -208,9 +208,10 @@ mod tests {
 
     #[test]
     fn what_farmd_refuses_is_told_in_its_words() {
-        let told = "farmd: error[no_device]: there is no interface eth9\n  try: ip link\n";
-        let problem = refused(told);
+        let json =
+            br#"{"error": {"code": "no_device", "fact": "there is no interface eth9", "cure": "ip link"}}"#;
+        let problem = refused(json, b"for people");
         assert_eq!((problem.fact.as_str(), problem.cure.as_str()), ("there is no interface eth9", "ip link"));
-        assert_eq!(refused("killed").fact, "killed");
+        assert_eq!(refused(b"", b"killed\n").fact, "killed");
     }
 }

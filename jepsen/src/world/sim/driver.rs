@@ -400,7 +400,7 @@ impl World {
                     daemon.raft.transfer(to);
                 }
             }
-            Effect::Notice(notice) => self.note(m, || notice.text(&format!("node {}", notice.node())).into()),
+            Effect::Notice(notice) => self.note(m, || notice.text(&format!("node {}", notice.node())).text),
         }
     }
 

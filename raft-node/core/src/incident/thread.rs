@@ -330,6 +330,7 @@ impl<'t> Journal<'t> {
             kind: open.code.clone(),
             resource: open.resource.clone(),
             text: open.cause.clone(),
+            names: open.names.clone(),
             ..Told::default()
         };
         let from = self.all.partition_point(|t| t.at.0 + TOGETHER < open.since.0);

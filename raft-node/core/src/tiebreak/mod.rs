@@ -52,9 +52,9 @@ pub struct SelfTest {
     /// The timing that they all knew.
     pub profile: Profile,
     /// Why it failed; empty if it passed.
-    pub failure: String,
+    pub failure: Fact,
     /// Routers that did not answer or do not work as locks, with the reason. They are not used.
-    pub unfit: BTreeMap<IpAddr, String>,
+    pub unfit: BTreeMap<IpAddr, Fact>,
     /// Another self-test was requested. This result stays valid until that one ends.
     pub again: bool,
 }
@@ -94,7 +94,7 @@ impl TieBreak {
         match (self.kind, &self.rehearsed) {
             (Kind::Plain, _) => None,
             (Kind::Exclusive, None) => Some(fact!("self_test_pending", "its self-test has not run yet")),
-            (Kind::Exclusive, Some(r)) if !r.failure.is_empty() => Some(r.failure.as_str().into()),
+            (Kind::Exclusive, Some(r)) if !r.failure.is_empty() => Some(r.failure.clone()),
             (Kind::Exclusive, Some(r)) if !nodes.is_subset(&r.nodes) => {
                 Some(fact!("self_test_other_servers", "its self-test ran on other servers"))
             }

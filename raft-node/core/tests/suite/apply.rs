@@ -89,9 +89,9 @@ fn what_a_rehearsal_comes_to_is_told_once_and_its_routers_that_are_unfit_decide_
             at: UnixTime(at),
             nodes: BTreeSet::new(),
             profile: Profile::Fast,
-            failure: String::new(),
+            failure: "".into(),
             again: false,
-            unfit: unfit.iter().map(|n| (router(*n).0, "silent".to_owned())).collect(),
+            unfit: unfit.iter().map(|n| (router(*n).0, "silent".into())).collect(),
         });
         let command = Command::any(Body::TieBreakTested { tried: tried.clone(), rehearsal });
         let entry = log.entry();

@@ -67,7 +67,7 @@ fn only(found: &[String], words: &str) {
 }
 
 fn objections(target: &Target, view: &View<'_>) -> Vec<String> {
-    drill::objections(target, view).into_iter().map(String::from).collect()
+    drill::objections(target, view).into_iter().map(|fact| fact.text).collect()
 }
 
 #[test]

@@ -80,7 +80,7 @@ fn filter(facts: &Facts) -> Finding {
                 "doctor_newer_kernel",
                 "run farmd doctor as root; if you did, boot a newer kernel (see Supported systems in docs/operate/install.md)"
             );
-            Finding::new("filter", Level::Fault, "kernel", Fact::foreign(why), remedy)
+            Finding::new("filter", Level::Fault, "kernel", why.clone(), remedy)
         }
     }
 }
@@ -115,7 +115,7 @@ fn clock(facts: &Facts) -> Finding {
                 "doctor_leave_time_namespace",
                 "start farmd outside of any container with a time namespace: systemctl start farmd"
             );
-            Finding::new("time_namespace", Level::Fault, "clock", Fact::foreign(why), remedy)
+            Finding::new("time_namespace", Level::Fault, "clock", why.clone(), remedy)
         }
     }
 }

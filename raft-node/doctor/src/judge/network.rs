@@ -3,10 +3,10 @@
 use farm_core::{Fact, fact};
 
 use crate::facts::{Clients, Pair};
-use crate::{Facts, Finding, Level, Manager, Packet, Protocol, Ruling};
+use crate::{Facts, Finding, Level, Manager, Packet, Protocol, Purpose, Ruling};
 
 pub(super) fn judge(facts: &Facts) -> Vec<Finding> {
-    let unknown = |(network, mtu): (&String, &Result<u16, String>)| {
+    let unknown = |(network, mtu): (&String, &Result<u16, Fact>)| {
         let why = mtu.as_ref().err()?;
         Some(Finding::unknown("mtu", network.as_str(), why, "ip -brief address"))
     };
@@ -17,7 +17,7 @@ pub(super) fn judge(facts: &Facts) -> Vec<Finding> {
 
 /// Names the hop by what has counted the requests.
 fn clients(found: Clients) -> Finding {
-    let (check, resource) = ("clients", "virtual IPs");
+    let (check, resource) = ("clients", fact!("doctor_virtual_ips", "virtual IPs"));
     match found {
         Clients { reached: true, .. } => Finding::ok(
             check,
@@ -82,6 +82,13 @@ fn firewall(facts: &Facts) -> Vec<Finding> {
 fn ruled(packet: &Packet, ruling: Ruling, manager: Option<Manager>) -> Option<Finding> {
     let Packet { what, protocol, port, to } = packet;
     let resource = format!("{port}/{}", protocol.word());
+    // Without its peers or its leases, a node cannot work.
+    let (what, level) = match what {
+        Purpose::Peers => (fact!("port_for_peers", "peers"), Level::Fault),
+        Purpose::Leases => (fact!("port_for_leases", "leases"), Level::Fault),
+        Purpose::Api => ("farmctl --server".into(), Level::Advice),
+        Purpose::Http => (fact!("port_for_monitoring", "load balancers and Prometheus"), Level::Advice),
+    };
     match ruling {
         Ruling::Accepted => None,
         Ruling::Unclear => {
@@ -100,14 +107,9 @@ fn ruled(packet: &Packet, ruling: Ruling, manager: Option<Manager>) -> Option<Fi
                 to,
                 what
             );
-            Some(Finding::new("firewall", level_of(what), resource, fact, opening(*protocol, *port, manager)))
+            Some(Finding::new("firewall", level, resource, fact, opening(*protocol, *port, manager)))
         }
     }
-}
-
-/// Without these two a node is none.
-fn level_of(what: &str) -> Level {
-    if ["peers", "leases"].contains(&what) { Level::Fault } else { Level::Advice }
 }
 
 fn opening(protocol: Protocol, port: u16, manager: Option<Manager>) -> Fact {
@@ -126,8 +128,8 @@ fn opening(protocol: Protocol, port: u16, manager: Option<Manager>) -> Fact {
     }
 }
 
-fn resource(pair: &Pair) -> String {
-    format!("{} on {}", pair.peer, pair.network)
+fn resource(pair: &Pair) -> Fact {
+    fact!("doctor_peer_on", "{peer} on {network}", peer = pair.peer, network = pair.network)
 }
 
 fn peer_port(pair: &Pair) -> Finding {
@@ -143,7 +145,7 @@ fn lease_port(pair: &Pair) -> Finding {
 fn reached(
     check: &'static str,
     pair: &Pair,
-    found: &Result<Result<(), String>, String>,
+    found: &Result<Result<(), Fact>, Fact>,
     at: &str,
     protocol: Protocol,
     port: u16,

@@ -18,7 +18,12 @@ fn inspected() -> Inspected {
 }
 
 fn packet() -> Packet {
-    Packet { what: "peers", protocol: Protocol::Tcp, to: "10.0.0.1".parse().unwrap(), port: 7601 }
+    Packet {
+        what: crate::Purpose::Peers,
+        protocol: Protocol::Tcp,
+        to: "10.0.0.1".parse().unwrap(),
+        port: 7601,
+    }
 }
 
 /// A node with which all is well.

@@ -24,7 +24,7 @@ pub(super) fn slew() -> Looked<Slew> {
     // SAFETY: the kernel fills in the struct, which lives through the call.
     let state = unsafe { libc::adjtimex(&raw mut timex) };
     if state < 0 {
-        return Err(std::io::Error::last_os_error().to_string());
+        return Err(std::io::Error::last_os_error().to_string().into());
     }
     let (tick, frequency) = (timex.tick, timex.freq);
     #[allow(clippy::cast_precision_loss, reason = "both are far below 2^52")]

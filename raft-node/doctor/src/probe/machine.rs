@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use caps::{CapSet, Capability};
-use farm_core::fact;
+use farm_core::{Fact, fact};
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
 use nix::sys::statfs::{FsType, statfs};
 use nix::sys::utsname::uname;
@@ -58,14 +58,13 @@ pub(super) fn realtime_share() -> Looked<u64> {
                 path,
                 text = format!("{:?}", text.trim())
             )
-            .text
         })
     };
     let (runtime, period) = (read("sched_rt_runtime_us")?, read("sched_rt_period_us")?);
     if runtime < 0 {
         return Ok(100);
     }
-    u64::try_from(runtime * 100 / period.max(1)).map_err(|error| error.to_string())
+    u64::try_from(runtime * 100 / period.max(1)).map_err(Fact::foreign)
 }
 
 pub(super) fn disk(data_dir: &Path) -> Looked<Disk> {

@@ -5,13 +5,14 @@ use std::net::IpAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
-use farm_core::fact;
+use farm_core::{Fact, fact};
 use farm_host::check::{self, Finding, Host, Target};
 use farm_host::{Netlink, links};
 use serde_json::Value;
 use tokio::process::Command;
 use tokio::time::timeout;
 
+use crate::Purpose;
 use crate::firewall::{manager, ruling};
 use crate::{Firewall, Looked, Packet, Plan, Ports, Protocol};
 
@@ -42,12 +43,12 @@ pub struct Peer {
 }
 
 /// Whether a connection to a TCP port can be opened; else why not.
-pub async fn port_open(ip: IpAddr, port: u16) -> Looked<Result<(), String>> {
+pub async fn port_open(ip: IpAddr, port: u16) -> Looked<Result<(), Fact>> {
     let to = Target { host: Host::Address(ip), port };
     match check::tcp(&to, CONNECT).await {
         Finding::Good => Ok(Ok(())),
-        Finding::Bad(why) => Ok(Err(why.text)),
-        Finding::Unknown(why) => Err(why.text),
+        Finding::Bad(why) => Ok(Err(why)),
+        Finding::Unknown(why) => Err(why),
     }
 }
 
@@ -76,7 +77,7 @@ async fn comes(to: IpAddr, size: u16) -> Looked<bool> {
         match check::carries(to, size, PING).await {
             Finding::Good => return Ok(true),
             Finding::Bad(_) => {}
-            Finding::Unknown(why) => return Err(why.text),
+            Finding::Unknown(why) => return Err(why),
         }
     }
     Ok(false)
@@ -88,8 +89,7 @@ pub(super) async fn mtus(plan: &Plan) -> BTreeMap<String, Looked<u16>> {
     let mtu = |(network, ip): (&String, &IpAddr)| {
         let of = |links: &Vec<links::LinkInfo>| {
             let link = links.iter().find(|link| link.addresses.iter().any(|net| net.addr() == *ip));
-            let link =
-                link.ok_or_else(|| fact!("doctor_address_absent", "no interface has {ip}", ip).text)?;
+            let link = link.ok_or_else(|| fact!("doctor_address_absent", "no interface has {ip}", ip))?;
             Ok(u16::try_from(link.mtu).unwrap_or(u16::MAX))
         };
         (network.clone(), found.as_ref().map_err(Clone::clone).and_then(of))
@@ -98,8 +98,8 @@ pub(super) async fn mtus(plan: &Plan) -> BTreeMap<String, Looked<u16>> {
 }
 
 async fn interfaces() -> Looked<Vec<links::LinkInfo>> {
-    let netlink = Netlink::open().map_err(|error| error.to_string())?;
-    links::list(&netlink).await.map_err(|error| error.to_string())
+    let netlink = Netlink::open().map_err(|error| error.to_fact())?;
+    links::list(&netlink).await.map_err(|error| error.to_fact())
 }
 
 pub(super) async fn firewall(plan: &Plan) -> Looked<Firewall> {
@@ -120,30 +120,29 @@ async fn ruleset() -> Looked<Value> {
     nft.args(["-j", "list", "ruleset"]).stdin(Stdio::null()).kill_on_drop(true);
     let output = match timeout(NFT, nft.output()).await {
         Ok(Ok(output)) => output,
-        Ok(Err(error)) => return Err(format!("nft: {error}")),
+        Ok(Err(error)) => return Err(format!("nft: {error}").into()),
         Err(_) => {
             return Err(fact!(
                 "doctor_nft_timed_out",
                 "nft did not end within {seconds} s",
                 seconds = NFT.as_secs()
-            )
-            .text);
+            ));
         }
     };
     if !output.status.success() {
-        return Err(format!("nft: {}", String::from_utf8_lossy(&output.stderr).trim()));
+        return Err(format!("nft: {}", String::from_utf8_lossy(&output.stderr).trim()).into());
     }
-    serde_json::from_slice(&output.stdout).map_err(|error| format!("nft: {error}"))
+    serde_json::from_slice(&output.stdout).map_err(|error| format!("nft: {error}").into())
 }
 
 /// The first packets of what comes to this node's ports.
 fn packets(plan: &Plan) -> impl Iterator<Item = Packet> {
     let Ports { peer, lease, api, http } = plan.ports;
     let ports = [
-        ("peers", Protocol::Tcp, peer),
-        ("leases", Protocol::Udp, lease),
-        ("farmctl --server", Protocol::Tcp, api),
-        ("load balancers and Prometheus", Protocol::Tcp, http),
+        (Purpose::Peers, Protocol::Tcp, peer),
+        (Purpose::Leases, Protocol::Udp, lease),
+        (Purpose::Api, Protocol::Tcp, api),
+        (Purpose::Http, Protocol::Tcp, http),
     ];
     let packet = move |to: IpAddr| {
         let used = ports.into_iter().filter(|(_, _, port)| *port != 0);

@@ -201,8 +201,8 @@ fn errno(error: &io::Error) -> Option<Errno> {
 }
 
 /// The error message, without its number.
-fn words(error: &io::Error) -> String {
-    errno(error).map_or_else(|| error.to_string(), |errno| errno.desc().to_owned())
+fn words(error: &io::Error) -> Fact {
+    errno(error).map_or_else(|| Fact::of_error(error), |errno| errno.desc().into())
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use farm_core::Fact;
 use farm_proto::v1;
 
 /// The latest probe results of this server, shared with the API.
@@ -16,7 +17,7 @@ pub struct ProbeReport {
     /// The servers that do not answer, and on which link.
     pub unreached: Vec<v1::Unreached>,
     /// What is wrong with its own service network, or empty.
-    pub down: String,
+    pub down: Fact,
 }
 
 impl ProbeResults {

@@ -73,8 +73,8 @@ fn source_address(own: &Link, there: &Link, ipv4: bool) -> Option<IpAddr> {
 }
 
 /// Describes the faults of this node's links that carry virtual IPs. `now` has the current state of each link.
-pub fn link_faults(state: &ClusterState, me: NodeId, now: &[Option<LinkInfo>]) -> String {
-    let Some(own) = state.nodes.get(&me) else { return String::new() };
+pub fn link_faults(state: &ClusterState, me: NodeId, now: &[Option<LinkInfo>]) -> Fact {
+    let Some(own) = state.nodes.get(&me) else { return Fact::default() };
     let local = || state.modules.values().filter(|m| is_local(own, m));
     let carries = |link: &Link, ipv4| {
         local().flat_map(|m| m.vips.keys()).any(|vip| vip.ip.is_ipv4() == ipv4 && link.covers(*vip))
@@ -83,7 +83,7 @@ pub fn link_faults(state: &ClusterState, me: NodeId, now: &[Option<LinkInfo>]) -
         let needed = [true, false].into_iter().filter(|ipv4| carries(link, *ipv4));
         fault(&link.name, now.as_ref(), &needed.collect::<Vec<_>>())
     });
-    Fact::sequence(wrong).text
+    Fact::sequence(wrong)
 }
 
 /// What is wrong with a link on which IPv4 (`true`) or IPv6 is needed.

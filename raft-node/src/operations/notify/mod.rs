@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use farm_consensus::{Cluster, Peers};
 use farm_core::code::{ConditionCode, EventCode, EventRow};
-use farm_core::fact;
 use farm_core::notice::{Message, Notices, Open};
+use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::{Journal, Record};
 use futures::future::join_all;
@@ -52,9 +52,9 @@ impl Notifier {
             format!("{node} sends a message like this when something is not green.\nNothing is wrong.\n")
                 + &self.console_links().await;
         let deliveries = self.config.deliver(&subject, &body).await;
-        let way = |(way, result): Delivery| v1::NotifyWay {
-            way: way.into(),
-            failed: result.err().map(|missed| missed.why).unwrap_or_default(),
+        let way = |(way, result): Delivery| {
+            let failed = result.err().map(|missed| missed.why).unwrap_or_default();
+            v1::NotifyWay { way: way.into(), coded_failed: farm_wire::coded(&failed), failed: failed.text }
         };
         v1::NotifyTestResponse { ways: deliveries.into_iter().map(way).collect() }
     }
@@ -194,7 +194,7 @@ impl Notifier {
                 "notify_incomplete",
                 "\"{subject}\" did not reach all recipients: {failures}",
                 subject,
-                failures = new_failures.join("; ")
+                failures = Fact::sequence(new_failures)
             );
             self.journal.note(EventCode::NotifyFailed, fact);
         }

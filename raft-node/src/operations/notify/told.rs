@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use farm_core::code::ConditionCode;
-use farm_core::fact;
 use farm_core::notice::Open;
+use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_wire::condition;
 
@@ -15,7 +15,7 @@ use crate::channels::Delivery;
 #[derive(Debug, Default)]
 pub struct Notified {
     open: Mutex<Vec<Open>>,
-    failures: Mutex<BTreeMap<&'static str, String>>,
+    failures: Mutex<BTreeMap<&'static str, Fact>>,
 }
 
 impl Notified {
@@ -33,8 +33,10 @@ impl Notified {
     /// The condition of `node` if its last message did not reach all recipients.
     #[must_use]
     pub fn conditions(&self, node: &str) -> Vec<v1::Condition> {
-        let failed: Vec<_> =
-            lock(&self.failures).iter().map(|(channel, why)| format!("{channel}: {why}")).collect();
+        let failed: Vec<_> = lock(&self.failures)
+            .iter()
+            .map(|(channel, why)| Fact::from(*channel).because(why.clone()))
+            .collect();
         if failed.is_empty() {
             return Vec::new();
         }
@@ -42,19 +44,20 @@ impl Notified {
             "notify_failed",
             "a notification from {node} did not reach all recipients: {failures}",
             node,
-            failures = failed.join("; ")
+            failures = Fact::sequence(failed)
         );
         vec![condition(ConditionCode::NotifyFailed, node, cause, "farmctl notify test")]
     }
 
     /// Records the result of each channel. Returns the failures that are new or have changed.
-    pub fn record_results(&self, deliveries: &[Delivery]) -> Vec<String> {
+    pub fn record_results(&self, deliveries: &[Delivery]) -> Vec<Fact> {
         let mut failures = lock(&self.failures);
         let new_failures = deliveries.iter().filter_map(|(channel, result)| match result {
             Ok(()) => failures.remove(channel).and(None),
             Err(missed) => {
                 let known = failures.insert(channel, missed.why.clone());
-                (known.as_ref() != Some(&missed.why)).then(|| format!("{channel}: {}", missed.why))
+                (known.as_ref() != Some(&missed.why))
+                    .then(|| Fact::from(*channel).because(missed.why.clone()))
             }
         });
         new_failures.collect()

@@ -73,7 +73,7 @@ impl ActiveKeeper {
                 "drill_kill_failed",
                 "the processes of {name} cannot be killed: {error}",
                 name,
-                error
+                error = Fact::of_error(&error)
             ))
         };
         if !self.group.is_populated().map_err(failed)? {

@@ -17,7 +17,7 @@ const SLOW: u64 = 5_000;
 impl ActiveKeeper {
     /// Writes a line. It is rate-limited, so that a flapping check does not push the application's own output out of the
     /// log.
-    pub(super) fn log(&mut self, text: &Fact) {
+    pub(super) fn log(&mut self, text: &str) {
         if self.log_limiter.allows(UnixTime(now_ms())) {
             self.runner().log_line(LABEL, text, &self.running.definition);
         }
@@ -68,12 +68,8 @@ impl ActiveKeeper {
         }
         self.step_begun = None;
         if self.life.step().is_some() {
-            let (seconds, progress) = (SLOW / 1000, self.doing());
-            self.log(&if self.life.is_wanted() {
-                fact!("slow_start", "not up after {seconds} s: {progress}", seconds, progress)
-            } else {
-                fact!("slow_stop", "not stopped after {seconds} s: {progress}", seconds, progress)
-            });
+            let goal = if self.life.is_wanted() { "up" } else { "stopped" };
+            self.log(&format!("not {goal} after {} s: {}", SLOW / 1000, self.doing()));
         }
         None
     }
@@ -83,22 +79,12 @@ impl ActiveKeeper {
         if let Some(why) = now.failed.as_ref().filter(|_| self.remembered.failed.is_none()) {
             let (module, node) = (&self.keeper.name, &self.keeper.context.settings.name);
             let start = format!("farmctl module start {module} --node {node}");
-            self.log(&fact!(
-                "stopped_here",
-                "stopped on this node: {why}. To start it again: {start}",
-                why,
-                start
-            ));
+            self.log(&format!("stopped on this node: {why}. To start it again: {start}"));
             return;
         }
         let max = self.newest.definition.maxloop;
         if now.loops > self.remembered.loops && now.loops <= max {
-            self.log(&fact!(
-                "automatic_restart",
-                "automatic restart {count} of {max}",
-                count = now.loops,
-                max
-            ));
+            self.log(&format!("automatic restart {} of {max}", now.loops));
         }
     }
 }

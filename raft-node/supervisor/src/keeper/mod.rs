@@ -502,7 +502,7 @@ impl ActiveKeeper {
             revision: self.running.revision,
             born: self.born,
             coded_failed: failure.as_ref().and_then(farm_wire::coded),
-            failed: failure.map(String::from),
+            failed: failure.map(|failure| failure.text),
             off: off.collect(),
             ..Memory::default()
         };

@@ -6,7 +6,7 @@ use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use axum::http::request::Parts;
-use farm_core::fact;
+use farm_core::{Fact, fact};
 use farm_proto::schema::{Field, Shape};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde_json::{Map, Value};
@@ -107,7 +107,7 @@ pub(crate) async fn read_body(body: Body, limit: usize) -> Result<Bytes> {
         Err(error) => Err(Problem::bad_request(fact!(
             "body_incomplete",
             "the request body is incomplete: {error}",
-            error
+            error = Fact::of_error(&*error)
         ))),
     }
 }

@@ -1,7 +1,8 @@
+use farm_core::fact;
 use farm_proto::v1;
 use farm_view::Open;
 
-use super::{clause, condition, event, headline, log_line, problem, say};
+use super::{Remedy, clause, condition, event, headline, problem, say};
 use crate::language::Language::{English, French};
 use crate::problem::Problem;
 use crate::ui;
@@ -48,11 +49,7 @@ fn plurals_durations_numbers_roles_and_channels_are_french() {
             [["name", "admin", ""], ["role", "admin", ""]],
             "admin a été ajouté avec le rôle Administrateur",
         ),
-        (
-            "audit_done",
-            [["subject", "root (Unix socket)", ""], ["action", "", "did_log_in"]],
-            "root (socket Unix) a ouvert",
-        ),
+        ("subject_user", [["name", "root", ""], ["origin", "", "origin_socket"]], "root (socket Unix)"),
     ] {
         let written = french(code, &values);
         assert!(written.contains(expected), "{written}");
@@ -83,26 +80,25 @@ fn names_paths_and_programs_get_no_capital() {
 #[test]
 fn a_problem_without_a_coded_fact_shows_its_meaning_above_the_english_sentence() {
     let mut refusal = Problem::new("unknown_module", "there was never a <b>", "look elsewhere");
+    refusal.details.coded_remedy = Some(coded("from_the_future", &[]));
     let html = ui::problem(French, Some(&refusal)).into_string();
     let (meaning, original) = html.split_once("lang=\"en\"").expect(&html);
     assert!(meaning.contains("Ce module n’existe pas."), "{html}");
-    assert!(original.contains("There was never a &lt;b&gt;\nNext step: look elsewhere"), "{html}");
+    assert!(original.contains("there was never a &lt;b&gt;\nNext step: look elsewhere"), "{html}");
     assert_eq!(problem(English, &refusal).english, "");
 
     refusal.details.coded_fact = Some(coded("unknown_module", &[["name", "web", ""]]));
-    refusal.remedy = "farmctl module list".into();
+    (refusal.remedy, refusal.details.coded_remedy) = ("farmctl module list".into(), None);
     let fact = problem(French, &refusal);
-    assert_eq!(
-        [fact.text, fact.remedy, fact.english],
-        ["Le module web n’existe pas.", "farmctl module list", ""]
-    );
+    assert_eq!([fact.text, fact.english], ["Le module web n’existe pas.", ""]);
+    assert_eq!(fact.remedy, Some(Remedy::Command("farmctl module list".into())));
 }
 
 #[test]
 fn a_command_gets_no_full_stop() {
     let text = |sentence: &str| problem(English, &Problem::new("bad_request", sentence, "")).text;
-    assert_eq!(text("it waits: farmctl watch"), "It waits: farmctl watch");
-    assert_eq!(text("it waits (farmctl watch)"), "It waits (farmctl watch).");
+    assert_eq!(text("it waits: farmctl watch"), "it waits: farmctl watch");
+    assert_eq!(text("it waits (farmctl watch)"), "it waits (farmctl watch).");
 }
 
 #[test]
@@ -125,49 +121,19 @@ fn each_condition_gets_its_own_cause_and_a_node_without_one_is_explained() {
 }
 
 #[test]
-fn lines_of_farm_in_an_application_log_are_translated_with_their_causes() {
-    let words = ["and", "by", "down", "exited", "for", "is", "no", "not", "of", "the", "with", "automatic"];
-    for (line, kept) in [
-        ("farm: automatic restart 2 of 3", "farm: redémarrage automatique 2 sur 3"),
-        ("farm: start_both exited with 3; port 80 is in use by nginx (pid 812)", "nginx (pid 812)"),
-        ("farm: proc.web is down: no process of web.service runs", "web.service"),
-        ("farm: proc.stop is down: no process stop runs", " stop "),
-        ("farm: not up after 5 s: waiting for tcp.web: [::1]:80 refused the connection", "[::1]:80"),
-        (
-            "farm: prestart cannot be run: Permission denied (os error 13)",
-            "«~Permission denied (os error 13)~»",
-        ),
-        (
-            "farm: stopped on this node: it failed again after 3 automatic restarts: start_both exited with 1. \
-             To start it again: farmctl module start web --node alpha",
-            "Pour le redémarrer~: farmctl module start web --node alpha",
-        ),
-        ("start_both: 7 lines were written too fast and are lost", "start_both: 7 lignes"),
-    ] {
-        let written = log_line(French, line).replace('\u{a0}', "~");
-        assert!(written.contains(kept) && !written.split(' ').any(|word| words.contains(&word)), "{written}");
-        assert_eq!(log_line(English, line), line);
-    }
+fn a_problem_of_the_console_keeps_the_codes_of_its_fact_and_its_remedy() {
+    let (fact, remedy) =
+        (fact!("not_logged_in", "you are not logged in"), fact!("reload_page", "reload the page"));
+    let shown = problem(French, &Problem::new("login_required", fact, remedy));
+    assert_eq!((&*shown.english, shown.remedy), ("", Some(Remedy::Instruction("rechargez la page".into()))));
 }
 
 #[test]
-fn foreign_text_is_not_taken_for_a_sentence_of_farm() {
-    let tangled = "a and b: c or d; ".repeat(50);
-    for text in ["the upstream server does not respond", "cannot bind: busy", "cats and dogs", &tangled] {
-        assert_eq!(clause(French, text, None), format!("«\u{a0}{text}\u{a0}»"));
-    }
-    assert_eq!(log_line(French, "start_both: db does not respond"), "start_both: db does not respond");
+fn text_without_a_code_is_quoted_even_if_it_reads_like_a_fact() {
     let of_script = v1::Event { text: "db does not respond".into(), ..Default::default() };
     assert_eq!(event(French, &of_script), "«\u{a0}db does not respond\u{a0}»");
-}
-
-#[test]
-fn a_cause_that_lost_its_code_is_translated() {
-    let why = "cannot list the interfaces: the netlink connection is closed; open a new one";
     assert_eq!(
-        french("doctor_unknown", &[["why", why, ""]]),
-        "Vérification impossible~: Farm ne peut pas lister les interfaces~: la connexion netlink est fermée~; ouvrez-en une autre"
+        french("doctor_unknown", &[["why", "db does not respond", ""]]),
+        "Vérification impossible~: «~db does not respond~»"
     );
-    assert_eq!(say(French, "there is no module web", None), "Le module web n’existe pas");
-    assert_eq!(say(French, "alpha does not respond", None), "alpha ne répond pas");
 }

@@ -14,75 +14,41 @@ use farm_proto::v1;
 use crate::language::Language;
 use crate::problem::Problem;
 
-/// The programs that the daemon suggests as a next step.
-const PROGRAMS: &[&str] = &[
-    "adjtimex",
-    "apt",
-    "bpftool",
-    "cat",
-    "chmod",
-    "df",
-    "dmesg",
-    "dnf",
-    "drbdsetup",
-    "du",
-    "ethtool",
-    "farmctl",
-    "farmd",
-    "firewall-cmd",
-    "free",
-    "fuser",
-    "groupadd",
-    "groupmod",
-    "ip",
-    "iptables-legacy",
-    "journalctl",
-    "ls",
-    "mkdir",
-    "modinfo",
-    "mv",
-    "nft",
-    "ping",
-    "realpath",
-    "scp",
-    "ss",
-    "sysctl",
-    "systemctl",
-    "ufw",
-    "uname",
-    "useradd",
-    "usermod",
-];
-/// A sentence without a code may begin with a name, so only these first words get a capital.
-const OPENINGS: [&str; 11] =
-    ["a", "an", "cannot", "it", "no", "only", "the", "there", "this", "without", "you"];
+/// These names keep their spelling at the start of a sentence.
+const PROGRAMS: [&str; 4] = ["farmctl", "farmd", "nft", "systemd"];
 
 /// What was observed, and what to do about it.
 #[derive(Default, Debug)]
 pub(crate) struct Fact {
     pub(crate) text: String,
-    /// A command or an instruction. It may be empty.
-    pub(crate) remedy: String,
+    pub(crate) remedy: Option<Remedy>,
     /// The lines that have no translation. It is empty on English pages.
     pub(crate) english: String,
+}
+
+/// The next step. In a message, an instruction has a code and a command has none.
+#[derive(PartialEq, Debug)]
+pub(crate) enum Remedy {
+    Command(String),
+    Instruction(String),
 }
 
 impl Fact {
     /// `meaning` is the French text that is shown if the sentence has no translation.
     fn new(language: Language, text: &str, coded: Option<&v1::Fact>, meaning: &str) -> Self {
         let (text, english) = match translate(language, text, coded) {
-            Some(sentence) => (capitalize_translation(&sentence, text, coded), String::new()),
+            Some(sentence) => (capitalize(&sentence, coded), String::new()),
             None => (uppercase_first(&language.fill(meaning, &[])), with_full_stop(capitalize(text, coded))),
         };
         Self { text: with_full_stop(text), english, ..Self::default() }
     }
 
-    fn with_remedy(mut self, language: Language, remedy: &str, coded: Option<&v1::Fact>) -> Self {
-        if coded.is_none() && (remedy.is_empty() || is_command(remedy)) {
-            return Self { remedy: remedy.into(), ..self };
+    pub(crate) fn with_remedy(mut self, language: Language, remedy: &str, coded: Option<&v1::Fact>) -> Self {
+        if coded.is_none() {
+            return Self { remedy: (!remedy.is_empty()).then(|| Remedy::Command(remedy.into())), ..self };
         }
         match translate(language, remedy, coded) {
-            Some(translated) => self.remedy = translated,
+            Some(translated) => self.remedy = Some(Remedy::Instruction(translated)),
             None => self.english = format!("{}\nNext step: {remedy}", self.english).trim_start().into(),
         }
         self
@@ -94,7 +60,7 @@ pub(crate) fn problem(language: Language, problem: &Problem) -> Fact {
     Fact::new(language, &problem.fact, problem.details.coded_fact.as_ref(), meaning).with_remedy(
         language,
         &problem.remedy,
-        None,
+        problem.details.coded_remedy.as_ref(),
     )
 }
 
@@ -118,10 +84,10 @@ pub(crate) fn doctor(language: Language, finding: &v1::DoctorFinding) -> Fact {
 pub(crate) fn doctor_resource(language: Language, finding: &v1::DoctorFinding) -> String {
     let resource = &finding.resource;
     match (language, &*finding.check) {
-        (Language::English, _) | (_, "flooding" | "module_files" | "mtu_differs" | "silent") => {
+        _ if finding.coded_resource.is_some() => clause(language, resource, finding.coded_resource.as_ref()),
+        (Language::English, _) | (_, "flooding" | "module_files" | "mtu" | "mtu_differs" | "silent") => {
             resource.clone()
         }
-        (_, "lease_port" | "mtu" | "peer_port") => resource.replace(" on ", " sur "),
         _ => french::term(resource).into(),
     }
 }
@@ -138,43 +104,23 @@ pub(crate) fn recommendation(language: Language, recommendation: &v1::Recommenda
 
 /// An event has no code if a script or an earlier version wrote it, or if a secret was removed from it.
 pub(crate) fn event(language: Language, event: &v1::Event) -> String {
-    if language == Language::French && event.coded_text.is_none() && !event.text.contains("[removed]") {
-        return french::quoted(&event.text);
-    }
     say(language, &event.text, event.coded_text.as_ref())
-}
-
-/// A line of an application log, after its time. Only what Farm itself wrote is translated.
-pub(crate) fn log_line(language: Language, line: &str) -> String {
-    let (label, text) = line.split_once(": ").unwrap_or_default();
-    // The notice about lost lines has the label of the script that wrote them.
-    let is_own = label == "farm" || text.ends_with(" and are lost");
-    let translated = is_own.then(|| translate(language, text, None)).flatten();
-    translated.map_or_else(|| line.into(), |text| format!("{label}: {text}"))
 }
 
 /// A sentence that stands alone in a list or a table, without a full stop.
 pub(crate) fn say(language: Language, text: &str, coded: Option<&v1::Fact>) -> String {
-    capitalize_translation(&clause(language, text, coded), text, coded)
+    capitalize(&clause(language, text, coded), coded)
 }
 
 /// A sentence for use inside another one.
 pub(crate) fn clause(language: Language, text: &str, coded: Option<&v1::Fact>) -> String {
-    if coded.is_none() && is_command(text) {
-        return text.into();
-    }
     translate(language, text, coded).unwrap_or_else(|| french::quoted(text))
-}
-
-/// Whether a remedy is a command line, and not an instruction.
-pub(crate) fn is_command(remedy: &str) -> bool {
-    PROGRAMS.contains(&first_word(remedy)) && !remedy.contains(", ")
 }
 
 fn translate(language: Language, text: &str, coded: Option<&v1::Fact>) -> Option<String> {
     match language {
         Language::English => Some(text.into()),
-        Language::French => coded.map_or_else(|| french::plain_sentence(text), french::sentence),
+        Language::French => french::sentence(coded?),
     }
 }
 
@@ -182,21 +128,14 @@ fn first_word(text: &str) -> &str {
     text.split([' ', '\u{a0}', ':', ',', ';']).next().unwrap_or_default()
 }
 
-/// Names, paths and commands keep their spelling.
+/// Names, paths and text without a code keep their spelling.
 fn capitalize(sentence: &str, coded: Option<&v1::Fact>) -> String {
     let word = first_word(sentence);
     let is_verbatim = |value: &v1::FactValue| value.code.is_empty() && first_word(&value.text) == word;
-    let is_prose = coded.map_or(OPENINGS.contains(&word), |fact| {
+    let is_prose = coded.is_some_and(|fact| {
         !word.contains(['/', '_', '.']) && !PROGRAMS.contains(&word) && !fact.values.iter().any(is_verbatim)
     });
     if is_prose { uppercase_first(sentence) } else { sentence.into() }
-}
-
-/// Without a code, the first word is no name if the English sentence lacks it.
-fn capitalize_translation(sentence: &str, english: &str, coded: Option<&v1::Fact>) -> String {
-    let is_french =
-        coded.is_none() && !english.split(' ').any(|word| first_word(word) == first_word(sentence));
-    if is_french { uppercase_first(sentence) } else { capitalize(sentence, coded) }
 }
 
 fn uppercase_first(text: &str) -> String {

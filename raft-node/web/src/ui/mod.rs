@@ -65,8 +65,11 @@ pub(crate) fn fact(language: Language, fact: &Fact) -> Markup {
     html! {
         p.lines { (fact.text) }
         @if !fact.english.is_empty() { p.lines.small.soft lang="en" { (fact.english) } }
-        @if !fact.remedy.is_empty() {
-            p { b { (Texts(language).next_step()) } " " @if facts::is_command(&fact.remedy) { code { (fact.remedy) } } @else { (with_code(&fact.remedy)) } }
+        @if let Some(remedy) = &fact.remedy {
+            p { b { (Texts(language).next_step()) } " " @match remedy {
+                facts::Remedy::Command(command) => code { (command) }
+                facts::Remedy::Instruction(text) => (with_code(text)),
+            } }
         }
     }
 }

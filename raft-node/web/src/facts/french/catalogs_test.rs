@@ -7,8 +7,9 @@ use std::path::Path;
 use farm_core::code::ConditionCode;
 use farm_proto::v1;
 
-use super::{DOCTOR, ENGLISH, FACTS, PROBLEMS, catalog, sentence};
+use super::{DOCTOR, FACTS, PROBLEMS, catalog, sentence};
 
+const ENGLISH: &str = include_str!("../../../../../proto/facts.txt");
 const CODES: &str = include_str!("../../../../../docs/operate/codes.md");
 const CHECKS: &str = include_str!("../../../../../docs/operate/doctor.md");
 

@@ -7,11 +7,10 @@
 //! | `{name}` | the value: translated if it is a fact, otherwise unchanged |
 //! | `{count:nœud\|nœuds}` | the singular or the plural |
 //! | `{limit:duration}` | the value, converted by that function of this file |
-//! | `{error}` and the other [`CAUSES`] | the same as `{error:cause}` |
+//! | `{error:cause}` | the value, in « » if it is not a fact; the default for [`CAUSES`] |
 
 #[cfg(test)]
 mod catalogs_test;
-mod recognize;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -29,8 +28,6 @@ type Catalog = BTreeMap<&'static str, &'static str>;
 /// The names of values that are sentences themselves, of Farm or of another program.
 const CAUSES: [&str; 10] =
     ["cause", "detail", "down", "error", "failure", "failures", "last", "progress", "trouble", "why"];
-
-const ENGLISH: &str = include_str!("../../../../../proto/facts.txt");
 
 /// The sentences of `proto/facts.txt`.
 static FACTS: LazyLock<Catalog> = LazyLock::new(|| catalog(include_str!("facts.txt")));
@@ -60,12 +57,10 @@ fn value(fact: &v1::Fact, placeholder: &str) -> Option<String> {
     let (text, nested) = fact.value(name)?;
     let converted = match (nested, format) {
         (Some(nested), _) => Some(sentence(&nested).unwrap_or_else(|| quoted(text))),
-        (None, "") => CAUSES.contains(&name).then(|| cause(text)),
-        (None, "cause") => Some(cause(text)),
+        (None, "") => CAUSES.contains(&name).then(|| quoted(text)),
+        (None, "cause") => Some(quoted(text)),
         (None, "decimal") => Some(decimal(text)),
         (None, "duration") => duration(text),
-        (None, "generation") => Some(generation(text)),
-        (None, "origin") => Some(origin(text)),
         (None, "role") => role(text).map(String::from),
         (None, "term") => Some(term(text).into()),
         (None, "time") => time(text),
@@ -77,18 +72,9 @@ fn value(fact: &v1::Fact, placeholder: &str) -> Option<String> {
     Some(converted.unwrap_or_else(|| text.into()))
 }
 
-/// Translates a sentence that came without its code. `None` if it is not one of Farm's.
-pub(super) fn plain_sentence(text: &str) -> Option<String> {
-    sentence(&recognize::recognize(text)?)
-}
-
 /// Marks a text that has no translation. A single word, such as a name or a code, needs no mark.
 pub(super) fn quoted(text: &str) -> String {
     if text.contains(' ') { format!("«\u{a0}{text}\u{a0}»") } else { text.into() }
-}
-
-fn cause(text: &str) -> String {
-    plain_sentence(text).unwrap_or_else(|| quoted(text))
 }
 
 /// A word that is also an identifier, in a command or in JSON.
@@ -97,25 +83,16 @@ pub(super) fn term(word: &str) -> &str {
         "clock" => "horloge",
         "cluster" => "ferme",
         "kernel" => "noyau",
-        "leases" => "baux",
-        "load balancers and Prometheus" => "répartiteurs de charge et Prometheus",
         "memory" => "mémoire",
         "node" => "nœud",
-        "peers" => "autres nœuds",
         "process" => "processus",
         "room" => "salle",
         "scheduler" => "ordonnanceur",
         "token" => "jeton",
         "unknown" => "inconnu",
         "user" => "utilisateur",
-        "virtual IPs" => "IP virtuelles",
         _ => word,
     }
-}
-
-fn generation(text: &str) -> String {
-    text.replace("begun by node", "ouverte par le nœud")
-        .replace("which had started alone", "qui avait démarré seul")
 }
 
 fn decimal(number: &str) -> String {
@@ -139,11 +116,6 @@ fn duration(text: &str) -> Option<String> {
     Some(text.split(' ').map(convert).collect::<Option<Vec<_>>>()?.join(" "))
 }
 
-/// The channel of a call. The name of a user may precede it, but has no spaces.
-fn origin(text: &str) -> String {
-    text.replace("Unix socket", "socket Unix").replace("gRPC with TLS", "gRPC avec TLS")
-}
-
 fn role(name: &str) -> Option<&'static str> {
     match name {
         "monitor" => Some("Supervision"),
@@ -155,9 +127,6 @@ fn role(name: &str) -> Option<&'static str> {
 
 /// `2026-07-14T09:30:00Z` becomes `14/07/2026 à 09:30:00 UTC`.
 fn time(text: &str) -> Option<String> {
-    if text == "never" {
-        return Some("jamais".into());
-    }
     let (date, clock) = text.strip_suffix('Z')?.split_once('T')?;
     Some(format!("{} à {clock}\u{a0}UTC", date.rsplit('-').collect::<Vec<_>>().join("/")))
 }

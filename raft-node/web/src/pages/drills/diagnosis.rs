@@ -103,7 +103,7 @@ fn channels(t: Texts, node: &str, all: &[v1::NotifyWay]) -> Markup {
             @if channel.failed.is_empty() {
                 (ui::notice(Tone::Up, t.sent(&channel.way)))
             } @else {
-                (ui::notice(Tone::Failed, html! { p { (t.not_sent(&channel.way)) } p.lines { (facts::say(t.0, &channel.failed, None)) } }))
+                (ui::notice(Tone::Failed, html! { p { (t.not_sent(&channel.way)) } p.lines { (facts::say(t.0, &channel.failed, channel.coded_failed.as_ref())) } }))
             }
         }
     }

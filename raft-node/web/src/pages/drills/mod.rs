@@ -176,7 +176,7 @@ fn verdict(visit: &Visit, target: &Target, dry_run: &Result<v1::DrillResponse>) 
     let (t, Target { node, module }) = (Texts(visit.language), target);
     match dry_run {
         Err(problem) => html! {
-            (ui::notice(Tone::Wait, html! { p { b { (t.refused()) } } (ui::fact(t.0, &Fact { remedy: String::new(), ..facts::problem(t.0, problem) })) }))
+            (ui::notice(Tone::Wait, html! { p { b { (t.refused()) } } (ui::fact(t.0, &Fact { remedy: None, ..facts::problem(t.0, problem) })) }))
             p { a href="/servers" { (t.servers()) } }
         },
         Ok(_) if target.shares(visit).is_empty() => ui::notice(Tone::Stop, t.no_clients(node)),

@@ -86,6 +86,7 @@ async fn apply_step(client: &Client, request: v1::ModuleApplyRequest) -> Result<
     let Some(finding) = done.findings.first() else { return Ok(done) };
     let mut problem = Problem::new("module_invalid", &finding.fact, &finding.remedy);
     problem.details.coded_fact.clone_from(&finding.coded_fact);
+    problem.details.coded_remedy.clone_from(&finding.coded_remedy);
     Err(problem)
 }
 

@@ -115,7 +115,7 @@ impl View<'_> {
                 }
             }
             @for server in servers.iter().filter(|server| !server.failed.is_empty()) {
-                (line(Tone::Wait, &t.no_answer(&server.node), html! { span { (facts::clause(t.0, &server.failed, None)) } }))
+                (line(Tone::Wait, &t.no_answer(&server.node), html! { span { (facts::clause(t.0, &server.failed, server.coded_failed.as_ref())) } }))
             }
         }
     }

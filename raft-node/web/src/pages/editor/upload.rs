@@ -55,9 +55,9 @@ pub(super) async fn as_form(Extension(client): Extension<Client>, request: Reque
     let boundary = boundary.trim_matches('"').to_owned();
     let convert = move |body| async move {
         let limit = if client.ensure_admin().await.is_ok() { BODY_BYTES } else { GUEST_BODY_BYTES };
-        let body = read_body(body, limit).await.map_err(|problem| problem.fact)?;
+        let body = read_body(body, limit).await.map_err(|problem| problem.observed())?;
         urlencode(&body, &boundary)
-            .ok_or_else(|| fact!("upload_malformed", "it is not valid {format}", format = MULTIPART).text)
+            .ok_or_else(|| fact!("upload_malformed", "it is not valid {format}", format = MULTIPART))
     };
     next.run(request.map(|body| Body::from_stream(stream::once(convert(body))))).await
 }

@@ -140,7 +140,7 @@ mod tests {
         };
         timeline.add_events(visit, &[event]);
         let lines = ["1970-01-01T00:01:01.000Z start_both: Échec", HOSTILE].map(String::from);
-        timeline.add_output(visit, "booking", "node2", 60_000, &lines);
+        timeline.add_output("booking", "node2", 60_000, &lines);
         timeline
     }
 

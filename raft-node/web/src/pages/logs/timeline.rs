@@ -85,7 +85,8 @@ pub(in crate::pages) async fn output(
 /// The text of an event. Those of scripts and health checks do not name their module and server, so these are added.
 pub(in crate::pages) fn describe(visit: &Visit, event: &v1::Event) -> String {
     let (text, module) = (facts::event(visit.language, event), &event.resource);
-    let lacks_place = event.index == 0 && visit.module(module).is_ok() && !text.contains(module.as_str());
+    let is_named = event.coded_text.iter().flat_map(v1::Fact::names).any(|name| name == module);
+    let lacks_place = event.index == 0 && visit.module(module).is_ok() && !is_named;
     if lacks_place { format!("{text} ({module}, {})", visit.node_name(event.node)) } else { text }
 }
 
@@ -120,7 +121,7 @@ impl Timeline {
             let ahead_ms =
                 events.iter().rfind(|event| event.node == id).map_or(0, |event| event.clock_ahead_ms);
             match lines {
-                Ok(lines) => timeline.add_output(visit, &module, &visit.node_name(id), ahead_ms, &lines),
+                Ok(lines) => timeline.add_output(&module, &visit.node_name(id), ahead_ms, &lines),
                 Err(_) => timeline.missing.push(visit.node_name(id)),
             }
         }
@@ -138,14 +139,7 @@ impl Timeline {
     }
 
     /// `ahead_ms` is how far the clock of the node is ahead. A line without a time stays behind the previous one.
-    pub(super) fn add_output(
-        &mut self,
-        visit: &Visit,
-        module: &str,
-        node: &str,
-        ahead_ms: i64,
-        lines: &[String],
-    ) {
+    pub(super) fn add_output(&mut self, module: &str, node: &str, ahead_ms: i64, lines: &[String]) {
         let mut time = lines.iter().find_map(|line| split_time(line)).map_or(0, |(time, _)| time);
         for line in lines {
             let text;
@@ -155,7 +149,7 @@ impl Timeline {
                 unix_ms: time.saturating_sub_signed(ahead_ms),
                 node: node.into(),
                 module: Some(module.into()),
-                text: facts::log_line(visit.language, text),
+                text: text.into(),
                 is_problem: PROBLEM_WORDS.iter().any(|word| lower.contains(word)),
             });
         }

@@ -178,7 +178,7 @@ fn output(t: Texts, heading: &str, module: &str, node: &str, lines: &[String]) -
             ol.rows.journal {
                 @for line in lines {
                     @match timeline::split_time(line) {
-                        Some((time, text)) => li data-key=(time) { (ui::time(time)) span.mono { (crate::facts::log_line(t.0, text)) } }
+                        Some((time, text)) => li data-key=(time) { (ui::time(time)) span.mono { (text) } }
                         None => li { span.mono { (line) } }
                     }
                 }

@@ -81,7 +81,7 @@ fn explain(visit: &Visit, open: &Open, is_first: bool) -> Markup {
     };
     let mut fact = facts::condition(t.0, &visit.status, open);
     if can_start {
-        fact.remedy.clear();
+        fact.remedy = None;
     }
     html! {
         div {

@@ -88,7 +88,7 @@ pub(super) fn card(visit: &Visit, firewall: &v1::NodeFirewall, blocked: &[v1::Bl
         @match (firewall.failed.as_str(), firewall.manager.as_str()) {
             ("", "") => p { (t.unmanaged()) }
             ("", manager) => p { (t.managed(manager)) }
-            (failed, _) => p { (facts::say(t.0, failed, None)) }
+            (failed, _) => p { (facts::say(t.0, failed, firewall.coded_failed.as_ref())) }
         }
         details open[!faults.is_empty() && !can_open] { summary { (t.commands(node)) } pre.command { (firewall.commands.join("\n")) } }
         @if can_open {

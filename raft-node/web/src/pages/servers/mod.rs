@@ -140,11 +140,8 @@ fn loss(t: Texts, loss: &v1::Loss) -> Markup {
     let Some(reason) = loss.reasons.first() else {
         return html! { li.marked { (ui::icon(Tone::Up)) (t.survives(lost)) } };
     };
-    let fact = Fact {
-        text: facts::say(t.0, reason, loss.coded_reasons.first()),
-        remedy: facts::clause(t.0, &loss.cure, loss.coded_cure.as_ref()),
-        ..Fact::default()
-    };
+    let fact = Fact { text: facts::say(t.0, reason, loss.coded_reasons.first()), ..Fact::default() }
+        .with_remedy(t.0, &loss.cure, loss.coded_cure.as_ref());
     html! {
         li.marked {
             (ui::icon(if loss.gone { Tone::Failed } else { Tone::Wait }))

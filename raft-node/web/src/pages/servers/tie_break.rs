@@ -110,20 +110,18 @@ pub(super) async fn act(client: Client, visit: Visit) -> Answer {
         }
     };
     Ok(match self_test.filter(|test| !test.failure.is_empty()) {
-        Some(test) => {
-            answer(restore(&client, &visit, &test.failure).await).with_status(StatusCode::CONFLICT).into()
-        }
+        Some(test) => answer(restore(&client, &visit, &test).await).with_status(StatusCode::CONFLICT).into(),
         None => redirect(if visit.query.has("next") { visit.next() } else { visit.here() }),
     })
 }
 
 /// Sets the previous tie-break again, because one that fails its self-test is disabled.
-async fn restore(client: &Client, visit: &Visit, failure: &str) -> Markup {
+async fn restore(client: &Client, visit: &Visit, test: &v1::Rehearsal) -> Markup {
     let t = Texts(visit.language);
     let problem = rpc!(client, tie_break_set, current(visit)).err();
     let outcome = if problem.is_none() { t.restored() } else { t.not_restored() };
     html! {
-        (ui::error(html! { p { (outcome) " " (t.causes()) } p.small { (facts::say(t.0, failure, None)) } }))
+        (ui::error(html! { p { (outcome) " " (t.causes()) } p.small { (facts::say(t.0, &test.failure, test.coded_failure.as_ref())) } }))
         (ui::problem(t.0, problem.as_ref()))
     }
 }
@@ -257,12 +255,12 @@ fn state(visit: &Visit) -> Markup {
         } @else if warnings.is_empty() {
             (ui::notice(Tone::Wait, t.untested()))
         }
-        @for open in &warnings { (ui::notice(open.level.into(), ui::fact(t.0, &Fact { remedy: String::new(), ..facts::condition(t.0, &visit.status, open) }))) }
+        @for open in &warnings { (ui::notice(open.level.into(), ui::fact(t.0, &Fact { remedy: None, ..facts::condition(t.0, &visit.status, open) }))) }
         @if let Some(test) = set.rehearsed.as_ref().filter(|test| test.failure.is_empty()) {
             @if test.again { p.marked { (ui::icon(Tone::Wait)) (t.testing()) } }
             p.small.soft { (t.passed()) " " (ui::time(test.at_ms)) }
             (steps(visit, set, test))
-            @for unfit in &test.unfit { p.small { (t.unused(&unfit.router)) " " (facts::clause(t.0, &unfit.why, None)) } }
+            @for unfit in &test.unfit { p.small { (t.unused(&unfit.router)) " " (facts::clause(t.0, &unfit.why, unfit.coded_why.as_ref())) } }
         }
     }
 }
