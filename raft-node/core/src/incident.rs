@@ -245,7 +245,3 @@ fn remedy(root: &Told) -> String {
         "farmctl status".into()
     }
 }
-
-#[cfg(test)]
-#[path = "incident_test.rs"]
-mod tests;

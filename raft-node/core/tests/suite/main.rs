@@ -8,6 +8,7 @@ mod drill;
 mod elector;
 mod electors;
 mod holder;
+mod incident;
 mod keys;
 mod life;
 mod mirror;

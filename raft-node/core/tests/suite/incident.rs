@@ -1,0 +1,158 @@
+//! `farmctl why`: transcripts of incidents. Times are in ms; the question is asked after 60 s.
+
+use farm_core::code::{Colour, ConditionCode};
+use farm_core::incident::{Known, Open, Question, Story, Told, story};
+use farm_core::time::UnixTime;
+
+use crate::transcript::{number, play};
+
+const START: u64 = 1_000_000_000_000;
+
+#[derive(Default)]
+struct Journals {
+    told: Vec<Told>,
+    open: Vec<Open>,
+}
+
+fn words(text: &str) -> Vec<String> {
+    text.split([' ', ',', ':']).filter(|word| !["", "-"].contains(word)).map(String::from).collect()
+}
+
+impl Journals {
+    /// An event of the node's own.
+    fn note(&mut self, at: u64, [node, kind, resource]: [&str; 3], text: &str) -> &mut Told {
+        let (id, names) = (format!("{node}-{at}-{kind}-{resource}"), words(text));
+        let [node, kind, resource, text] = [node, kind, resource, text].map(String::from);
+        let at = UnixTime(START + at);
+        self.told.push(Told { at, id, node, kind, resource, text, names, ..Told::default() });
+        self.told.last_mut().expect("it was just added")
+    }
+
+    /// An event of the log.
+    fn log(&mut self, at: u64, [kind, resource, also]: [&str; 3], text: &str) -> &mut Told {
+        let told = self.note(at, ["node1", kind, resource], text);
+        (told.id, told.also) = (format!("log-{at}.0"), words(also));
+        told
+    }
+
+    fn open(&mut self, since: u64, [code, resource, place]: [&str; 3], cause: &str, next: &str) {
+        let red = ConditionCode::parse(code).expect("a condition").row().colour == Colour::Red;
+        let (since, names, place) = (UnixTime(START + since), words(cause), words(place).concat());
+        let [code, resource, cause, next] = [code, resource, cause, next].map(String::from);
+        self.open.push(Open { code, resource, place, since, red, cause, names, next });
+    }
+
+    fn add(&mut self, command: &str, at: u64, rest: &[&str]) {
+        match (command, rest) {
+            ("event", &[node, kind, resource, ref text @ ..]) => {
+                self.note(at, [node, kind, resource], &text.join(" "));
+            }
+            ("log", &[kind, resource, also, ref text @ ..]) => {
+                self.log(at, [kind, resource, also], &text.join(" "));
+            }
+            ("repeated", &[node, kind]) => {
+                let first = self.told.iter().find(|told| told.kind == kind).expect("an event").clone();
+                self.told.insert(0, Told { at: UnixTime(START + at), node: node.into(), ..first });
+            }
+            ("silent", &[node, "by", by]) => {
+                self.note(at, [by, "node_silent", node], &format!("{node} does not respond"));
+            }
+            ("taken", &[node, modules]) => {
+                let text = format!("{node} lost 1365 buckets (epoch 9)");
+                let moved = self.log(at, ["buckets_moved", node, modules], &text).id.clone();
+                let text = "new owners accept the clients of 1365 buckets (epoch 10)";
+                self.log(at + 100, ["buckets_activated", "buckets", "-"], text).cause = moved;
+            }
+            ("unstartable", &[node, module]) => {
+                let why = "start_both ended with exit code 1";
+                for after in [0, 1_500, 3_000] {
+                    self.note(at + after, [node, "script_failed", module], why);
+                }
+                let text = format!("{module} is in STOP (not ready): {why}");
+                self.note(at + 3_001, [node, "module_state", module], &text);
+            }
+            ("node1-loses-quorum", []) => {
+                let text = "node1 lost quorum and accepts no clients: node2 and node3 do not respond";
+                let lost = self.note(at, ["node1", "quorum_lost", "node1"], text);
+                lost.also = words("node2,node3");
+                let (lost, text) = (lost.id.clone(), "no node that node1 reaches serves shop");
+                self.note(at, ["node1", "service_stopped", "shop"], text).cause = lost;
+            }
+            ("open", &[code, resource, place, ref text @ ..]) => {
+                let text = text.join(" ");
+                let (cause, next) = text.split_once(" | ").unwrap_or((&text, "farmctl node list"));
+                self.open(at, [code, resource, place], cause, next);
+            }
+            ("absent", &[node]) => {
+                self.open(
+                    at,
+                    ["node_silent", node, "-"],
+                    &format!("{node} does not respond"),
+                    "farmctl node list",
+                );
+            }
+            ("stopped", &[node, module]) => {
+                let next = format!("farmctl module applog {module} --node {node}");
+                self.open(
+                    at,
+                    ["application_stopped", module, node],
+                    &format!("{module} is stopped on {node}"),
+                    &next,
+                );
+            }
+            _ => panic!("unknown command: {command} {rest:?}"),
+        }
+    }
+
+    fn ask(&self, question: &Question, now: u64) -> Option<Story> {
+        story(
+            &Known { told: &self.told, open: &self.open, silent: &[], now: UnixTime(START + now) },
+            question,
+        )
+    }
+
+    fn answer(&mut self, command: &[&str]) -> String {
+        match command {
+            ["reset"] => *self = Self::default(),
+            ["green"] => self.open.clear(),
+            ["why", about @ ..] => {
+                let question =
+                    Question { about: about.iter().map(|name| (*name).into()).collect(), at: None };
+                return self
+                    .ask(&question, 60_000)
+                    .map_or("nothing is known".into(), |story| story.lines.join("\n"));
+            }
+            ["events-at", _] => {
+                let question =
+                    Question { at: Some(UnixTime(START + number(command, 1))), ..Question::default() };
+                let events = self.ask(&question, 300_000).expect("an incident").events;
+                return events.into_iter().map(|told| told.text + "\n").collect();
+            }
+            _ => self.add(command[0], number(command, 1), &command[2..]),
+        }
+        String::new()
+    }
+}
+
+#[test]
+fn incidents_are_told_as_recorded() {
+    let mut journals = Journals::default();
+    let mut previous = String::new();
+    play("incident", |command| {
+        let answer = journals.answer(command);
+        let is_repeated = std::mem::replace(&mut previous, answer.clone()) == answer && !answer.is_empty();
+        if is_repeated { "the same".into() } else { answer }
+    });
+}
+
+#[test]
+fn a_large_farm_that_fails_all_the_time_is_told_at_once() {
+    // As many events as 30 nodes may have told. What compares each with each takes minutes.
+    let mut journals = Journals::default();
+    for n in 0..30_000 {
+        let (node, module) = (format!("node{}", n % 30), format!("shop{}", n % 7));
+        journals.note(n * 700, [&node, "process_down", &module], "nginx runs 0 times");
+    }
+    journals.add("stopped", 30_000 * 700, &["node1", "shop1"]);
+    assert!(journals.answer(&["why"]).starts_with("Cause: nginx runs 0 times"));
+}
