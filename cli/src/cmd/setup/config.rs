@@ -17,9 +17,12 @@ pub(super) struct Settings {
     pub interface: Option<String>,
 }
 
-/// Whether `text` differs from the installed examples, so that it contains decisions of an operator.
+/// Whether `text` differs from the installed examples, so that it contains decisions of an operator. Comments do not
+/// count, because those of the example change between versions.
 pub(super) fn is_configured(text: &str) -> bool {
-    let lines = |text: &str| text.lines().map(|line| line.trim().to_owned()).collect::<Vec<_>>();
+    fn lines(text: &str) -> Vec<&str> {
+        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).collect()
+    }
     !text.trim().is_empty() && [SERVER, WITNESS].iter().all(|layout| lines(text) != lines(layout.example))
 }
 
@@ -97,6 +100,7 @@ mod tests {
         assert!(
             !is_configured(EXAMPLE) && !is_configured(&EXAMPLE.replace('\n', "\r\n")) && !is_configured("\n")
         );
+        assert!(!is_configured(&format!("# of an earlier version\n\n{EXAMPLE}")));
         assert!(is_configured(&configured(EXAMPLE, &settings()).expect("the example is TOML")));
     }
 }
