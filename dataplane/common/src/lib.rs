@@ -1,8 +1,8 @@
 //! What kernel and user space share, written once: the layout of the maps, the keyed hash, the parser, and
 //! the decision about one frame.
 //!
-//! The XDP program is a thin shell around [`judge::judge`] and [`rewrite::rewrite`]; the simulator, the
-//! property tests and `farmctl explain` call the same functions.
+//! The XDP program calls [`read::read`], then [`judge::conclude`] or [`judge::solicited`]. [`judge::judge`] joins these
+//! halves for the tests and for `farmctl explain`; the simulator calls [`decide::decide`].
 //!
 //! | module | what |
 //! |---|---|
