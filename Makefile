@@ -27,7 +27,7 @@ FIRST_SEED = $(if $(SEED),--seed $(SEED))
 # Scripts from before `make verify` ran shellcheck.
 UNLINTED = $(patsubst %,scripts/%.sh,container debian filter machine mirror-disk on-kernel packages planted system-shutdown test-mirrors test-packages test-setup)
 
-.PHONY: help build install packages release build-lab build-chaos filter test test-all test-kernel test-mirrors mirror-campaign mirror-bench chaos soak sim planted leaks fuzz bench crash splits verify advisories fix demo demo-table figures pages lab-up lab-down lab-status
+.PHONY: help build install packages release build-lab build-chaos filter test test-all test-kernel test-mirrors mirror-campaign mirror-bench chaos soak sim planted leaks fuzz bench crash splits verify advisories fix demo figures pages lab-up lab-down lab-status
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -121,7 +121,7 @@ figures: BENCH_OUT = docs/bench.json
 figures: bench ## the figures of the documents again, in about an hour and a quarter
 	$(CARGO) run --locked --profile $(PROFILE) -p farm-lab -- pages
 
-pages: ## the tables in the documents, from the results in docs
+pages: ## the generated tables and the plot, from the results in docs and from conf/farmd.toml
 	$(CARGO) run --locked -p farm-lab -- pages
 
 fuzz: setup-test ## looks for a frame that is judged wrongly, for FARM_FUZZ_SECONDS, which is 600
@@ -152,10 +152,6 @@ fix: setup-build ## what verify would complain about, where a tool can fix it
 
 demo: build-lab ## three servers, one address, four faults
 	target/debug/farm-lab demo $(DEMO_ARGS)
-
-demo-table: build-lab ## the demo, and its table in the README
-	target/debug/farm-lab demo --out docs/demo.json $(DEMO_ARGS)
-	target/debug/farm-lab pages
 
 lab-up: build-lab ## a farm of NODES nodes in network namespaces (MODE=directed|flood)
 	target/debug/farm-lab up --nodes $(NODES) --mode $(MODE)

@@ -452,6 +452,9 @@ fn check_ports(ports: Ports) -> Result<(), String> {
 }
 
 #[cfg(test)]
+mod example_test;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

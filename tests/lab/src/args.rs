@@ -63,7 +63,7 @@ pub enum Command {
     Demo(Demo),
     /// Measure every figure, with its budget.
     Bench(Bench),
-    /// Write the results in docs/demo.json and docs/bench.json into README.md and docs/figures.md.
+    /// Write the generated tables and the plot of the documents.
     Pages {
         /// The root of the source tree.
         #[arg(long, value_name = "DIRECTORY", default_value = ".")]

@@ -1,18 +1,16 @@
-//! Renders the measurements in `docs` into the documents, between `<!-- NAME:begin -->` and `<!-- NAME:end -->`.
+//! Generates parts of the documents, between `<!-- NAME:begin -->` and `<!-- NAME:end -->`, and the plot.
 
+mod configuration;
+mod long_tests;
+
+use std::collections::BTreeMap;
+use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
 use crate::bench::Report;
-use crate::{demo, splits};
-
-/// Result of `farm-lab demo`, from the root of the source tree.
-const DEMO: &str = "docs/demo.json";
-/// Result of `farm-lab bench`.
-const BENCH: &str = "docs/bench.json";
-/// Result of `make splits`.
-const SPLITS: &str = "docs/splits.json";
+use crate::splits;
 
 /// A page of the documentation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,28 +28,29 @@ pub struct Page {
 /// # Errors
 /// A result or a page cannot be read, or a page lacks a block.
 pub fn pages(root: &Path) -> Result<Vec<Page>> {
-    let rows = demo::read(&root.join(DEMO))?;
-    let report = Report::read(&root.join(BENCH))?;
-    let machine = report.machine_text();
-    let blocks = [
-        ("README.md", "demo", demo::table(&rows)),
-        ("README.md", "headlines", format!("{machine}\n{}", report.headlines()?)),
-        ("docs/figures.md", "figures", format!("{machine}\n{}", report.table())),
-    ];
-    let splits = splits::read(&root.join(SPLITS))?;
-    let splits = [("docs/splits.md", "splits", splits::table(&splits))];
-    let tables = report.pivots().map(|(group, table)| ("docs/figures.md", group, table));
-    let mut pages: Vec<Page> = Vec::new();
-    for (name, block, body) in blocks.into_iter().chain(tables).chain(splits) {
-        let path = root.join(name);
-        if pages.last().is_none_or(|page| page.path != path) {
-            let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-            pages.push(Page { rendered: text.clone(), text, path });
-        }
-        let page = pages.last_mut().context("pushed above")?;
-        page.rendered = replace(&page.rendered, block, &body).with_context(|| name.to_owned())?;
-    }
-    Ok(pages)
+    let read = |name: &str| read_to_string(root.join(name)).with_context(|| name.to_owned());
+    let page = |name: &str, blocks: &[(&str, String)]| -> Result<Page> {
+        let text = read(name)?;
+        let rendered =
+            blocks.iter().try_fold(text.clone(), |page, (block, body)| replace(&page, block, body));
+        Ok(Page { path: root.join(name), text, rendered: rendered.with_context(|| name.to_owned())? })
+    };
+    let report = Report::read(&root.join("docs/bench.json"))?;
+    let splits = splits::read(&root.join("docs/splits.json"))?;
+    let long_tests = long_tests::table(&read("docs/long-tests.toml")?).context("docs/long-tests.toml")?;
+    let plot = root.join("docs/failover.svg");
+    Ok(vec![
+        page("README.md", &[("headlines", format!("{}\n{}", report.headlines()?, report.origin()))])?,
+        page("docs/figures.md", &[report.excerpts()?, vec![("origin", report.origin())]].concat())?,
+        page("docs/splits.md", &[("splits", splits::table(&splits))])?,
+        page("docs/long-tests.md", &[("results", long_tests)])?,
+        page(
+            "docs/operate/configuration.md",
+            &[("keys", configuration::reference(&read("conf/farmd.toml")?))],
+        )?,
+        page("docs/adr/README.md", &[("index", decisions(&root.join("docs/adr"))?)])?,
+        Page { text: read_to_string(&plot).unwrap_or_default(), rendered: report.plot()?, path: plot },
+    ])
 }
 
 /// Brings the pages under `root` up to date.
@@ -63,6 +62,24 @@ pub fn write(root: &Path) -> Result<()> {
         std::fs::write(&page.path, &page.rendered).with_context(|| page.path.display().to_string())?;
     }
     Ok(())
+}
+
+/// The index of the decision records in `folder`, from their titles.
+fn decisions(folder: &Path) -> Result<String> {
+    let mut rows = BTreeMap::new();
+    for entry in folder.read_dir()? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if name.starts_with(|c: char| c.is_ascii_digit()) {
+            let text = read_to_string(folder.join(&name))?;
+            let heading = text.lines().next().and_then(|line| line.strip_prefix("# ")?.split_once(". "));
+            let (number, title) =
+                heading.with_context(|| format!("{name} does not begin with # NUMBER. TITLE"))?;
+            let status = if text.contains("**Status.** Superseded") { " (superseded)" } else { "" };
+            let row = format!("| {number} | [{title}]({name}){status} |\n");
+            rows.insert(name, row);
+        }
+    }
+    Ok(rows.into_values().fold("| ADR | decision |\n|---|---|\n".to_owned(), |table, row| table + &row))
 }
 
 /// `page` with `body` in the block `name`.

@@ -26,7 +26,7 @@ pub struct Budget {
 
 /// One bound of a budget.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Bound {
+enum Bound {
     /// The part is no larger.
     AtMost(Part, f64),
     /// The part is no smaller.
@@ -34,13 +34,6 @@ pub(super) enum Bound {
 }
 
 impl Bound {
-    /// What is bounded.
-    pub(super) fn part(self) -> Part {
-        match self {
-            Self::AtMost(part, _) | Self::AtLeast(part, _) => part,
-        }
-    }
-
     fn holds(self, value: &Summary) -> bool {
         match self {
             Self::AtMost(part, limit) => value.part(part) <= limit,
@@ -85,7 +78,7 @@ impl Budget {
     pub(super) const NONE_AT_ALL: Self = Self::at_most(0.0);
 
     /// What is bounded, and by what.
-    pub(super) fn bounds(self) -> impl Iterator<Item = Bound> {
+    fn bounds(self) -> impl Iterator<Item = Bound> {
         let above = [(Part::Mean, self.mean), (Part::P99, self.p99), (Part::Max, self.max)];
         let above = above.into_iter().filter_map(|(part, limit)| Some(Bound::AtMost(part, limit?)));
         above.chain(self.at_least.map(|limit| Bound::AtLeast(Part::P50, limit)))

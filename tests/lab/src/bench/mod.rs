@@ -3,6 +3,7 @@
 
 mod case;
 mod cluster;
+mod excerpt;
 mod failover;
 mod figure;
 mod filter;

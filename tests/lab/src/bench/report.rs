@@ -3,29 +3,22 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
-use super::figure::{Budget, Figure};
+use super::figure::Figure;
 use super::group::commands;
 use super::pivot::Pivot;
 use super::stats::Summary;
 use super::{flows, http, scale};
+use crate::shell;
 
 /// Version of the shape of the JSON; grows when a field changes its meaning or goes, not when one comes.
 const SCHEMA: u32 = 1;
 /// Figures that are read side by side.
 const PIVOTS: [Pivot; 3] = [scale::TABLE, http::TABLE, flows::TABLE];
-/// What the README shows: in words, and by its name.
-const HEADLINES: [(&str, &str); 6] = [
-    ("one of three servers dies", "failover/directed/follower-cut/client/gap"),
-    ("one of three servers dies, the Raft leader's", "failover/directed/leader-cut/client/gap"),
-    ("one of two servers dies, with a witness", "failover/two-and-witness/leader-cut/client/gap"),
-    ("one of two servers dies, with a router as tie-break", "failover/two-and-router/leader-cut/client/gap"),
-    ("an application that Farm supervises crashes", "failover/directed/application-killed/client/gap"),
-    ("the filter accepts a packet", "verdict/ipv4-accept"),
-];
 /// Unit of what is so many times something else.
 pub(super) const RATIO: &str = "ratio";
 /// Unit of frames per second of a core's time.
@@ -38,6 +31,9 @@ const FINE: [&str; 2] = [RATIO, MEGAFRAMES];
 pub struct Report {
     /// Version of this shape.
     pub schema: u32,
+    /// The commits that were measured: several if parts were measured again.
+    #[serde(default)]
+    pub commits: BTreeSet<String>,
     /// Where.
     pub machine: Machine,
     /// What.
@@ -79,7 +75,10 @@ impl Machine {
 impl Report {
     /// Without figures, from this machine.
     pub(super) fn begin() -> Result<Self> {
-        Ok(Self { schema: SCHEMA, machine: Machine::this()?, figures: Vec::new() })
+        let head = shell::run(Command::new("git").args(["describe", "--always", "--dirty", "--abbrev=7"]));
+        // Outside of a clone, only the version is known.
+        let commit = head.as_deref().map_or(env!("CARGO_PKG_VERSION"), str::trim).to_owned();
+        Ok(Self { schema: SCHEMA, commits: [commit].into(), machine: Machine::this()?, figures: Vec::new() })
     }
 
     /// Reads what [`Report::write`] wrote.
@@ -111,7 +110,7 @@ impl Report {
         let mut figures: Vec<Figure> = kept.chain(&self.figures).cloned().collect();
         let order = commands();
         figures.sort_by_key(|figure| order.iter().position(|command| *command == figure.command));
-        Ok(Self { figures, ..self.clone() })
+        Ok(Self { figures, commits: &self.commits | &before.commits, ..self.clone() })
     }
 
     /// Writes it as JSON.
@@ -136,34 +135,19 @@ impl Report {
             })
     }
 
-    /// What the README shows: [`HEADLINES`] with their budgets, as a Markdown table.
-    ///
-    /// # Errors
-    /// One of them was not measured, or has no budget.
-    pub fn headlines(&self) -> Result<String> {
-        let head = "| what happens | longest gap for a client, or cost | budget | |\n|---|---|---|---|\n";
-        HEADLINES.iter().try_fold(head.to_owned(), |mut text, (what, name)| {
-            let figure = self.figures.iter().find(|figure| figure.name == *name);
-            let figure = figure.with_context(|| format!("{name} was not measured"))?;
-            let budget = figure.budget.with_context(|| format!("{name} has no budget"))?;
-            let (measured, unit) = (bounded_parts(figure, budget), &figure.unit);
-            let _ =
-                writeln!(text, "| {what} | {measured} | {} {unit} | {} |", budget.text(), verdict(figure));
-            Ok(text)
-        })
-    }
-
     /// The tables of figures that are read side by side, by the name of their group.
     pub fn pivots(&self) -> impl Iterator<Item = (&'static str, String)> + '_ {
         PIVOTS.iter().map(|pivot| (pivot.group, pivot.table(&self.figures)))
     }
 
-    /// Where it was measured, in a sentence.
+    /// What was measured and where, in a sentence.
     #[must_use]
-    pub fn machine_text(&self) -> String {
+    pub fn origin(&self) -> String {
         let Machine { cores, kernel, profile } = &self.machine;
+        let commits = self.commits.iter().map(String::as_str).collect::<Vec<_>>().join(" and ");
         format!(
-            "Measured on {cores} cores that carried nodes, clients and the measuring; Linux {kernel}; {profile} build.\n"
+            "These figures hold for a {profile} build of {commits}, on Linux {kernel}. Servers, clients and the measurement \
+             shared {cores} cores.\n"
         )
     }
 }
@@ -180,11 +164,11 @@ fn line(figure: &Figure) -> String {
 }
 
 /// Small numbers need their second digit.
-fn shown(value: f64, unit: &str) -> String {
+pub(super) fn shown(value: f64, unit: &str) -> String {
     if FINE.contains(&unit) { format!("{value:.2}") } else { format!("{value:.1}") }
 }
 
-fn runs(figure: &Figure) -> String {
+pub(super) fn runs(figure: &Figure) -> String {
     let runs = figure.value.map_or(0, |summary| summary.runs);
     match figure.without_value {
         0 => runs.to_string(),
@@ -192,7 +176,7 @@ fn runs(figure: &Figure) -> String {
     }
 }
 
-fn verdict(figure: &Figure) -> &'static str {
+pub(super) fn verdict(figure: &Figure) -> &'static str {
     match figure.met {
         Some(true) => "met",
         Some(false) => "**missed**",
@@ -200,17 +184,9 @@ fn verdict(figure: &Figure) -> &'static str {
     }
 }
 
-/// The parts of the value that the budget bounds.
-fn bounded_parts(figure: &Figure, budget: Budget) -> String {
-    let Some(value) = figure.value else { return "nothing".into() };
-    let parts = budget
-        .bounds()
-        .map(|bound| format!("{} {}", bound.part(), shown(value.part(bound.part()), &figure.unit)));
-    format!("{} {}", parts.collect::<Vec<_>>().join(", "), figure.unit)
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::figure::Budget;
     use super::super::group::Group;
     use super::*;
 
@@ -229,32 +205,6 @@ mod tests {
         assert!(table.contains(missed), "{table}");
     }
 
-    /// The headlines, where every figure but the first is `others`.
-    fn headlines(first: &Figure, others: &Figure) -> Result<String> {
-        let named = |(at, (_, name)): (usize, &(&str, &str))| Figure {
-            name: (*name).to_owned(),
-            ..if at == 0 { first } else { others }.clone()
-        };
-        let figures = HEADLINES.iter().enumerate().map(named).collect();
-        Report { figures, ..Report::begin()? }.headlines()
-    }
-
-    #[test]
-    fn headlines_show_hits_and_misses() -> Result<()> {
-        let cut = |samples: &[Option<f64>]| report(samples).figures.remove(1);
-        let table = headlines(&cut(&[Some(100.0), Some(120.0)]), &cut(&[None]))?;
-        let [(first, _), (second, _), ..] = HEADLINES;
-        let met = format!("| {first} | mean 110.0, p99 120.0 ms | mean <= 150, p99 <= 200 ms | met |");
-        let missed = format!("| {second} | nothing | mean <= 150, p99 <= 200 ms | **missed** |");
-        assert!(table.contains(&met) && table.contains(&missed), "{table}");
-        Ok(())
-    }
-
-    #[test]
-    fn a_headline_that_was_not_measured_is_an_error() {
-        assert!(report(&[Some(100.0)]).headlines().is_err());
-    }
-
     #[test]
     fn what_is_read_side_by_side_stands_in_its_own_table() {
         let reset = Figure::of(Group::Flows, "join/resets", "", "segments", &[Some(3.0)]);
@@ -266,12 +216,9 @@ mod tests {
     }
 
     #[test]
-    fn ratios_are_shown_with_two_digits() -> Result<()> {
+    fn ratios_are_shown_with_two_digits() {
         let ratio = Figure::of(Group::Idle, "share", "", RATIO, &[Some(0.79)]).within(Budget::at_least(0.8));
-        let table = headlines(&ratio, &ratio)?;
-        let row = format!("| {} | p50 0.79 ratio | p50 >= 0.8 ratio | **missed** |", HEADLINES[0].0);
-        assert!(table.contains(&row), "{table}");
-        Ok(())
+        assert!(line(&ratio).ends_with("| 0.79 | p50 >= 0.8 | **missed** |"), "{}", line(&ratio));
     }
 
     #[test]
@@ -279,9 +226,10 @@ mod tests {
         let of = |group: Group, value: f64| Figure::of(group, "x", "", "ms", &[Some(value)]);
         let with = |figures| Report { figures, ..Report::begin().expect("this machine") };
         let before = with(vec![of(Group::CommitToFlip, 1.0), of(Group::Idle, 2.0), of(Group::Verdict, 3.0)]);
+        let before = Report { commits: ["earlier".to_owned()].into(), ..before };
         let both = with(vec![of(Group::Idle, 4.0)]).over(&before).expect("the same machine");
         let expected = vec![of(Group::CommitToFlip, 1.0), of(Group::Idle, 4.0), of(Group::Verdict, 3.0)];
-        assert_eq!(both.figures, expected);
+        assert_eq!((both.figures, both.commits.len()), (expected, 2));
         let mut elsewhere = before.clone();
         elsewhere.machine.cores += 1;
         assert!(before.over(&elsewhere).is_err());

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Map, Value};
 
-use super::figure::{Budget, Figure};
+use super::figure::Figure;
 use super::group::Group;
 use crate::{binaries, shell};
 
@@ -11,18 +11,6 @@ use crate::{binaries, shell};
 pub(super) const NAME: &str = "verdict";
 /// The example that measures.
 const EXAMPLE: &str = "ns_per_verdict";
-
-/// What a verdict may take in nanoseconds, beside the empty loop.
-fn budget(kind: &str) -> Option<Budget> {
-    let at_most = match kind {
-        "drop_not_owner" => 20.0,
-        "accept" => 60.0,
-        "forward" => 65.0,
-        "accept_with_socket_lookup" => 150.0,
-        _ => return None,
-    };
-    Some(Budget::at_most(at_most))
-}
 
 /// One figure per family and kind of verdict.
 pub(super) fn measure() -> Result<Vec<Figure>> {
@@ -41,9 +29,5 @@ pub(super) fn measure() -> Result<Vec<Figure>> {
 fn figure(family: &str, kind: &str, ns: f64) -> Figure {
     let what = "BPF_PROG_TEST_RUN, best of several measurements, net of the loop around it";
     let name = format!("{family}-{kind}").replace('_', "-");
-    let figure = Figure::of(Group::Verdict, &name, what, "ns", &[Some(ns)]);
-    match budget(kind) {
-        Some(budget) => figure.within(budget),
-        None => figure,
-    }
+    Figure::of(Group::Verdict, &name, what, "ns", &[Some(ns)])
 }

@@ -21,7 +21,7 @@ pub(crate) use measure::longest_gap;
 use measure::missed_failover;
 pub use measure::{Measured, RECOVERY, measure, row, tolerance};
 use picture::Picture;
-pub use report::{Row, client, read, table, write};
+pub use report::{Row, client, table, write};
 use scene::{SCENES, Scene};
 
 /// Most requests per second: with so many in the seconds that are judged, a right share is off by 2 points by chance in

@@ -5,13 +5,13 @@ use std::fmt::Write;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::measure::{Measured, RECOVERY};
 use crate::names::Place;
 
 /// What a step did to the clients.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(default)]
 pub struct Row {
     /// What happened.
@@ -103,15 +103,6 @@ impl Row {
 pub fn write(rows: &[Row], path: &Path) -> Result<()> {
     let text = serde_json::to_string_pretty(rows)? + "\n";
     std::fs::write(path, text).with_context(|| path.display().to_string())
-}
-
-/// Reads what [`write()`] wrote.
-///
-/// # Errors
-/// It cannot be read, or has another shape.
-pub fn read(path: &Path) -> Result<Vec<Row>> {
-    let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
-    serde_json::from_str(&text).with_context(|| path.display().to_string())
 }
 
 /// The rows as a table in Markdown, which reads well in a terminal too.

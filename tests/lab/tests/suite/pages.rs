@@ -14,7 +14,11 @@ fn root() -> &'static Path {
 #[test]
 fn every_page_shows_the_results_that_are_checked_in() -> Result<()> {
     let pages = page::pages(root())?;
-    for entry in root().read_dir()?.chain(root().join("docs").read_dir()?) {
+    for entry in root()
+        .read_dir()?
+        .chain(root().join("docs").read_dir()?)
+        .chain(root().join("docs/operate").read_dir()?)
+    {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "md")
             && read_to_string(&path)?.contains(":begin -->")

@@ -1,0 +1,222 @@
+//! The figures that the documents show, as tables and as a plot. `docs/bench.json` has all others.
+
+use std::fmt::Write;
+
+use anyhow::{Context, Result};
+
+use super::figure::Figure;
+use super::report::{RATIO, Report, runs, shown, verdict};
+
+/// A description for the reader, and the name of the figure.
+type Row = (&'static str, &'static str);
+
+const SERVER: Row = ("one of three servers dies", "failover/directed/follower-cut/client/gap");
+const LEADER: Row = ("the leader of three servers dies", "failover/directed/leader-cut/client/gap");
+const WITNESS: Row = ("one of two dies, with a witness", "failover/two-and-witness/leader-cut/client/gap");
+const ROUTER: Row = ("one of two dies, with a router", "failover/two-and-router/leader-cut/client/gap");
+const APPLICATION: Row = ("the application crashes", "failover/directed/application-killed/client/gap");
+
+const GAP: &str = "gap for the clients of the failed server";
+const HEADLINES: &[Row] = &[SERVER, LEADER, WITNESS, ROUTER, APPLICATION];
+const FAILOVERS: &[Row] = &[
+    ("a server is stopped on purpose", "failover/directed/graceful-leave/client/gap"),
+    APPLICATION,
+    ("the daemon is killed", "failover/directed/daemon-killed/client/gap"),
+    ("the daemon is frozen", "failover/directed/daemon-frozen/client/gap"),
+    SERVER,
+    ("one of three servers dies, in flood mode", "failover/flood/follower-cut/client/gap"),
+    LEADER,
+    WITNESS,
+    ROUTER,
+];
+const OTHER_CLIENTS: &[Row] = &[
+    ("their entry node dies", "failover/directed/follower-cut/client/entry-dies/gap-of-others"),
+    ("it dies as the leader", "failover/directed/leader-cut/client/entry-dies/gap-of-others"),
+    (
+        "it is one of two with a router, and its peer dies",
+        "failover/two-and-router/leader-cut/client/entry-lives/gap-of-others",
+    ),
+];
+const KEEPALIVED: &[Row] = &[
+    ("a server dies, with advertisements every 1 s", "against-keepalived/vrrp-1s/node-cut/gap"),
+    ("a server dies, with advertisements every 10 ms", "against-keepalived/vrrp-10ms/node-cut/gap"),
+    ("keepalived is frozen: holders", "against-keepalived/vrrp-10ms/daemon-frozen/holders-frozen"),
+    ("farmd is frozen: holders", "against-keepalived/farm-follower/daemon-frozen/holders-frozen"),
+];
+const LOAD: &[Row] = &[
+    ("open connections that end while all daemons restart", "flows/rolling-restart/ended"),
+    ("longest stall of a connection during that restart", "flows/rolling-restart/stall"),
+    ("false failovers while every core is busy", "busy-cores/false-expiries"),
+];
+const COST: &[Row] = &[
+    ("the filter accepts an IPv4 packet", "verdict/ipv4-accept"),
+    ("packets dropped per core, compared with nftables", "live-frames/filter-to-nft-jhash"),
+    ("the same, compared with `iptables -m cluster`", "live-frames/filter-to-iptables-cluster"),
+    ("HTTP requests through Farm, compared with direct ones", "http/farm-keep-alive/to-direct"),
+    ("the same, forwarded by another node", "http/farm-forwarded-keep-alive/to-direct"),
+    ("the same, through HAProxy instead of Farm", "http/haproxy-keep-alive/to-direct"),
+];
+/// The tables of `docs/figures.md`: the name of the block, the title of the first column, and the rows.
+const TABLES: [(&str, &str, &[Row]); 5] = [
+    ("failovers", GAP, FAILOVERS),
+    ("other-clients", "gap for the clients of a healthy server", OTHER_CLIENTS),
+    ("keepalived", "keepalived", KEEPALIVED),
+    ("load", "under load", LOAD),
+    ("cost", "cost", COST),
+];
+
+/// The layout of the plot, in pixels.
+const LABELS_WIDTH: f64 = 280.0;
+const BARS_WIDTH: f64 = 480.0;
+const ROW_HEIGHT: usize = 26;
+const TOP: usize = 40;
+/// The axis has this many intervals, each a multiple of [`TICK_MS`].
+const TICKS: u8 = 6;
+const TICK_MS: f64 = 50.0;
+
+impl Report {
+    /// The table of the README.
+    ///
+    /// # Errors
+    /// One of its figures was not measured.
+    pub fn headlines(&self) -> Result<String> {
+        self.excerpt(GAP, HEADLINES)
+    }
+
+    /// The blocks of `docs/figures.md`, by name. The block `missed` names the missed budgets that no table shows.
+    ///
+    /// # Errors
+    /// One of their figures was not measured.
+    pub fn excerpts(&self) -> Result<Vec<(&'static str, String)>> {
+        let is_shown = |name: &str| TABLES.iter().flat_map(|table| table.2).any(|row| row.1 == name);
+        let missed =
+            self.figures.iter().filter(|figure| figure.met == Some(false) && !is_shown(&figure.name));
+        let missed: Vec<String> = missed.map(|figure| format!("`{}`", figure.name)).collect();
+        let missed = if missed.is_empty() { "none".to_owned() } else { missed.join(", ") };
+        let missed = ("missed", format!("Other figures that miss their budget: {missed}.\n"));
+        let tables = TABLES.iter().map(|(block, title, rows)| Ok((*block, self.excerpt(title, rows)?)));
+        tables.chain([Ok(missed)]).collect()
+    }
+
+    /// The failover times as SVG: a bar up to the mean, and a line up to the highest value.
+    ///
+    /// # Errors
+    /// One of them has no value.
+    pub fn plot(&self) -> Result<String> {
+        let value = |name| self.figure(name)?.value.with_context(|| format!("{name} has no value"));
+        let values = FAILOVERS.iter().map(|(_, name)| value(name)).collect::<Result<Vec<_>>>()?;
+        let highest = values.iter().map(|value| value.max).fold(1.0, f64::max);
+        let tick = (highest / f64::from(TICKS) / TICK_MS).ceil() * TICK_MS;
+        let length = |ms: f64| (ms / tick / f64::from(TICKS) * BARS_WIDTH).round();
+        let bottom = TOP + ROW_HEIGHT * values.len();
+        let (width, height) = (LABELS_WIDTH + BARS_WIDTH + 40.0, bottom + 30);
+        let mut svg = format!(
+            "<svg xmlns='http://www.w3.org/2000/svg' width='{width}' height='{height}' font-family='sans-serif' \
+             font-size='13'>\n<rect width='100%' height='100%' fill='white'/>\n\
+             <text x='{LABELS_WIDTH}' y='24' font-weight='bold'>Gap for clients: mean (bar) and highest value (line)</text>\n"
+        );
+        for ms in (0..=TICKS).map(|n| f64::from(n) * tick) {
+            let (x, y) = (LABELS_WIDTH + length(ms), bottom + 18);
+            let _ = writeln!(
+                svg,
+                "<path d='M{x} {TOP}V{bottom}' stroke='#ddd'/><text x='{x}' y='{y}' text-anchor='middle'>{ms} ms</text>"
+            );
+        }
+        for (row, ((what, _), value)) in FAILOVERS.iter().zip(values).enumerate() {
+            let (x, y) = (LABELS_WIDTH, TOP + ROW_HEIGHT * row + ROW_HEIGHT / 2);
+            let (mean, max) = (length(value.mean), length(value.max));
+            let _ = writeln!(
+                svg,
+                "<text x='{x}' y='{y}' dx='-10' dy='4' text-anchor='end'>{what}</text>\
+                 <path d='M{x} {y}h{mean}' stroke='#7aa9dc' stroke-width='16'/>\
+                 <path d='M{x} {y}m{mean} 0H{}m0 -5v10' stroke='black'/>",
+                x + max
+            );
+        }
+        Ok(svg + "</svg>\n")
+    }
+
+    fn figure(&self, name: &str) -> Result<&Figure> {
+        self.figures
+            .iter()
+            .find(|figure| figure.name == name)
+            .with_context(|| format!("{name} was not measured"))
+    }
+
+    fn excerpt(&self, title: &str, rows: &[Row]) -> Result<String> {
+        let mut table =
+            format!("| {title} | runs | mean | median | highest | budget |\n|---|---|---|---|---|---|\n");
+        for (what, name) in rows {
+            let figure = self.figure(name)?;
+            let values =
+                figure.value.map(|value| [value.mean, value.p50, value.max].map(|n| amount(n, figure)));
+            let values = values.map_or("- | - | -".to_owned(), |values| values.join(" | "));
+            let budget = figure.budget.map(|budget| format!("{}: {}", budget.text(), verdict(figure)));
+            let _ =
+                writeln!(table, "| {what} | {} | {values} | {} |", runs(figure), budget.unwrap_or_default());
+        }
+        Ok(table)
+    }
+}
+
+/// Times are whole numbers, because the runs differ by more than a fraction.
+fn amount(value: f64, figure: &Figure) -> String {
+    match figure.unit.as_str() {
+        RATIO => format!("{} ×", shown(value, RATIO)),
+        unit @ ("ms" | "ns") => format!("{value:.0} {unit}"),
+        _ => format!("{}", (value * 10.0).round() / 10.0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::figure::Budget;
+    use super::super::group::Group;
+    use super::*;
+
+    fn figure(name: &str, samples: &[Option<f64>]) -> Figure {
+        let figure = Figure::of(Group::Idle, "", "", "ms", samples).within(Budget::p99(200.0));
+        Figure { name: name.to_owned(), ..figure }
+    }
+
+    /// A report in which every figure of the documents has these samples.
+    fn report(samples: &[Option<f64>]) -> Result<Report> {
+        let figures = TABLES.iter().flat_map(|table| table.2).map(|row| figure(row.1, samples)).collect();
+        Ok(Report { figures, ..Report::begin()? })
+    }
+
+    #[test]
+    fn a_row_has_its_runs_and_its_verdict() -> Result<()> {
+        let met = report(&[Some(100.0), Some(120.0)])?.headlines()?;
+        assert!(met.contains("dies | 2 | 110 ms | 100 ms | 120 ms | p99 <= 200: met |"), "{met}");
+        let missed = report(&[None])?.headlines()?;
+        assert!(
+            missed.contains("dies | 0 + 1 without value | - | - | - | p99 <= 200: **missed** |"),
+            "{missed}"
+        );
+        Ok(())
+    }
+
+    #[test]
+    fn a_figure_that_was_not_measured_is_an_error() -> Result<()> {
+        let empty = Report::begin()?;
+        assert!(empty.headlines().is_err() && empty.excerpts().is_err() && empty.plot().is_err());
+        Ok(())
+    }
+
+    #[test]
+    fn a_missed_budget_outside_the_tables_is_named() -> Result<()> {
+        let mut report = report(&[Some(300.0)])?;
+        report.figures.extend([figure("quick", &[Some(1.0)]), figure("slow", &[Some(300.0)])]);
+        let (_, missed) = report.excerpts()?.pop().context("a block")?;
+        assert_eq!(missed, "Other figures that miss their budget: `slow`.\n");
+        Ok(())
+    }
+
+    #[test]
+    fn the_axis_of_the_plot_covers_the_highest_value() -> Result<()> {
+        let plot = report(&[Some(100.0), Some(500.0)])?.plot()?;
+        assert!(plot.contains(">600 ms<") && plot.contains("h240'") && plot.contains("H680m"), "{plot}");
+        Ok(())
+    }
+}
