@@ -25,7 +25,7 @@ SEEDS ?= 500
 CHAOS = target/debug/farm-chaos
 FIRST_SEED = $(if $(SEED),--seed $(SEED))
 # Scripts from before `make verify` ran shellcheck.
-UNLINTED = $(patsubst %,scripts/%.sh,container debian filter machine mirror-disk on-kernel packages planted system-shutdown test-mirrors test-packages test-setup)
+UNLINTED = $(patsubst %,scripts/%.sh,debian filter guest-disk on-kernel packages planted test-mirrors)
 
 .PHONY: help build install packages release build-lab build-chaos filter test test-all test-kernel test-mirrors mirror-campaign mirror-bench chaos soak sim planted leaks fuzz bench crash splits verify advisories fix demo figures pages lab-up lab-down lab-status
 

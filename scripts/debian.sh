@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prints the directory of a minimal Debian system with systemd, for container.sh and machine.sh. The system is installed on first
+# Prints the directory of a minimal Debian system with systemd, for the containers and guests of the lab. The system is installed on first
 # use, and again when the list of packages changes.
 #
 #   debian.sh bookworm|trixie

@@ -33,7 +33,7 @@ build() {
 labs=0 failed=0
 lab() {
     local image
-    image=$(scripts/mirror-disk.sh "$1")
+    image=$(scripts/guest-disk.sh "$1-mirror")
     labs=$((labs + 1))
     echo "lab $labs: $1"
     "$FARM_BIN_DIR/farm-mirror-lab" run --name "$1" --image "$image" --logs "$target/mirrors/$labs" "${@:2}" || failed=1

@@ -94,9 +94,6 @@ more() {
     export FARM_FUZZ_CORPUS=${FARM_FUZZ_CORPUS:-$(realpath -m "${CARGO_TARGET_DIR:-target}")/fuzz-corpus}
     step "the data plane on Linux 5.10" scripts/test-kernel.sh old
     step "a small farm on a stock kernel" scripts/test-kernel.sh farm
-    step "a server with systemd goes down" scripts/test-shutdown.sh
-    step "three fresh servers are set up" scripts/test-setup.sh
-    step "packages on Debian 12 and 13" scripts/test-packages.sh
     step "a mirror on two servers" scripts/test-mirrors.sh bookworm drbd ledger kill-primary blackout-secondary-first swap verify remove
     step "fuzzing" env FARM_FUZZ_SECONDS="${FARM_FUZZ_SECONDS:-60}" scripts/fuzz.sh
 }

@@ -1,11 +1,11 @@
-//! A build of `farmd`: its feature level, and the filter that it contains.
+//! A build of `farmd`: its feature level, the filter that it contains, and its installation.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
 use aya::programs::Xdp;
-use farm_lab::{Lab, Place, shell};
+use farm_lab::{Lab, Place, binaries, shell};
 use serde_json::Value;
 
 /// A program file of the daemon.
@@ -70,4 +70,15 @@ impl AttachedFilter {
             .with_context(|| format!("no filter on {node}: {shown}"))?;
         Ok(Self { id, tag: tag.to_owned() })
     }
+}
+
+/// Installs the current build below `root`, with `make install`.
+///
+/// # Errors
+/// It is not built.
+pub fn install(root: &Path) -> Result<()> {
+    const INSTALL: &str = r#"make --silent -C "$0/.." install DESTDIR="$1" BUILT="${2%/*}""#;
+    let farmd = binaries::find("farmd")?;
+    shell::run(Command::new("sh").args(["-c", INSTALL, env!("CARGO_MANIFEST_DIR")]).args([root, &farmd]))
+        .map(drop)
 }

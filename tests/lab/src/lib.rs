@@ -16,6 +16,7 @@ mod farmctl;
 mod fault;
 pub mod guardian;
 mod lab;
+pub mod machine;
 pub mod names;
 mod netns;
 mod node;

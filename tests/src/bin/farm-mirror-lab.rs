@@ -7,9 +7,10 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Parser, ValueEnum};
+use farm_lab::machine::{agent, run_in_guest};
 use farm_lab::{Lab, LabName, Place};
 use farm_tests::mirror::{
-    Application, Engine, Fault, Mirror, Module, Scenario, Servers, agent, ledger, run_in_guest,
+    Application, Engine, Fault, Mirror, Module, Scenario, Servers, ledger, storage_state,
 };
 
 #[derive(Parser)]
@@ -27,7 +28,7 @@ enum Command {
 
 #[derive(Args)]
 struct Run {
-    /// The directory that scripts/mirror-disk.sh prints
+    /// The directory that scripts/guest-disk.sh prints
     #[arg(long)]
     image: PathBuf,
     /// The name of the lab
@@ -174,7 +175,7 @@ fn main() -> Result<()> {
         Command::Sh { lab, server, script } => {
             run_in_guest(&Lab::attach(&lab)?, server, &script).map(|output| print!("{output}"))
         }
-        Command::Agent => agent::serve(),
+        Command::Agent => agent::serve(storage_state),
         Command::Ledger { directory } => ledger::serve(&directory),
     }
 }

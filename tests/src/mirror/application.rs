@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 
 use anyhow::{Result, bail};
 use farm_lab::Network;
+use farm_lab::machine::Machine;
 
 use super::Servers;
 use super::client::{Connect, Ledger, Mariadb, Postgres};

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
+use farm_lab::machine::{Machine, eventually};
 use farm_lab::{Place, shell};
 
 use super::application::DATA;
-use super::servers::eventually;
 use super::{Guest, Mirror, Roles, name_of};
 
 /// Something that goes wrong, and its repair.

@@ -4,33 +4,44 @@
 //! [`Servers`] boots the lab, a [`Mirror`] puts an [`Application`] under the load of a [`Judge`], and a [`Fault`] breaks and
 //! repairs something. The program `farm-mirror-lab` runs sequences of them: see `scripts/test-mirrors.sh`.
 
-pub mod agent;
 mod application;
 pub mod client;
-mod disk;
 mod fault;
-mod guest;
 mod judge;
 pub mod ledger;
 mod module;
 mod scenario;
 mod servers;
 
-use std::time::Duration;
+use std::fs::{self, File};
 
 pub use application::Application;
-pub use disk::Disk;
+use farm_lab::machine::{Guest, LIMIT};
 pub use fault::Fault;
-pub use guest::{Guest, PendingKill, run_in_guest};
 pub use judge::{Judge, Receipt};
 pub use module::{Engine, Mirror, Module, Roles};
 pub use scenario::Scenario;
 pub use servers::Servers;
 
-/// The timeout of every wait. It only ends a test that hangs: emulation on a busy machine is fifty times slower than a server.
-const LIMIT: Duration = Duration::from_secs(180);
-
 /// The name of a value on the command line.
 fn name_of(value: &impl clap::ValueEnum) -> String {
     value.to_possible_value().expect("no value is skipped").get_name().into()
+}
+
+/// What the kernel shows of the application, the mounts and both engines, without counters.
+#[must_use]
+pub fn storage_state() -> String {
+    // The files of an engine exist only while its module is loaded.
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let (drbd, md, devices) = (read("/proc/drbd"), read("/proc/mdstat"), read("/proc/partitions"));
+    let drbd = drbd
+        .split_whitespace()
+        .filter(|word| ["cs:", "ro:", "ds:", "s-"].iter().any(|key| word.starts_with(key)));
+    let md = md.lines().filter(|line| line.starts_with("md"));
+    let devices =
+        devices.split_whitespace().filter(|word| word.starts_with("loop") || word.starts_with("nbd"));
+    let engines = drbd.chain(md).chain(devices).collect::<Vec<_>>().join(" ");
+    let mounts = read("/proc/mounts").matches(" ext4 ").count();
+    let running = File::open(ledger::LOCK).is_ok_and(|lock| lock.try_lock_shared().is_err());
+    format!("application:{running} mounts:{mounts} {engines}")
 }

@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::Place;
+use farm_lab::machine::{Machine, eventually};
 use serde_json::Value;
 
 use super::client::Route;
-use super::servers::eventually;
 use super::{Application, Guest, Judge, Receipt, Servers, ledger, name_of};
 
 /// Longer than a takeover with the profile `virtual`, so a server that wrongly takes over is seen.

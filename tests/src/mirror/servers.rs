@@ -3,18 +3,15 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use farm_lab::shell::{self, await_value};
-use farm_lab::{Lab, LabName, Place, Spec, Status, binaries};
+use anyhow::{Result, ensure};
+use farm_lab::machine::{Machine, eventually};
+use farm_lab::{Lab, LabName, Place, Spec, Status, binaries, shell};
 
 use super::client::Route;
 use super::{Guest, LIMIT};
 
 const WITNESS: Place = Place::Node(3);
-/// Every look at a guest takes time from its daemon.
-const POLL: Duration = Duration::from_secs(1);
 
 /// The lab. Dropping it takes it down.
 pub struct Servers {
@@ -26,7 +23,7 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// Builds the lab, with the guests still off. `scripts/mirror-disk.sh` creates `image`.
+    /// Builds the lab, with the guests still off. `scripts/guest-disk.sh` creates `image`.
     ///
     /// # Errors
     /// As [`Lab::build`], or the image is missing.
@@ -43,9 +40,7 @@ impl Servers {
     pub fn start(&self) -> Result<()> {
         self.on_both(|guest| {
             guest.power_on()?;
-            let (name, ip) = (guest.place, guest.place.address());
-let config = format!("name = '{name}'\n[[address]]\nnetwork = 'lan'\nip = '{ip}'\n[interfaces]\nservice = ['eth0']\n");
-            guest.feed("mkdir /etc/farm; cat >/etc/farm/farmd.toml", config.as_bytes())
+            guest.configure()
         })?;
         self.install()?;
         self.lab.start_farmd(WITNESS)?;
@@ -64,16 +59,15 @@ let config = format!("name = '{name}'\n[[address]]\nnetwork = 'lan'\nip = '{ip}'
     /// # Errors
     /// The first step that failed.
     pub fn install(&self) -> Result<()> {
-        const PACK: &str = "make --silent -C \"$0/..\" install DESTDIR=\"$PWD\" BUILT=\"${1%/*}\"
-            strip usr/bin/*; tar -cf farm.tar usr/bin/* usr/lib/sysctl.d/* usr/lib/systemd/system/*";
+        const PACK: &str =
+            "strip usr/bin/*; tar -cf farm.tar usr/bin/* usr/lib/sysctl.d/* usr/lib/systemd/system/*";
         const UNPACK: &str = "tar -xiC / -b 2048; sysctl -qp /usr/lib/sysctl.d/99-farm-sysctl.conf
             systemctl enable --quiet farmd farm-applications; sync
             systemctl kill --signal=KILL farmd || true; systemctl start farm-applications
             until [ -S /run/farm/farmd.sock ]; do sleep 0.3; done";
-        let (files, farmd) = (tempfile::tempdir()?, binaries::find("farmd")?);
-        shell::run(
-            Command::new("sh").args(["-ec", PACK, env!("CARGO_MANIFEST_DIR")]).arg(farmd).current_dir(&files),
-        )?;
+        let files = tempfile::tempdir()?;
+        crate::builds::install(files.path())?;
+        shell::run(Command::new("sh").args(["-ec", PACK]).current_dir(&files))?;
         self.on_both(|guest| guest.feed(UNPACK, File::open(files.path().join("farm.tar"))?))
     }
 
@@ -181,16 +175,4 @@ let config = format!("name = '{name}'\n[[address]]\nnetwork = 'lan'\nip = '{ip}'
         }
         Ok(())
     }
-}
-
-/// Waits until `look` succeeds. After the timeout, the error includes its last failure.
-pub(super) fn eventually<T>(what: &str, mut look: impl FnMut() -> Result<T>) -> Result<T> {
-    let mut last = String::new();
-    let found = await_value(what, LIMIT, || {
-        if !last.is_empty() {
-            std::thread::sleep(POLL);
-        }
-        Ok(look().inspect_err(|error| last = format!("{error:#}")).ok())
-    });
-    found.context(last)
 }

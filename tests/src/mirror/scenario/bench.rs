@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use farm_lab::bench::Summary;
+use farm_lab::machine::Machine;
 
 use crate::mirror::{Application, Engine, Guest, Judge, Mirror, Module, Roles, Servers};
 

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use farm_lab::machine::eventually;
 
-use crate::mirror::servers::eventually;
 use crate::mirror::{Application, Engine, Fault, Mirror, Module, Roles, Servers};
 
 /// Each server at least changes its engine, its mounts and its application. The upper end only stops an endless loop.

@@ -1,11 +1,11 @@
 //! What happens to the files of a mirror when nothing crashes.
 
 use anyhow::{Result, ensure};
+use farm_lab::machine::{Machine, eventually};
 
 use super::expect_error;
 use crate::mirror::application::DATA;
 use crate::mirror::fault::write_ballast;
-use crate::mirror::servers::eventually;
 use crate::mirror::{Application, Engine, Fault, Guest, Mirror, Module, Roles, Servers};
 
 /// The sparse file is larger than the volume.

@@ -2,11 +2,11 @@
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::Place;
+use farm_lab::machine::{Machine, eventually};
 use serde_json::{Value, json};
 
 use super::expect_error;
 use crate::mirror::application::DATA;
-use crate::mirror::servers::eventually;
 use crate::mirror::{Application, Engine, Guest, Module, Servers};
 use crate::web::{Caller, Reply};
 

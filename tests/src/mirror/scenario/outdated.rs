@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::Place;
+use farm_lab::machine::{Machine, eventually};
 
 use super::expect_error;
-use crate::mirror::servers::eventually;
 use crate::mirror::{Application, Engine, Fault, Mirror, Module, Roles, Servers};
 
 pub(super) fn force(servers: &Servers, engine: Engine) -> Result<()> {

@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use anyhow::Result;
+use farm_lab::machine::{Machine, eventually};
 
 use super::expect_error;
 use crate::mirror::application::DATA;
-use crate::mirror::servers::eventually;
 use crate::mirror::{Application, Guest, Judge, Servers};
 
 pub(super) fn run(servers: &Servers) -> Result<()> {

@@ -1,6 +1,7 @@
 //! The mistakes of a first installation.
 
 use anyhow::Result;
+use farm_lab::machine::Machine;
 
 use super::expect_error;
 use crate::mirror::application::DATA;

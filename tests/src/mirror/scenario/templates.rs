@@ -1,8 +1,8 @@
 //! The ready-made modules for which the judge has no client. Each survives a power cut of the primary, and swaps back.
 
 use anyhow::{Result, ensure};
+use farm_lab::machine::{Machine, eventually};
 
-use crate::mirror::servers::eventually;
 use crate::mirror::{Application, Engine, Guest, Module, Roles, Servers};
 
 /// A boot sector that counts its boots in the second sector of its disk, and then prints the count on the serial port.

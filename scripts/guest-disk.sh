@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Prints the directory with the disk, the kernel and the initial RAM disk of a server in the mirror lab (tests/src/mirror).
+# Prints the directory with the disk, the kernel and the initial RAM disk of a guest of the lab (tests/lab/src/machine).
 # They are created on first use. Every power cut in the lab costs a boot in emulation, so the boot does as little as possible.
 #
-#   mirror-disk.sh bookworm|trixie
+#   guest-disk.sh SYSTEM   a system of debian.sh
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 release=${1:?name a release: bookworm or trixie}
-debian=$(scripts/debian.sh "$release-mirror")
-made=$(realpath -m "${CARGO_TARGET_DIR:-target}")/machines/$release-mirror
+debian=$(scripts/debian.sh "$release")
+made=$(realpath -m "${CARGO_TARGET_DIR:-target}")/guests/$release
 work=$made.new
 
 # The kernel's command line sets $lan, $router and $control. The second disk is the program of the lab.
@@ -72,7 +72,7 @@ disk() {
     mke2fs -q -t ext4 -d "$root" "$work/disk"
 }
 
-if [ "$debian/../packages" -nt "$made/disk" ] || [ scripts/mirror-disk.sh -nt "$made/disk" ]; then
+if [ "$debian/../packages" -nt "$made/disk" ] || [ scripts/guest-disk.sh -nt "$made/disk" ]; then
     version=$(ls "$debian/lib/modules" | sort -V | tail -n 1)
     rm -rf "$made" "$work"
     mkdir -p "$work"

@@ -11,15 +11,14 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, ensure};
-use farm_lab::process::Process;
-use farm_lab::shell::await_value;
-use farm_lab::topology::mac_text;
-use farm_lab::{Lab, NetNs, Network, Place, binaries};
 use nix::sys::signal::Signal;
 
-use super::LIMIT;
 use super::agent::{self, Reply, Request};
-use super::disk::Disk;
+use super::{Disk, LIMIT, Machine};
+use crate::process::Process;
+use crate::shell::await_value;
+use crate::topology::mac_text;
+use crate::{Lab, NetNs, Network, Place, binaries};
 
 /// With `norandmaps`, QEMU need not translate the libraries again for each process.
 const KERNEL_PARAMETERS: &str = "console=hvc0 quiet mitigations=off norandmaps cryptomgr.notests no_timer_check \
@@ -69,7 +68,11 @@ pub struct PendingKill(TcpStream);
 
 impl Guest {
     /// Replaces the node's cable, and relays the node's socket, so that [`Lab::farmctl`] reaches the guest's daemon.
-    pub(super) fn new(lab: &Lab, place: Place, image: &Path) -> Result<Self> {
+    /// `scripts/guest-disk.sh` creates `image`.
+    ///
+    /// # Errors
+    /// The image is missing.
+    pub fn new(lab: &Lab, place: Place, image: &Path) -> Result<Self> {
         let control = Control::of(lab, place)?;
         let gateway = Ipv4Addr::from_bits(control.address.to_bits() - 1);
         control.switch.ip(&format!(
@@ -100,12 +103,12 @@ impl Guest {
     }
 
     /// Its address on the control network, reachable from the namespace of the switch.
-    pub(super) fn control_address(&self) -> Ipv4Addr {
+    pub fn control_address(&self) -> Ipv4Addr {
         self.control.address
     }
 
     /// The file with the messages of its kernel and its journal, of all boots.
-    pub(super) fn console(&self) -> PathBuf {
+    pub fn console(&self) -> PathBuf {
         self.directory.join("console")
     }
 
@@ -198,14 +201,6 @@ impl Guest {
         Process::of(i32::try_from(id)?)
     }
 
-    /// Runs a script with `sh -e` as root, and returns its output.
-    ///
-    /// # Errors
-    /// The script failed, or the guest does not respond.
-    pub fn run(&self, script: &str) -> Result<String> {
-        self.feed(script, io::empty())
-    }
-
     /// As [`Guest::run`], with `input` on the script's standard input.
     ///
     /// # Errors
@@ -224,6 +219,16 @@ impl Guest {
     /// The guest does not respond.
     pub fn kill_daemon_after(&self, steps: u32) -> Result<PendingKill> {
         self.control.request(&Request::KillDaemonAfter(steps)).map(PendingKill)
+    }
+}
+
+impl Machine for Guest {
+    fn place(&self) -> Place {
+        self.place
+    }
+
+    fn run(&self, script: &str) -> Result<String> {
+        self.feed(script, io::empty())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Runs inside a guest and serves the lab, because a login over SSH or a start of `farmctl` takes seconds in emulation.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
@@ -47,11 +47,11 @@ impl Request {
     }
 }
 
-/// Serves requests on the guest's control network, for ever.
+/// Serves requests on the guest's control network, for ever. `storage_state` describes its storage for [`super::Guest::kill_daemon_after`].
 ///
 /// # Errors
 /// This machine is not a guest of the lab.
-pub fn serve() -> Result<()> {
+pub fn serve(storage_state: fn() -> String) -> Result<()> {
     let parameters = fs::read_to_string("/proc/cmdline")?;
     let address = parameters.split_whitespace().find_map(|word| word.strip_prefix("control="));
     let address: Ipv4Addr = address.context("the agent runs only in a guest of the lab")?.parse()?;
@@ -59,15 +59,15 @@ pub fn serve() -> Result<()> {
     loop {
         let (lab, _) = listener.accept()?;
         // The lab sees a failure as a closed connection.
-        std::thread::spawn(move || answer(&lab));
+        std::thread::spawn(move || answer(&lab, storage_state));
     }
 }
 
-fn answer(mut lab: &TcpStream) -> Result<()> {
+fn answer(mut lab: &TcpStream, storage_state: fn() -> String) -> Result<()> {
     let result = match Request::receive(lab)? {
         Request::Relay => return relay(lab, &UnixStream::connect("/run/farm/farmd.sock")?),
         Request::Shell(script) => shell(&script, lab),
-        Request::KillDaemonAfter(steps) => kill_daemon_after(steps, lab),
+        Request::KillDaemonAfter(steps) => kill_daemon_after(steps, lab, storage_state),
     };
     let reply: Reply = result.map_err(|error| format!("{error:#}"));
     lab.write_all(&serde_json::to_vec(&reply)?)?;
@@ -96,7 +96,7 @@ fn shell(script: &str, lab: &TcpStream) -> Result<String> {
     Ok(printed.into_owned())
 }
 
-fn kill_daemon_after(mut steps: u32, mut lab: &TcpStream) -> Result<String> {
+fn kill_daemon_after(mut steps: u32, mut lab: &TcpStream, storage_state: fn() -> String) -> Result<String> {
     let mut state = storage_state();
     lab.set_read_timeout(Some(STEP_POLL))?;
     while steps > 0 {
@@ -110,21 +110,4 @@ fn kill_daemon_after(mut steps: u32, mut lab: &TcpStream) -> Result<String> {
     let daemon = processes.lines().next().context("farmd does not run")?;
     kill(Pid::from_raw(daemon.parse()?), Signal::SIGKILL)?;
     Ok(state)
-}
-
-/// What the kernel shows of the application, the mounts and both engines, without counters.
-fn storage_state() -> String {
-    // The files of an engine exist only while its module is loaded.
-    let read = |path| fs::read_to_string(path).unwrap_or_default();
-    let (drbd, md, devices) = (read("/proc/drbd"), read("/proc/mdstat"), read("/proc/partitions"));
-    let drbd = drbd
-        .split_whitespace()
-        .filter(|word| ["cs:", "ro:", "ds:", "s-"].iter().any(|key| word.starts_with(key)));
-    let md = md.lines().filter(|line| line.starts_with("md"));
-    let devices =
-        devices.split_whitespace().filter(|word| word.starts_with("loop") || word.starts_with("nbd"));
-    let engines = drbd.chain(md).chain(devices).collect::<Vec<_>>().join(" ");
-    let mounts = read("/proc/mounts").matches(" ext4 ").count();
-    let running = File::open(super::ledger::LOCK).is_ok_and(|lock| lock.try_lock_shared().is_err());
-    format!("application:{running} mounts:{mounts} {engines}")
 }

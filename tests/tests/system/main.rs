@@ -1,0 +1,31 @@
+//! Farm as an administrator installs it: on Debian with systemd.
+
+mod packages;
+mod setup;
+mod shutdown;
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use anyhow::Result;
+use farm_lab::machine::Container;
+use farm_lab::{Lab, Place, shell};
+
+/// Each test needs all processors.
+fn take_turn() -> MutexGuard<'static, ()> {
+    static HOST: Mutex<()> = Mutex::new(());
+    HOST.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Runs a script in the checkout, and returns its output.
+fn in_checkout(script: &str) -> Result<String> {
+    let checkout = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+    Ok(shell::run(Command::new("bash").args(["-ec", script]).current_dir(checkout))?.trim().to_owned())
+}
+
+/// A server on which Farm has just been installed.
+fn fresh_server(lab: &Lab, number: u8) -> Result<Container> {
+    let debian = PathBuf::from(in_checkout("scripts/debian.sh bookworm")?);
+    Container::boot(lab, Place::Node(number), &debian, farm_tests::builds::install)
+}
