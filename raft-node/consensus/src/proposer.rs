@@ -88,16 +88,13 @@ impl Proposer {
     /// Retries until the command is applied or refused. A refusal is recorded as an event.
     pub async fn insist(&self, body: Body) {
         let command = Command::any(body);
-        loop {
-            match self.propose_and_learn(command.clone()).await {
-                Ok(Proposed { refused: None, .. }) => return,
-                Ok(Proposed { refused: Some(why), .. }) => {
-                    return self.journal.note_problem(None, &why);
-                }
-                Err(error) => tracing::warn!(%error, "the command was not accepted yet; retrying"),
-            }
-            tokio::time::sleep(RETRY).await;
-        }
+        self.retry(|| async {
+            let proposed = self.propose_and_learn(command.clone()).await;
+            proposed
+                .inspect_err(|error| tracing::warn!(%error, "the command was not accepted yet; retrying"))
+                .ok()
+        })
+        .await;
     }
 
     /// Like [`Proposer::insist`], for a node that the leader cannot call, and that therefore does not learn which node leads.
@@ -110,13 +107,18 @@ impl Proposer {
                 self.peers.propose(node, &command).await.ok()
             }
         };
-        loop {
+        self.retry(|| async {
             let nodes: Vec<NodeId> = self.raft.state().borrow().state.nodes.keys().copied().collect();
-            match join_all(nodes.into_iter().map(offer)).await.into_iter().flatten().next() {
+            join_all(nodes.into_iter().map(&offer)).await.into_iter().flatten().next()
+        })
+        .await;
+    }
+
+    async fn retry<F: Future<Output = Option<Proposed>>>(&self, propose: impl Fn() -> F) {
+        loop {
+            match propose().await {
                 Some(Proposed { refused: None, .. }) => return,
-                Some(Proposed { refused: Some(why), .. }) => {
-                    return self.journal.note_problem(None, &why);
-                }
+                Some(Proposed { refused: Some(why), .. }) => return self.journal.note_problem(None, &why),
                 None => tokio::time::sleep(RETRY).await,
             }
         }
