@@ -33,7 +33,7 @@ impl Daemon {
                     Ok(()) => return,
                     Err(problem) => problem.observed(),
                 },
-                Ok(Original::Unknown) => fact!(
+                Ok(Original::Unknown | Original::PortClosed) => fact!(
                     "original_unknown",
                     "it may be a clone, so it waits until it reaches another member. If a member runs at a new address, run farmctl node join with that address. If none is left, stop farmd and run farmctl recover"
                 ),

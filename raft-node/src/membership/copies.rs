@@ -95,9 +95,12 @@ impl Displaced {
         let (former, peers) =
             tokio::join!(join_all(self.former.iter().map(ask)), join_all(self.peers.iter().map(ask)));
         // Any host may have the former address by now, also this one, so only a running original counts there.
-        let former = former.into_iter().filter(|found| !matches!(found, Ok(Original::Gone)));
+        let former = former.into_iter().filter(|found| matches!(found, Ok(Original::Running) | Err(_)));
         let unasked = if self.needs_no_peer { Original::Gone } else { Original::Unknown };
-        former.chain(peers).try_fold(unasked, |most, found| Ok(most.max(found?)))
+        let found =
+            former.chain(peers).try_fold(unasked, |most, found| found.map(|found| most.max(found)))?;
+        // Servers that all have new MAC addresses must not wait for each other. A new address may be what a firewall rejects.
+        Ok(if found == Original::PortClosed && !self.has_moved { Original::Gone } else { found })
     }
 }
 
@@ -106,6 +109,8 @@ impl Displaced {
 pub enum Original {
     /// The network does not reach the node that was asked.
     Unknown,
+    /// That node refuses the connection. Its daemon is stopped or waits too, or its firewall rejects the caller.
+    PortClosed,
     /// That node does not hear it.
     Gone,
     /// It runs on another machine.
@@ -121,9 +126,8 @@ pub async fn find_original(config: &Config, name: &str, address: SocketAddr) -> 
     let (key, roster) = (files.key()?, files.roster()?.unwrap_or_default());
     let (mut client, session) = match dial_admission(&key, address).await {
         Ok(connection) => connection,
-        // A daemon that waits like this one has no peer port, and they must not wait for each other.
         Err(DialError::Unreachable(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-            return Ok(Original::Gone);
+            return Ok(Original::PortClosed);
         }
         Err(DialError::Unreachable(_)) => return Ok(Original::Unknown),
         Err(DialError::NoTls(_)) => return Ok(Original::Gone),

@@ -107,6 +107,26 @@ fn a_clone_of_the_leader_that_boots_without_a_network_waits_and_is_refused_by_th
 }
 
 #[test]
+fn a_clone_that_the_firewalls_reject_waits_and_is_refused_when_they_open() -> Result<()> {
+    let farm = farm_with_spare("clone-reject")?;
+    let before = record_of(&farm.status(ONE)?, THREE);
+    let nft = |rules: &str| {
+        ALL.iter().try_for_each(|node| shell::run(farm.command(*node, "nft")?.arg(rules)).map(drop))
+    };
+    nft(&format!(
+        "table inet members {{ chain input {{ type filter hook input priority 0; ip saddr {} reject; }}; }}",
+        SPARE.address()
+    ))?;
+    clone(&farm, THREE)?;
+    farm.start_farmd(SPARE)?;
+    await_outside(&farm, SPARE, "rejoining", "waits until it reaches")?;
+    nft("delete table inet members")?;
+    await_outside(&farm, SPARE, "copy_refused", "node3")?;
+    assert_eq!(record_of(&farm.await_shared_by(&ALL)?, THREE), before);
+    Ok(())
+}
+
+#[test]
 fn a_clone_of_the_only_voter_does_not_lead_while_it_has_no_network() -> Result<()> {
     let farm = Farm::bare("clone-sole", 4)?;
     [ONE, TWO].iter().try_for_each(|node| farm.start_farmd(*node).map(drop))?;
