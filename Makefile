@@ -131,7 +131,7 @@ crash: setup-test ## power cuts, torn writes, failed fsyncs: many more than in m
 	FARM_CRASH_SEED=$${FARM_CRASH_SEED:-$$RANDOM} FARM_CRASH_POINTS=$${FARM_CRASH_POINTS:-5000} $(CARGO) test --locked --release -p farm-store --test crash
 
 splits: setup-test ## every way to split a cluster, and the table of their outcomes
-	FARM_RECORD_SPLITS=$(CURDIR)/docs/splits.json $(CARGO) test --locked --workspace --test suite splits::
+	FARM_RECORD_SPLITS=$(CURDIR)/docs/splits.json $(CARGO) test --locked --workspace --test suite splits:: -- --include-ignored
 	$(CARGO) run --locked -p farm-lab -- pages
 
 verify: setup-verify ## format, dependencies, lints, documentation; changes nothing

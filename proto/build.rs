@@ -95,7 +95,7 @@ fn list_calls(api: &ServiceDescriptor) -> String {
         #[allow(non_camel_case_types)]
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Rpc {{ {variants} }}
-        impl Rpc {{
+        #[allow(clippy::too_many_lines)] impl Rpc {{
             /// The name of its method.
             #[must_use]
             pub const fn name(self) -> &'static str {{ match self {{ {names} }} }}

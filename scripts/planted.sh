@@ -28,7 +28,7 @@ hunt() (
     trap 'git apply --reverse "$1"' EXIT
     cargo test --quiet --locked --no-run "${test[@]}" >"$logs/$name" 2>&1 || { echo "| \`$name\` | **does not build** | |" && exit 1; }
     SECONDS=0
-    cargo test --locked "${test[@]}" >"$logs/$name" 2>&1 || true
+    cargo test --locked "${test[@]}" -- --include-ignored >"$logs/$name" 2>&1 || true
     caught=$(sed -n 's/^test \(.*\) \.\.\. FAILED$/`\1`/p' "$logs/$name" | head -1)
     echo "| \`$name\` | ${caught:-**not caught**} | $SECONDS s |"
     [ -n "$caught" ]
@@ -36,7 +36,7 @@ hunt() (
 
 for patch; do
     read -ra test < <(sed -n 's/^Test: //p' "$patch")
-    cargo test --locked "${test[@]}" >"$logs/sound" 2>&1 || { echo "the test of $patch fails without its bug: see $logs/sound" >&2 && exit 1; }
+    cargo test --locked "${test[@]}" -- --include-ignored >"$logs/sound" 2>&1 || { echo "the test of $patch fails without its bug: see $logs/sound" >&2 && exit 1; }
 done
 
 printf '| bug | caught by | after |\n|---|---|---|\n'

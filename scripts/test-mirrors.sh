@@ -47,7 +47,7 @@ main() {
 
 all() {
     local release engine
-    cargo test --locked --workspace --test kernel || failed=1
+    cargo test --locked --workspace --test kernel -- --include-ignored || failed=1
     lab bookworm planted-bugs
     for release in bookworm trixie; do
         for engine in drbd md; do

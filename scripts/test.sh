@@ -3,7 +3,7 @@
 # is listed again at the end.
 #
 #   test.sh        the tests of every change
-#   test.sh all    those of tests/thorough.txt, too: variants, long searches, what needs a browser or another version
+#   test.sh all    the slow ones too: variants, long searches, what needs a browser or another version
 #
 #   FARM_RELEASED=DIR   the farmd of an earlier release, from which `all` tests a rolling upgrade; without it, `all` builds
 #                       the latest release
@@ -23,11 +23,6 @@ failed=()
 step() {
     printf '\n=== %s (%ds)\n' "$1" "$SECONDS"
     "${@:2}" 2>&1 | tee -a "$log" || { failed+=("$1") && return 1; }
-}
-
-# One argument of libtest for each test that is left to `test.sh all`.
-skipped() {
-    sed -e '/^#/d' -e '/^$/d' -e 's/^/--skip=/' tests/thorough.txt
 }
 
 # What every failed test said, again: much output lies before it. Without the calls that led there, and cut where it is long.
@@ -66,26 +61,24 @@ has_keys() {
 
 # Only a failed build ends it early: `set -e` does not apply in a function whose status is tested.
 run() {
-    # The long tests with guests that replicate belong to test-mirrors.sh.
-    local skip=(--skip=keeps_the_engine_contract --skip=the_cost_of_synchronous_writes)
-    if [ "$1" != all ]; then
-        mapfile -t -O "${#skip[@]}" skip < <(skipped)
-    fi
+    local options=()
     step "the XDP program is that of its sources" scripts/filter.sh --check
     step "the planted bugs fit the sources" scripts/planted.sh --check
     step "build" cargo test "${TESTS[@]}" --no-run || return
     step "stock kernels take the XDP program" scripts/test-kernel.sh load
     if [ "$1" = all ]; then
+        # The long tests with guests that replicate belong to test-mirrors.sh.
+        options=(--include-ignored --skip=keeps_the_engine_contract --skip=the_cost_of_synchronous_writes)
         more
         [ -n "${FARM_RELEASED:-}" ] || { step "the latest release" scripts/released.sh && FARM_RELEASED=$(scripts/released.sh); }
         export FARM_RELEASED
         if has_keys "${FARM_RELEASED:-}/farmd"; then
             echo "the move to keys is not tried: it needs FARM_RELEASED with a release below feature level 3"
-            skip+=(--skip=a_released_farm_moves_to_keys)
+            options+=(--skip=a_released_farm_moves_to_keys)
         fi
         echo "properties: PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
     fi
-    step "tests" cargo test "${TESTS[@]}" --no-fail-fast -- "${skip[@]}"
+    step "tests" cargo test "${TESTS[@]}" --no-fail-fast -- "${options[@]}"
 }
 
 # What only `test.sh all` does.

@@ -7,7 +7,7 @@ pub mod json;
 pub mod schema;
 
 /// Package `farm.v1`.
-#[allow(missing_docs, clippy::all)]
+#[allow(missing_docs, clippy::all, clippy::too_many_lines)]
 pub mod v1 {
     tonic::include_proto!("farm.v1");
 }

@@ -1,6 +1,6 @@
 //! A mirror loses no acknowledged write and always recovers, and each rule that is taken away breaks that.
 //!
-//! `cargo test -p farm-chaos model_mirror -- --nocapture` prints the tables of docs/model.md. `FARM_MODEL_FAULTS` sets another
+//! `cargo test -p farm-chaos model_mirror -- --include-ignored --nocapture` prints the tables of docs/model.md. `FARM_MODEL_FAULTS` sets another
 //! number of faults.
 
 use farm_chaos::model::mirror::Engine::{Drbd, Md};
@@ -55,27 +55,32 @@ mod deep {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn any_two_faults() {
         holds(false, ALL, 2);
     }
 
     #[test]
+    #[ignore = "slow"]
     fn crashes_and_late_entries() {
         holds(false, &[Cut, PowerLoss, DaemonCrash, Timeout, Suspicion, Swap], 3);
     }
 
     #[test]
+    #[ignore = "slow"]
     fn stale_records() {
         holds(false, &[Cut, Lag, Timeout, Suspicion], 3);
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_forgotten_disk_failure() {
         holds(false, &[DiskFailure, ForgetFailure, Recover], 3);
         holds(false, &[DiskFailure, ForgetFailure, Lag, Timeout], 3);
     }
 
     #[test]
+    #[ignore = "slow"]
     fn lost_logs() {
         holds(false, &[PowerLoss, Restore, Force], 3);
     }

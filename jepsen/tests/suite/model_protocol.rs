@@ -1,6 +1,6 @@
 //! Every reachable state of small clusters keeps the promises, and removing any lease rule breaks one.
 //!
-//! `cargo test -p farm-chaos model_protocol -- --nocapture` prints the tables of docs/model.md. With
+//! `cargo test -p farm-chaos model_protocol -- --include-ignored --nocapture` prints the tables of docs/model.md. With
 //! `FARM_MODEL_STATES=20000000` before it, searches are cut there and not earlier; each million takes some seconds and
 //! some 100 MB. `FARM_MODEL=electors` takes only configurations with that in their name.
 
@@ -50,11 +50,21 @@ fn all_keep(configs: &[(Config, &[Reached])], at_least: usize) {
 }
 
 #[test]
+fn a_complete_search_of_one_move_breaks_no_promise() {
+    let (config, must) =
+        CHECKED.iter().find(|(c, _)| c.name == "one move, grace periods").expect("a configuration");
+    let (found, missing) = keeps(config, must);
+    assert!(found.complete && missing.is_empty(), "{} states, never met: {missing:?}", found.states);
+}
+
+#[test]
+#[ignore = "slow"]
 fn no_reachable_state_breaks_a_promise() {
     all_keep(&CHECKED, 1_000_000);
 }
 
 #[test]
+#[ignore = "slow"]
 fn going_on_alone_breaks_no_promise() {
     all_keep(&ALONE, 900_000);
 }
@@ -62,6 +72,7 @@ fn going_on_alone_breaks_no_promise() {
 /// Searches tell machines apart by what is left of their time and the like. Wherever that made two of them one, both do
 /// the same next, whatever it is.
 #[test]
+#[ignore = "slow"]
 fn machines_that_look_the_same_are_the_same() {
     for (config, _) in CHECKED.into_iter().chain(ALONE) {
         let found = search_doubting(&Config { states: 20_000, ..config });
@@ -90,6 +101,7 @@ fn breaks_in(bug: Bug, config: &Config) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_survivor_needs_some_rules_twice() {
     for (bug, config) in ALONE_AGAIN {
         breaks_in(bug, &config);
@@ -98,7 +110,7 @@ fn a_survivor_needs_some_rules_twice() {
 
 macro_rules! planted {
     ($($name:ident: $bug:ident;)+) => {
-        $(#[test] fn $name() { breaks(Bug::$bug); })+
+        $(#[test] #[ignore = "slow"] fn $name() { breaks(Bug::$bug); })+
 
         #[test]
         fn no_bug_that_the_model_can_have_is_left_out() {

@@ -1,6 +1,6 @@
 //! Two nodes that lose contact never both take over, and each planted bug of the tie-break breaks that.
 //!
-//! `cargo test -p farm-chaos model_two -- --nocapture` prints the table of docs/model.md; `FARM_MODEL_STATES` cuts
+//! `cargo test -p farm-chaos model_two -- --include-ignored --nocapture` prints the table of docs/model.md; `FARM_MODEL_STATES` cuts
 //! later.
 
 use std::cmp::Ordering::{Equal, Greater, Less};
@@ -46,6 +46,7 @@ fn searched(config: &Config) -> Found {
 }
 
 #[test]
+#[ignore = "slow"]
 fn never_both_go_on() {
     println!("| configuration | states | depth | end | seconds |\n|---|---|---|---|---|");
     let (mut met, mut states) = (Vec::new(), 0);
@@ -85,8 +86,8 @@ fn breaks(bug: Bug, config: &Config) {
 }
 
 macro_rules! planted {
-    ($($name:ident: $bug:ident;)+) => {
-        $(#[test] fn $name() { breaks(Bug::$bug, &EVEN); })+
+    ($($(#[$mark:meta])? $name:ident: $bug:ident;)+) => {
+        $(#[test] $(#[$mark])? fn $name() { breaks(Bug::$bug, &EVEN); })+
 
         #[test]
         fn every_planted_bug_is_tried() {
@@ -103,6 +104,7 @@ fn answer_before_withdrawn() {
 planted! {
     late_claim: LateClaim;
     claim_again: ClaimAgain;
+    #[ignore = "slow"]
     no_hold: NoHold;
     gap_ignored: GapIgnored;
 }

@@ -206,6 +206,7 @@ fn changes_and_attempts_are_recorded_with_caller_and_address() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_an_administrator_reaches_module_files() -> Result<()> {
     const UNRECOGNIZABLE: &str = "tangerine";
     let farm = cluster("files", 1)?;
@@ -223,6 +224,7 @@ fn only_an_administrator_reaches_module_files() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn logins_and_tokens_survive_quorum_loss_a_restart_and_a_restore() -> Result<()> {
     let farm = Farm::unborn_of("users", |spec| spec.witness())?;
     farm.run_cluster()?;
@@ -266,6 +268,7 @@ fn logins_and_tokens_survive_quorum_loss_a_restart_and_a_restore() -> Result<()>
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_configuration_overrides_the_setting_of_the_farm() -> Result<()> {
     let farm = cluster("override", 1)?;
     let path = farm.directory(ONE)?.join("farmd.toml");

@@ -33,16 +33,19 @@ fn a_planned_change_is_told_to_who_has_asked() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_planned_change_is_told_to_who_has_asked_by_ipv6() -> Result<()> {
     told("told-6", FIRST_VIP6, Farm::leader, drained)
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_death_of_the_leader_is_told_to_who_has_asked() -> Result<()> {
     told("told-dead", FIRST_VIP, Farm::leader, dead)
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_death_of_the_leader_is_told_to_who_has_asked_by_ipv6() -> Result<()> {
     told("told-dead-6", FIRST_VIP6, Farm::leader, dead)
 }
@@ -232,11 +235,13 @@ fn sent_on(farm: &Farm, nodes: &[Place]) -> Result<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_mac_changes_stays_reachable() -> Result<()> {
     readdressed("mac", FIRST_VIP)
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_mac_changes_stays_reachable_by_ipv6() -> Result<()> {
     readdressed("mac-6", FIRST_VIP6)
 }

@@ -43,6 +43,7 @@ fn daily_copies(farm: &Farm, node: Place) -> Result<Vec<PathBuf>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fresh_machines_with_other_addresses_serve_what_the_old_ones_served() -> Result<()> {
     let farm = Farm::up("backup", Mode::Directed)?;
     farm.farmctl(ONE, &["module", "weight", WEB_MODULE, "node2", "50"])?;

@@ -119,6 +119,7 @@ fn await_all_at(farm: &Farm, node: Place) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_sites_serve_behind_one_balancer() -> Result<()> {
     let (farm, _app) = sites("balancer")?;
     farm.await_status(ONE, "nothing is amiss", LIMIT, |status| status.conditions.is_empty())?;

@@ -102,6 +102,7 @@ fn clients_come_when_it_is_well_and_not_before() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_waits_for_something_comes_back_by_itself() -> Result<()> {
     let farm = Farm::up("check-wait", Mode::Directed)?;
     let app = App::nginx("shop", VIP, PORT)?;
@@ -121,6 +122,7 @@ fn what_waits_for_something_comes_back_by_itself() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_is_cut_off_stops_what_must_not_run_unseen_and_keeps_the_rest() -> Result<()> {
     let check = "[[check]]\nname = \"touch\"\ncluster = \"lease\"\n[scripts]\nstop_timeout = \"1s\"\n";
     let (farm, app) = running("check-lease", check)?;
@@ -146,6 +148,7 @@ fn who_is_cut_off_stops_what_must_not_run_unseen_and_keeps_the_rest() -> Result<
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_is_overruled_stops_what_must_not_run_unseen_before_it_joins_anew() -> Result<()> {
     let farm = Farm::of("check-over", 2, |spec| spec.mode(Mode::Directed))?;
     let set =
@@ -170,6 +173,7 @@ fn who_is_overruled_stops_what_must_not_run_unseen_before_it_joins_anew() -> Res
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_check_that_is_off_does_nothing_until_it_is_on_again() -> Result<()> {
     let farm = Farm::up("check-off", Mode::Directed)?;
     let app = App::nginx("shop", VIP, PORT)?;
@@ -200,6 +204,7 @@ fn a_check_that_is_off_does_nothing_until_it_is_on_again() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_says_what_checks_alone_cannot() -> Result<()> {
     let router = "[[check]]\nname = \"NAME\"\nping = \"IP\"\naction = \"noaction\"\nwhen = \"up\"\n";
     let one = router.replace("NAME", "client").replace("IP", "10.77.0.50");
@@ -242,6 +247,7 @@ fn looks_of(mark: &Path, node: Place) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_flaps_does_nothing() -> Result<()> {
     let farm = Farm::up("check-flap", Mode::Directed)?;
     let app = App::nginx("shop", VIP, PORT)?;
@@ -265,6 +271,7 @@ fn what_flaps_does_nothing() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_router_that_nobody_reaches_stops_all_and_its_return_starts_all() -> Result<()> {
     let check = "[[check]]\nname = \"router\"\nping = \"10.77.0.50\"\naction = \"wait\"\n";
     let (farm, app) = running("check-router", check)?;
@@ -280,6 +287,7 @@ fn a_router_that_nobody_reaches_stops_all_and_its_return_starts_all() -> Result<
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_check_that_floods_and_forks_costs_nothing_but_itself() -> Result<()> {
     let farm = Farm::up("check-flood", Mode::Directed)?.alone();
     let app = App::nginx("shop", VIP, PORT)?;
@@ -307,6 +315,7 @@ fn a_check_that_floods_and_forks_costs_nothing_but_itself() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drain_that_takes_too_long_is_cut_short() -> Result<()> {
     let (farm, app) = running("check-drain", "")?;
     // One that holds its connection open: the drain waits for it.

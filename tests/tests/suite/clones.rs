@@ -90,6 +90,7 @@ fn a_clone_beside_its_original_disturbs_no_client_and_stays_out_until_it_is_invi
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_clone_of_the_leader_that_boots_without_a_network_waits_and_is_refused_by_the_peers() -> Result<()> {
     let farm = farm_with_spare("clone-cut")?;
     let leader = farm.leader_among(&ALL)?;
@@ -107,6 +108,7 @@ fn a_clone_of_the_leader_that_boots_without_a_network_waits_and_is_refused_by_th
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_clone_that_the_firewalls_reject_waits_and_is_refused_when_they_open() -> Result<()> {
     let farm = farm_with_spare("clone-reject")?;
     let before = record_of(&farm.status(ONE)?, THREE);
@@ -127,6 +129,7 @@ fn a_clone_that_the_firewalls_reject_waits_and_is_refused_when_they_open() -> Re
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_clone_of_the_only_voter_does_not_lead_while_it_has_no_network() -> Result<()> {
     let farm = Farm::bare("clone-sole", 4)?;
     [ONE, TWO].iter().try_for_each(|node| farm.start_farmd(*node).map(drop))?;
@@ -148,6 +151,7 @@ fn a_clone_of_the_only_voter_does_not_lead_while_it_has_no_network() -> Result<(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_clone_with_the_address_of_its_original_is_refused() -> Result<()> {
     let farm = farm_with_spare("clone-same")?;
     let (before, address) = (record_of(&farm.status(ONE)?, THREE), THREE.address().to_string());
@@ -163,6 +167,7 @@ fn a_clone_with_the_address_of_its_original_is_refused() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_clone_without_the_key_of_a_member_is_told_nothing_and_causes_no_event() -> Result<()> {
     let farm = farm_with_spare("clone-keyless")?;
     clone(&farm, THREE)?;
@@ -175,6 +180,7 @@ fn a_clone_without_the_key_of_a_member_is_told_nothing_and_causes_no_event() -> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_has_moved_returns_and_its_former_machine_stays_out() -> Result<()> {
     let farm = farm_with_spare("moved")?;
     let id = record_of(&farm.status(ONE)?, THREE).context("node3")?.0;
@@ -195,6 +201,7 @@ fn a_server_that_has_moved_returns_and_its_former_machine_stays_out() -> Result<
 }
 
 #[test]
+#[ignore = "slow"]
 fn servers_that_all_boot_with_new_mac_addresses_do_not_wait_for_each_other() -> Result<()> {
     let farm = Farm::up("new-macs", Mode::Directed)?;
     let before = farm.names(ONE)?;

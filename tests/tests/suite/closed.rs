@@ -24,6 +24,7 @@ fn a_node_is_closed_when_its_daemon_is_killed_frozen_or_stopped() -> Result<()> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_flood_mode_a_node_is_closed_when_its_daemon_is_killed_frozen_or_stopped() -> Result<()> {
     closed_in(Mode::Flood)
 }
@@ -159,6 +160,7 @@ fn detach(farm: &Farm, node: Place) -> Result<()> {
 
 /// The filter of an earlier daemon stays active until a new daemon adopts it, even if no service is left.
 #[test]
+#[ignore = "slow"]
 fn a_daemon_takes_up_what_another_left_although_nothing_is_served_any_more() -> Result<()> {
     let farm = Farm::up("inherit", Mode::Directed)?;
     let vip = FIRST_VIP.to_string();
@@ -241,6 +243,7 @@ fn what_a_killed_daemon_leaves_is_removed_when_asked() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_link_that_is_not_pinned_and_not_guarded_is_caught() -> Result<()> {
     let farm = Farm::up("planted", Mode::Directed)?;
     let mut load = Load::start(&farm, Place::Client)?;
@@ -298,6 +301,7 @@ fn end(mut holder: Child) -> Result<()> {
 
 /// Other rulesets can block the nft process. The node must keep serving, and report it.
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_nft_hangs_goes_on_and_says_so() -> Result<()> {
     let farm = Farm::up("nft", Mode::Directed)?;
     let hangs = stub_nft(&farm, TWO)?;

@@ -27,16 +27,19 @@ fn a_weight_changes_the_shares_and_disturbs_nobody() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_weight_changes_the_shares_and_disturbs_nobody_in_flood_mode() -> Result<()> {
     weight_under_load("command-f", Mode::Flood, FIRST_VIP)
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_weight_changes_the_shares_and_disturbs_nobody_who_speaks_ipv6() -> Result<()> {
     weight_under_load("command-d6", Mode::Directed, FIRST_VIP6)
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_weight_changes_the_shares_and_disturbs_nobody_who_speaks_ipv6_in_flood_mode() -> Result<()> {
     weight_under_load("command-f6", Mode::Flood, FIRST_VIP6)
 }

@@ -21,6 +21,7 @@ fn a_node_with_a_store_from_a_backup_says_so_and_joins_anew_by_itself() -> Resul
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_machine_that_was_reverted_to_a_snapshot_of_its_last_run_joins_anew_by_itself() -> Result<()> {
     rejoins("reverted", Copied::Live)
 }

@@ -121,6 +121,7 @@ fn close(farm: &Farm, node: Place, port: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_firewall_is_named_with_the_port_that_it_closes() -> Result<()> {
     let farm = Farm::up("doctor-wall", Mode::Directed)?;
     close(&farm, TWO, "udp dport 7601")?;
@@ -144,6 +145,7 @@ fn a_firewall_is_named_with_the_port_that_it_closes() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cable_that_carries_less_is_named() -> Result<()> {
     let farm = Farm::up("doctor-mtu", Mode::Directed)?;
     shell::run(farm.command(TWO, "ip")?.args(["link", "set", "dev", "eth0", "mtu", "1400"]))?;
@@ -161,6 +163,7 @@ fn a_cable_that_carries_less_is_named() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_network_is_tried_for_itself() -> Result<()> {
     let farm = Farm::of("doctor-second", 3, Spec::second_network)?;
     farm.cut_from(TWO, Network::Second)?;
@@ -178,6 +181,7 @@ fn every_network_is_tried_for_itself() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_to_which_the_switch_floods_nothing_is_named() -> Result<()> {
     let farm = Farm::up("doctor-flood", Mode::Flood)?;
     let load = Load::start(&farm, Place::Client)?;
@@ -194,6 +198,7 @@ fn a_node_to_which_the_switch_floods_nothing_is_named() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn native_mode_in_a_container_is_warned_of() -> Result<()> {
     let farm = Farm::unborn_of("doctor-veth", Spec::native)?;
     farm.configure(ONE)?;
@@ -204,6 +209,7 @@ fn native_mode_in_a_container_is_warned_of() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_does_not_run_is_named() -> Result<()> {
     let farm = Farm::up("doctor-silent", Mode::Directed)?;
     farm.kill_farmd(TWO)?;

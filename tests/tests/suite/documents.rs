@@ -188,6 +188,7 @@ impl Readers {
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_follows_the_pages_for_operators_has_a_farm() -> Result<()> {
     let readers = Readers::new("documents")?;
     let index = text("docs/operate/README.md")?;

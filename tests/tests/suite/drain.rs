@@ -60,6 +60,7 @@ fn a_node_is_drained_and_its_connections_end_when_they_like() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_is_drained_in_flood_mode_and_its_connections_end_when_they_like() -> Result<()> {
     drained("drain-f", Mode::Flood, FIRST_VIP6)
 }
@@ -102,6 +103,7 @@ fn drained(prefix: &str, mode: Mode, vip: IpAddr) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_nodes_drain_at_once_and_the_last_one_stays() -> Result<()> {
     let farm = Farm::on("drain-2", Mode::Directed, FIRST_VIP)?;
     let service = service(&farm, FIRST_VIP)?;
@@ -133,6 +135,7 @@ fn two_nodes_drain_at_once_and_the_last_one_stays() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drain_that_takes_too_long_is_cut_off() -> Result<()> {
     let farm = Farm::up("drain-t", Mode::Directed)?;
     let service = service(&farm, FIRST_VIP)?;
@@ -180,11 +183,13 @@ fn struck(prefix: &str, victim: Place, strike: fn(&Farm, Place) -> Result<()>) -
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drain_whose_node_dies_is_over() -> Result<()> {
     struck("drain-from", TWO, |farm, node| farm.power_off(node))
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drain_whose_new_owner_dies_goes_on() -> Result<()> {
     struck("drain-to", THREE, |farm, node| farm.cut(node))
 }

@@ -68,6 +68,7 @@ fn a_node_stands_still_and_a_client_says_what_it_felt() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whoever_leads_stands_still_and_another_one_leads() -> Result<()> {
     let farm = Farm::up("drill-leader", Mode::Directed)?;
     let led = farm.leader()?;
@@ -81,6 +82,7 @@ fn whoever_leads_stands_still_and_another_one_leads() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_application_is_killed_and_started_again() -> Result<()> {
     let farm = Farm::up("drill-app", Mode::Directed)?;
     let app = App::nginx("shop", VIP, 8080)?;
@@ -98,6 +100,7 @@ fn an_application_is_killed_and_started_again() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_fails_on_purpose_where_it_would_do_harm() -> Result<()> {
     let farm = Farm::up("drill-unsafe", Mode::Directed)?;
     let directory = tempfile::tempdir()?;
@@ -136,6 +139,7 @@ impl Drop for Running {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_at_a_time_and_over_without_whoever_asked_for_it() -> Result<()> {
     let farm = Farm::up("drill-alone", Mode::Directed)?;
     let (directory, other) = (tempfile::tempdir()?, tempfile::tempdir()?);

@@ -80,6 +80,7 @@ pub(crate) fn ensure_coded(object: &Value, field: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn conditions_and_events_have_codes_and_values_but_no_secrets() -> Result<()> {
     let farm = Farm::up("con-facts", Mode::Directed)?;
     farm.farmctl(ONE, &["node", "maintenance", "on", "node2", "--reason", "password=hunter2secret"])?;

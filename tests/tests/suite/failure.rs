@@ -30,6 +30,7 @@ fn the_leaders_node_is_cut_off_and_returns() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_serve_ipv6_are_cut_off_and_return() -> Result<()> {
     let farm = Farm::on("cut-6", Mode::Directed, FIRST_VIP6)?;
     survive_on(&farm, FIRST_VIP6, follower(&farm)?, Place::Client, Fault::Cut)?;
@@ -38,6 +39,7 @@ fn nodes_that_serve_ipv6_are_cut_off_and_return() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_daemon_that_serves_ipv6_is_frozen_past_its_lease_and_thawed() -> Result<()> {
     let farm = Farm::on("frozen-6", Mode::Flood, FIRST_VIP6)?;
     survive_on(&farm, FIRST_VIP6, follower(&farm)?, Place::Client, Fault::Freeze)?;
@@ -78,6 +80,7 @@ fn a_daemon_that_is_told_to_stop_hands_over_first() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_farm_is_born_under_load() -> Result<()> {
     for mode in [Mode::Flood, Mode::Directed] {
         let farm = Farm::unborn("born", mode)?;

@@ -31,6 +31,7 @@ const CHECK: &str =
     "[[check]]\nname = 'web'\nhttp = 'http://127.0.0.1:8080/'\ninterval = '200ms'\nfall = 1\n";
 
 #[test]
+#[ignore = "slow"]
 fn a_flood_disturbs_no_lease_check_balancer_or_command() -> Result<()> {
     let farm = Farm::up("flood", Mode::Directed)?.alone();
     // An open farm does more for anonymous clients.

@@ -31,11 +31,13 @@ fn connected_datagram_sockets_keep_their_clients_in_a_change() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn connected_datagram_sockets_keep_their_clients_in_a_change_in_flood_mode() -> Result<()> {
     chat_through_a_change("flows-f", Mode::Flood, FIRST_VIP)
 }
 
 #[test]
+#[ignore = "slow"]
 fn connected_datagram_sockets_keep_their_clients_in_a_change_of_ipv6() -> Result<()> {
     chat_through_a_change("flows-d6", Mode::Directed, FIRST_VIP6)
 }
@@ -76,11 +78,13 @@ fn fragments_reach_the_node_of_their_ports() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fragments_reach_the_node_of_their_ports_in_flood_mode() -> Result<()> {
     fragmented("flows-frag-f", Mode::Flood, FIRST_VIP)
 }
 
 #[test]
+#[ignore = "slow"]
 fn fragments_of_ipv6_reach_the_node_of_their_ports() -> Result<()> {
     fragmented("flows-frag-d6", Mode::Directed, FIRST_VIP6)
 }
@@ -108,16 +112,19 @@ fn fragmented(prefix: &str, mode: Mode, vip: IpAddr) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn connections_to_a_namespace_behind_the_node_survive_a_change() -> Result<()> {
     published("flows-dnat-d", Mode::Directed, FIRST_VIP)
 }
 
 #[test]
+#[ignore = "slow"]
 fn connections_to_a_namespace_behind_the_node_survive_a_change_in_flood_mode() -> Result<()> {
     published("flows-dnat-f", Mode::Flood, FIRST_VIP)
 }
 
 #[test]
+#[ignore = "slow"]
 fn connections_to_a_namespace_behind_the_node_survive_a_change_of_ipv6() -> Result<()> {
     published("flows-dnat-6", Mode::Directed, FIRST_VIP6)
 }
@@ -146,6 +153,7 @@ fn published(prefix: &str, mode: Mode, vip: IpAddr) -> Result<()> {
 
 /// The application closes its listener, as before a stop, and keeps its open connections.
 #[test]
+#[ignore = "slow"]
 fn connections_outlive_their_listener_in_a_change() -> Result<()> {
     let farm = Farm::up("flows-deaf", Mode::Directed)?;
     let service = Service::tcp(FIRST_VIP, PUBLISHED);
@@ -172,6 +180,7 @@ fn connections_outlive_their_listener_in_a_change() -> Result<()> {
 
 /// While a node has a listener, its filter does not see the connections end that it has remembered.
 #[test]
+#[ignore = "slow"]
 fn connections_that_ended_unseen_do_not_delay_a_change() -> Result<()> {
     let farm = Farm::up("flows-stale", Mode::Directed)?;
     let service = Service::tcp(FIRST_VIP, PUBLISHED);

@@ -78,6 +78,7 @@ fn a_load_balancer_is_told_who_serves_a_module() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_has_lost_the_others_says_that_it_serves_nobody() -> Result<()> {
     let farm = Farm::up("http-lease", Mode::Directed)?;
     await_ready(&farm, TWO, WEB_MODULE, true)?;
@@ -91,6 +92,7 @@ fn a_node_that_has_lost_the_others_says_that_it_serves_nobody() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_virtual_ip_leads_to_no_daemon() -> Result<()> {
     let farm = Farm::up("http-vip", Mode::Directed)?;
     ensure!(ask(&farm, Place::Client, ONE.address().into(), "/healthz")?.code == 200);
@@ -100,6 +102,7 @@ fn the_virtual_ip_leads_to_no_daemon() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_port_that_is_taken_costs_nobody_a_client_and_is_told() -> Result<()> {
     let farm = Farm::up("http-port", Mode::Directed)?;
     farm.kill_farmd(TWO)?;
@@ -222,6 +225,7 @@ fn state_of_two(told: &Value) -> Option<&Value> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_open_page_is_told_that_a_node_died_and_why() -> Result<()> {
     let farm = Farm::up("http-page", Mode::Directed)?;
     farm.open_access()?;

@@ -149,6 +149,7 @@ fn an_own_certificate_is_replaced_without_a_restart() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn console_settings_apply_at_once_and_survive_a_restart_only_if_confirmed() -> Result<()> {
     let farm = Farm::of("https-set", 2, |spec| spec)?;
     let console = |words: &[&str]| farm.farmctl(TWO, &[&["access", "console"], words].concat());

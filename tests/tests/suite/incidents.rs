@@ -130,6 +130,7 @@ fn what_people_do_on_purpose_is_no_failure() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn faults_of_networks_are_named() -> Result<()> {
     try_all("incidents-net", NETWORKS)
 }
@@ -278,6 +279,7 @@ const NETWORKS: &[Incident] = &[
 
 /// On a farm of its own, because `why` reports failures of one node that are seconds apart as one incident.
 #[test]
+#[ignore = "slow"]
 fn faults_of_an_unsteady_daemon_are_named() -> Result<()> {
     try_all("incidents-unsteady", UNSTEADY)
 }
@@ -305,6 +307,7 @@ const UNSTEADY: &[Incident] = &[Incident {
 }];
 
 #[test]
+#[ignore = "slow"]
 fn faults_of_machines_are_named() -> Result<()> {
     try_all("incidents-machine", MACHINES)
 }
@@ -349,6 +352,7 @@ const MACHINES: &[Incident] = &[
 ];
 
 #[test]
+#[ignore = "slow"]
 fn faults_of_applications_are_named() -> Result<()> {
     try_all("incidents-app", APPLICATIONS)
 }

@@ -27,12 +27,14 @@ fn in_directed_mode_jumbo_frames_arrive_whole() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_flood_mode_jumbo_frames_arrive_whole() -> Result<()> {
     carried("jumbo-f", |spec| spec.mode(Mode::Flood))
 }
 
 /// As on a network card whose driver runs the filter: nodes get what the switch sends finished.
 #[test]
+#[ignore = "slow"]
 fn with_a_filter_in_the_driver_jumbo_frames_arrive_whole() -> Result<()> {
     carried("jumbo-n", Spec::native)
 }

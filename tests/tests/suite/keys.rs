@@ -109,6 +109,7 @@ fn module_files_are_exposed_until_a_farm_with_a_shared_secret_is_secured() -> Re
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_script_that_copies_the_secret_still_builds_a_farm() -> Result<()> {
     let farm = Farm::bare("copied-secret", 3)?;
     let secret = start_fresh(&farm, ONE)?;
@@ -158,6 +159,7 @@ fn a_script_of_the_first_release_reads_the_farm_that_it_has_built() -> Result<()
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unused_invitation_keeps_a_new_farm_closed() -> Result<()> {
     let farm = Farm::bare("inviting", 2)?;
     farm.nodes().try_for_each(|node| farm.start_farmd(node).map(drop))?;
@@ -195,6 +197,7 @@ fn remove(farm: &Farm, members: &mut Vec<Place>, node: Place, flags: &[&str]) ->
 }
 
 #[test]
+#[ignore = "slow"]
 fn running_servers_are_removed_down_to_one_and_no_other_lease_lapses() -> Result<()> {
     let farm = Farm::of("removed", 5, |spec| spec.mode(Mode::Flood))?;
     farm.open_access()?;
@@ -246,6 +249,7 @@ fn a_stolen_server_cannot_return_with_its_disk() -> Result<()> {
 
 /// Its generation is higher than that of the farm, which would otherwise make the farm give way.
 #[test]
+#[ignore = "slow"]
 fn a_removed_server_that_was_recovered_alone_does_not_overrule_the_farm() -> Result<()> {
     let farm = Farm::up("usurper", Mode::Directed)?;
     farm.power_off(THREE)?;
@@ -268,6 +272,7 @@ fn a_removed_server_that_was_recovered_alone_does_not_overrule_the_farm() -> Res
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_missed_new_members_and_keys_returns_under_an_unknown_leader() -> Result<()> {
     let farm = Farm::bare("missed", 4)?;
     farm.nodes().try_for_each(|node| start_fresh(&farm, node).map(drop))?;

@@ -65,6 +65,7 @@ fn index(event: &Event) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_an_application_writes_is_followed_on_another_node_over_a_restart_of_its_daemon() -> Result<()> {
     let farm = Farm::up("logs-app", Mode::Directed)?;
     let app = App::light("beats")?;

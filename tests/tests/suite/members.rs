@@ -60,6 +60,7 @@ fn a_node_leaves_and_joins_again_through_a_member_that_does_not_lead() -> Result
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_sends_to_a_leader_that_is_told_to_stop_learns_of_another_node() -> Result<()> {
     let farm = Farm::up("entry", Mode::Directed)?;
     let leader = farm.leader()?;
@@ -110,6 +111,7 @@ fn a_node_that_stops_in_good_order_costs_nobody_a_syn() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn five_vote_and_the_sixth_takes_the_place_of_one_that_is_gone() -> Result<()> {
     let farm = Farm::of("six", 6, |spec| spec)?;
     let all: Vec<Place> = farm.nodes().collect();

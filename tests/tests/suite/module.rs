@@ -96,6 +96,7 @@ fn a_program_that_has_its_port_is_named_in_the_status_and_in_the_log() -> Result
 }
 
 #[test]
+#[ignore = "slow"]
 fn pages_that_fail_on_every_node_are_red_until_they_are_mended() -> Result<()> {
     let farm = Farm::up("module-500", Mode::Directed)?;
     let app = App::nginx("shop", VIP, PORT)?;
@@ -133,6 +134,7 @@ fn pages_that_fail_on_every_node_are_red_until_they_are_mended() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_start_that_hangs_and_a_check_that_is_not_installed_are_told_at_once() -> Result<()> {
     let (farm, app) = running("module-hang", Mode::Directed)?;
     app.edit("bin/start_both", |text| {
@@ -167,6 +169,7 @@ fn a_start_that_hangs_and_a_check_that_is_not_installed_are_told_at_once() -> Re
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_has_joined_says_that_it_was_not_started_there() -> Result<()> {
     let (farm, app) = running("module-join", Mode::Directed)?;
     let leaver = farm.others(farm.leader()?).into_iter().find(|node| *node != ONE).context("a follower")?;
@@ -228,6 +231,7 @@ fn an_application_that_dies_is_taken_over_started_again_and_gets_its_share_back(
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_fourth_death_stops_it_there_and_the_others_carry_on() -> Result<()> {
     let (farm, app) = running("module-loop", Mode::Directed)?;
     for _ in 0..3 {
@@ -299,6 +303,7 @@ fn a_script_that_fails_or_hangs_is_told_and_the_others_carry_on() -> Result<()> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_a_script_asks_for_waits_for_its_end() -> Result<()> {
     let (farm, app) = running("module-say", Mode::Directed)?;
     let farmctl = farm_lab::binaries::find("farmctl")?.display().to_string();
@@ -320,6 +325,7 @@ fn what_a_script_asks_for_waits_for_its_end() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_that_burns_every_core_costs_nobody_his_lease() -> Result<()> {
     let (farm, app) = running("module-burn", Mode::Directed)?;
     let farm = farm.alone();
@@ -339,6 +345,7 @@ fn one_that_burns_every_core_costs_nobody_his_lease() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stop_that_a_death_of_the_daemon_interrupts_goes_on_with_the_scripts_that_started_it() -> Result<()> {
     let (farm, app) = running("module-stopped", Mode::Directed)?;
     let marks = app.beside("marks")?;
@@ -369,6 +376,7 @@ fn a_stop_that_a_death_of_the_daemon_interrupts_goes_on_with_the_scripts_that_st
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_leaves_takes_nothing_with_it() -> Result<()> {
     let (farm, app) = running("module-leave", Mode::Directed)?;
     let leader = farm.leader()?;
@@ -391,6 +399,7 @@ fn a_node_that_leaves_takes_nothing_with_it() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_loses_its_power_starts_it_again() -> Result<()> {
     let (farm, app) = running("module-power", Mode::Directed)?;
     farm.power_off(TWO)?;
@@ -401,6 +410,7 @@ fn a_node_that_loses_its_power_starts_it_again() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_machine_that_goes_down_stops_it_in_order_and_starts_it_with_the_next_boot() -> Result<()> {
     let (farm, app) = running("module-shut", Mode::Directed)?;
     let mark = farm.directory(TWO)?.join("stopped");
@@ -421,6 +431,7 @@ fn a_machine_that_goes_down_stops_it_in_order_and_starts_it_with_the_next_boot()
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_has_failed_alike_everywhere_comes_back_by_itself() -> Result<()> {
     let (farm, app) = running("module-all", Mode::Directed)?;
     app.edit("bin/start_both", |text| text.replace("set -eu", "set -eu\nexit 1"))?;
@@ -437,6 +448,7 @@ fn what_has_failed_alike_everywhere_comes_back_by_itself() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_applied_during_a_failover_is_in_force_everywhere_afterwards() -> Result<()> {
     let (farm, app) = running("module-push", Mode::Directed)?;
     let leader = farm.leader()?;
@@ -458,6 +470,7 @@ fn what_is_applied_during_a_failover_is_in_force_everywhere_afterwards() -> Resu
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_scripts_write_is_logged_whatever_it_is() -> Result<()> {
     let (farm, app) = running("module-bytes", Mode::Directed)?;
     app.edit("bin/start_both", |text| {
@@ -481,6 +494,7 @@ fn what_scripts_write_is_logged_whatever_it_is() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_light_one_is_kept_alive_without_an_address() -> Result<()> {
     let farm = Farm::up("module-light", Mode::Directed)?;
     let app = App::light("batch")?;
@@ -498,6 +512,7 @@ fn a_light_one_is_kept_alive_without_an_address() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn thirty_two_of_them_live_side_by_side() -> Result<()> {
     let farm = Farm::unborn("module-many", Mode::Directed)?.alone();
     farm.run_cluster()?;

@@ -31,6 +31,7 @@ fn in_directed_mode_the_holder_of_a_connection_hears_of_a_narrow_hop() -> Result
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_flood_mode_the_holder_of_a_connection_hears_of_a_narrow_hop() -> Result<()> {
     narrow_hop("mtu-f", Mode::Flood)
 }

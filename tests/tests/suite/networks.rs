@@ -84,6 +84,7 @@ fn the_loss_of_one_of_two_networks_moves_nothing() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_network_comes_and_goes_while_clients_are_served() -> Result<()> {
     let farm = Farm::of("networks-new", 3, farm_lab::Spec::second_network)?;
     farm.farmctl(ALL[0], &["cluster", "profile", "standard"])?;
@@ -129,6 +130,7 @@ fn without(text: &str, node: Place) -> Result<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_that_leases_do_not_reach_neither_leads_nor_serves() -> Result<()> {
     let farm = Farm::up("ungranted", Mode::Directed)?;
     let victim = farm.leader()?;
@@ -177,6 +179,7 @@ fn a_daemon_listens_on_its_own_addresses_only() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stranger_with_the_virtual_ip_is_named_as_long_as_it_has_it() -> Result<()> {
     let farm = Farm::of("stranger", 2, |spec| spec)?;
     let known = farm.nodes().map(|node| Ok((node, farm.events(node)?.len()))).collect::<Result<Vec<_>>>()?;

@@ -145,6 +145,7 @@ fn a_death_is_told_once_with_its_story_and_so_is_the_return() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_death_of_the_node_that_speaks_is_told_by_the_next() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let (farm, mail) = telling("notify-leader", directory.path(), &[OPS])?;
@@ -155,6 +156,7 @@ fn the_death_of_the_node_that_speaks_is_told_by_the_next() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_could_not_be_delivered_comes_when_the_server_is_back() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let (farm, mail) = telling("notify-again", directory.path(), &[PAGER, OPS])?;
@@ -199,6 +201,7 @@ fn what_could_not_be_delivered_comes_when_the_server_is_back() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_daemon_without_anybody_to_tell_says_so() -> Result<()> {
     let farm = Farm::up("notify-nobody", Mode::Directed)?;
     let said = farm.farmctl(TWO, &["notify", "test"]);

@@ -30,16 +30,19 @@ fn in_directed_mode_a_packet_is_answered_by_whom_explain_names() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_directed_mode_a_packet_of_ipv6_is_answered_by_whom_explain_names() -> Result<()> {
     directed("packet-d6", FIRST_VIP6)
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_flood_mode_a_packet_is_answered_by_whom_explain_names() -> Result<()> {
     flood("packet-f", FIRST_VIP)
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_flood_mode_a_packet_of_ipv6_is_answered_by_whom_explain_names() -> Result<()> {
     flood("packet-f6", FIRST_VIP6)
 }

@@ -40,6 +40,7 @@ fn a_server_that_loses_its_service_cable_gives_up_its_clients() -> Result<()> {
 
 /// The carrier stays up, so only a client or a probe notices.
 #[test]
+#[ignore = "slow"]
 fn a_server_that_nobody_reaches_gives_up_its_clients() -> Result<()> {
     let nothing =
         "table netdev lost { chain in { type filter hook ingress device eth0 priority 0; policy drop; }\n}";
@@ -47,6 +48,7 @@ fn a_server_that_nobody_reaches_gives_up_its_clients() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_whose_firewall_drops_clients_gives_them_up_in_flood_mode() -> Result<()> {
     let clients = "table inet lost { chain in { type filter hook input priority 0; iifname eth0 ip daddr 10.77.0.100 drop; }\n}";
     unreached("reach-flood", Mode::Flood, clients, "inet")
@@ -71,6 +73,7 @@ fn unreached(prefix: &str, mode: Mode, rules: &str, family: &str) -> Result<()> 
 
 /// Requests for another one are answered as before.
 #[test]
+#[ignore = "slow"]
 fn a_server_that_drops_one_of_two_virtual_ips_gives_up_its_clients() -> Result<()> {
     let farm = farm("reach-vip", Mode::Directed)?;
     let app = App::small(1)?;

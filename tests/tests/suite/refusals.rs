@@ -230,6 +230,7 @@ fn a_cluster_refuses_what_cannot_be_served() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_does_not_fit_is_not_taken_in() -> Result<()> {
     let farm = Farm::bare("joining", 2)?;
     farm.start_farmd(ONE)?;

@@ -33,6 +33,7 @@ fn all_daemons_are_replaced_and_nobody_notices() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_daemons_are_replaced_in_flood_mode_and_nobody_notices() -> Result<()> {
     replaced("restart-f", Mode::Flood, FIRST_VIP6)
 }
@@ -64,6 +65,7 @@ fn replaced(prefix: &str, mode: Mode, vip: IpAddr) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_of_two_daemons_is_replaced_and_the_other_serves_on() -> Result<()> {
     let farm = Farm::of("restart-2", 2, |spec| spec)?;
     let load = Load::start(&farm, Place::Client)?;
@@ -95,6 +97,7 @@ fn a_program_that_would_not_start_replaces_nothing() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_daemon_that_dies_in_its_restart_is_no_danger() -> Result<()> {
     let farm = Farm::up("restart-die", Mode::Directed)?;
     let mut load = Load::start(&farm, Place::Client)?;

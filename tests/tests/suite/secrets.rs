@@ -180,6 +180,7 @@ fn ensure_modes(farm: &Farm, expected: &[(&str, &str)]) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_files_follow_no_link_and_ignore_the_umask() -> Result<()> {
     let farm = Farm::bare("umask", 2)?;
     for (node, umask) in UMASKS {

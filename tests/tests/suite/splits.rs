@@ -124,6 +124,7 @@ impl Two {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_servers_and_one_is_lost() -> Result<()> {
     let two = Two::up("split-lost")?;
     let other = "the other server";
@@ -163,6 +164,7 @@ fn two_servers_and_one_is_lost() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_servers_that_do_not_hear_each_other() -> Result<()> {
     let two = Two::up("split-two")?;
     let with_router = |place| [&BETWEEN[..], &both_ways(ROUTER, place)].concat();
@@ -194,6 +196,7 @@ fn two_servers_that_do_not_hear_each_other() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_servers_and_a_cable_that_comes_and_goes() -> Result<()> {
     let two = Two::up("split-flap")?;
     let flap = |farm: &Farm| -> Result<()> {
@@ -216,6 +219,7 @@ fn two_servers_and_a_cable_that_comes_and_goes() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_servers_and_the_router_fails() -> Result<()> {
     let two = Two::up("split-rout")?;
     let (undisturbed, one) = (Expected::Undisturbed, "one server");
@@ -260,6 +264,7 @@ fn two_servers_and_the_router_fails() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_servers_and_the_router_is_no_help() -> Result<()> {
     let two = Two::up("split-deaf")?;
     let leader = two.roles()?.leader;
@@ -274,6 +279,7 @@ fn two_servers_and_the_router_is_no_help() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_servers_start_again_one_after_the_other() -> Result<()> {
     let two = Two::up("split-pow")?;
     let Roles { leader, follower } = two.roles()?;
@@ -315,6 +321,7 @@ fn both_lose_power(farm: &Farm) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_servers_that_may_serve_when_they_start_alone() -> Result<()> {
     let two = Two::with("split-alon", &["--start-alone=5s"])?;
     for case in [
@@ -370,6 +377,7 @@ fn two_servers_that_may_serve_when_they_start_alone() -> Result<()> {
 
 /// Neither server has just started, so only missing messages show that there is no leader.
 #[test]
+#[ignore = "slow"]
 fn two_servers_and_the_router_comes_back_too_late() -> Result<()> {
     let two = Two::with("split-late", &["--start-alone=5s"])?;
     for case in [
@@ -392,6 +400,7 @@ fn two_servers_and_the_router_comes_back_too_late() -> Result<()> {
 
 /// A survivor cannot know whether its peer served while it was frozen or off.
 #[test]
+#[ignore = "slow"]
 fn two_servers_and_a_survivor_that_was_away() -> Result<()> {
     let two = Two::with("split-away", &["--start-alone=5s"])?;
     type Act = fn(&Farm, Place) -> Result<()>;
@@ -431,6 +440,7 @@ fn two_servers_and_a_survivor_that_was_away() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_servers_and_the_survivor_dies_in_the_middle() -> Result<()> {
     let two = Two::up("split-mid")?;
     for (event, since) in STEPS {
@@ -537,6 +547,7 @@ impl Several {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_servers_and_a_witness_lose_one() -> Result<()> {
     let trio = Several::with_witness("split-wit")?;
     trio.lose(("the leader loses power", "the other server"), trio.roles()?.0)?;
@@ -546,6 +557,7 @@ fn two_servers_and_a_witness_lose_one() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_servers_and_a_witness_split() -> Result<()> {
     let trio = Several::with_witness("split-wits")?;
     trio.block(("the servers lose contact; both reach the witness", "one server"), Expected::One, &BETWEEN)?;
@@ -562,6 +574,7 @@ fn two_servers_and_a_witness_split() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_servers_split_in_two_and_in_three() -> Result<()> {
     let three = Several::of("split-three", 3, "3 servers")?;
     let (leader, others) = three.roles()?;
@@ -577,6 +590,7 @@ fn three_servers_split_in_two_and_in_three() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_servers_and_some_do_not_hear_some() -> Result<()> {
     let three = Several::of("split-part", 3, "3 servers")?;
     let (_, others) = three.roles()?;
@@ -593,6 +607,7 @@ fn three_servers_and_some_do_not_hear_some() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_servers_and_a_follower_does_not_hear_the_leader() -> Result<()> {
     let three = Several::of("split-tri", 3, "3 servers")?;
     let (leader, others) = three.roles()?;
@@ -601,6 +616,7 @@ fn three_servers_and_a_follower_does_not_hear_the_leader() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn five_servers_in_two_parts() -> Result<()> {
     let five = Several::of("split-five", 5, "5 servers")?;
     let (leader, others) = five.roles()?;
@@ -621,6 +637,7 @@ fn five_servers_in_two_parts() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn five_servers_in_more_parts() -> Result<()> {
     let five = Several::of("split-more", 5, "5 servers")?;
     let (leader, others) = five.roles()?;

@@ -107,6 +107,7 @@ fn settled(farm: &Farm, node: Place, wanted: impl Fn(&Check) -> bool) -> Result<
 }
 
 #[test]
+#[ignore = "slow"]
 fn five_die_one_after_the_other_as_far_as_the_check_foretells_and_return() -> Result<()> {
     let farm = Farm::of("survivors", 5, |spec| spec.mode(Mode::Flood))?;
     let mut wake = Wake::of(&farm)?;
@@ -128,6 +129,7 @@ fn five_die_one_after_the_other_as_far_as_the_check_foretells_and_return() -> Re
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_a_router_that_decides_the_last_of_five_serves_alone() -> Result<()> {
     let farm = Farm::of("survivor", 5, |spec| spec.mode(Mode::Flood))?;
     let one = Place::Node(1);
@@ -148,6 +150,7 @@ fn with_a_router_that_decides_the_last_of_five_serves_alone() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_room_is_judged_as_a_whole() -> Result<()> {
     let farm = Farm::of("rooms", 3, |spec| spec.witness())?;
     let [one, two, third] = [1, 2, 3].map(Place::Node);

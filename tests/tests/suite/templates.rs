@@ -81,16 +81,19 @@ fn nginx_is_kept_alive_and_serves_a_directory_of_its_module() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn apache_is_kept_alive() -> Result<()> {
     server_lives("apache", "html")
 }
 
 #[test]
+#[ignore = "slow"]
 fn tomcat_is_kept_alive() -> Result<()> {
     server_lives("tomcat", "html/ROOT")
 }
 
 #[test]
+#[ignore = "slow"]
 fn haproxy_is_kept_alive_and_tells_which_application_server_is_down() -> Result<()> {
     let farm = Farm::up("haproxy", Mode::Directed)?;
     let pages = App::nginx("pages", [10, 77, 0, 102].into(), BEHIND)?;
@@ -113,6 +116,7 @@ fn haproxy_is_kept_alive_and_tells_which_application_server_is_down() -> Result<
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_container_is_kept_alive() -> Result<()> {
     let farm = Farm::up("container", Mode::Directed)?;
     let app = App::copy("container", "boxed", VIP, PORT)?;

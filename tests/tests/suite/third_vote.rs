@@ -70,6 +70,7 @@ fn servers_that_reach_the_witness_and_not_each_other_never_both_accept() -> Resu
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_witness_that_alone_has_the_log_leads_until_a_server_has_it() -> Result<()> {
     let farm = up("third-log", Mode::Directed)?;
     let dies = leader(&farm)?;
@@ -93,6 +94,7 @@ fn a_witness_that_alone_has_the_log_leads_until_a_server_has_it() -> Result<()> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_witness_comes_goes_and_dies_and_no_client_notices() -> Result<()> {
     let farm = up("third-goes", Mode::Directed)?;
     let load = Load::start(&farm, Place::Client)?;
@@ -118,6 +120,7 @@ fn a_witness_comes_goes_and_dies_and_no_client_notices() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_is_left_of_two_servers_needs_no_witness() -> Result<()> {
     let farm = up("third-last", Mode::Directed)?;
     let dies = leader(&farm)?;

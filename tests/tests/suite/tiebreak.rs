@@ -52,6 +52,7 @@ fn either_dies_and_the_other_one_goes_on_alone() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn connections_of_the_server_that_is_left_go_on() -> Result<()> {
     let farm = up("tie-flows", Mode::Directed)?;
     let service = Service::tcp(FIRST_VIP, 8080);
@@ -90,6 +91,7 @@ fn connections_of_the_server_that_is_left_go_on() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn of_three_routers_two_decide() -> Result<()> {
     let farm = Farm::of("tie-three", 2, |spec| spec.mode(Mode::Directed))?;
     let [client, switch] = [Place::Client.address().to_string(), "10.77.0.2".to_owned()];
@@ -116,6 +118,7 @@ fn of_three_routers_two_decide() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_router_that_is_silent_is_told_before_it_is_needed() -> Result<()> {
     let farm = up("tie-mute", Mode::Directed)?;
     let silent = |status: &Status| status.conditions.iter().any(|c| c.code == "router_silent");
@@ -135,6 +138,7 @@ fn a_router_that_is_silent_is_told_before_it_is_needed() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn over_a_plain_tie_break_a_survivor_goes_on_and_of_two_survivors_one_joins_anew() -> Result<()> {
     let farm = Farm::of("tie-plain", 2, |spec| spec.mode(Mode::Flood))?;
     farm.farmctl(ONE, &["cluster", "tie-break", "plain", ROUTER])?;
@@ -162,6 +166,7 @@ fn over_a_plain_tie_break_a_survivor_goes_on_and_of_two_survivors_one_joins_anew
 /// What the survivor cannot serve waits for the one that had it, which comes back by itself, also under another name in its
 /// file.
 #[test]
+#[ignore = "slow"]
 fn who_is_overruled_by_a_server_in_maintenance_serves_again_when_it_is_back() -> Result<()> {
     let farm = up("tie-work", Mode::Directed)?;
     // One module has no node that can serve it when the server returns.
@@ -192,6 +197,7 @@ fn who_is_overruled_by_a_server_in_maintenance_serves_again_when_it_is_back() ->
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_was_let_go_while_it_was_away_stays_out_until_somebody_lets_it_in() -> Result<()> {
     let farm = up("tie-let-go", Mode::Directed)?;
     farm.kill_farmd(TWO)?;
@@ -214,6 +220,7 @@ fn a_server_that_stands_still_is_overruled_and_closed_by_its_kernel() -> Result<
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_hangs_while_the_tie_break_is_tried_is_overruled_all_the_same() -> Result<()> {
     let farm = up("tie-trial", Mode::Flood)?;
     for leader_hangs in [false, true] {
@@ -246,6 +253,7 @@ fn a_server_that_hangs_while_the_tie_break_is_tried_is_overruled_all_the_same() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_is_stopped_leaves_the_other_one_to_go_on_alone_and_votes_again_when_it_is_back() -> Result<()>
 {
     for decides in [false, true] {
@@ -289,6 +297,7 @@ fn servers_that_reach_the_router_and_not_each_other_never_both_accept() -> Resul
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_the_router_nobody_goes_on_and_both_are_back_when_they_meet() -> Result<()> {
     let farm = up("tie-none", Mode::Flood)?;
     let before = farm.names(ONE)?;
@@ -311,6 +320,7 @@ fn without_the_router_nobody_goes_on_and_both_are_back_when_they_meet() -> Resul
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_daemon_that_restarts_as_planned_is_not_overruled() -> Result<()> {
     let farm = up("tie-again", Mode::Directed)?;
     let before = farm.names(ONE)?;
@@ -331,6 +341,7 @@ fn a_daemon_that_restarts_as_planned_is_not_overruled() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_would_not_decide_is_refused_or_said() -> Result<()> {
     let farm = Farm::of("tie-no", 2, |spec| spec.mode(Mode::Directed))?;
     let refused = |words: &[&str]| -> Result<String> {

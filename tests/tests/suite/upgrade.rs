@@ -61,6 +61,7 @@ fn talk_to_each_server(farm: &Farm, service: Service) -> Result<Talking> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_of_an_earlier_release_are_upgraded_one_after_the_other_and_back_until_it_is_final() -> Result<()> {
     let ((released, present), service) = (builds()?, Service::tcp(FIRST_VIP, 7000));
     let old = released.level;
@@ -152,6 +153,7 @@ fn released_farm(released: &Path, service: Service) -> Result<Farm> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_released_farm_moves_to_keys_without_losing_a_connection() -> Result<()> {
     let ((released, present), service) = (builds()?, Service::tcp(FIRST_VIP, 7000));
     ensure!(released.level < FeatureLevel::KEYS.0, "void: FARM_RELEASED must name a release without keys");

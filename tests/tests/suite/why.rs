@@ -26,6 +26,7 @@ fn ensure_line(lines: &[String], begin: &str, contains: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_death_of_an_application_is_told_on_another_node() -> Result<()> {
     let farm = Farm::up("why-app", Mode::Directed)?;
     let app = App::nginx("shop", VIP, 8080)?;

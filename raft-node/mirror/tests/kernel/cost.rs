@@ -20,6 +20,7 @@ const LOADS: [(&str, u32, &str); 3] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn the_cost_of_synchronous_writes() -> Result<()> {
     [512, 4096].into_iter().try_for_each(|sector_size| {
         in_lab(EngineKind::Drbd, short::SIZE, [Disk::Ext4(sector_size); 2], |mirror| {

@@ -36,11 +36,13 @@ const SCENARIOS: [(&str, Scenario); 11] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn drbd_keeps_the_engine_contract() -> Result<()> {
     contract(EngineKind::Drbd)
 }
 
 #[test]
+#[ignore = "slow"]
 fn md_keeps_the_engine_contract() -> Result<()> {
     contract(EngineKind::Md)
 }

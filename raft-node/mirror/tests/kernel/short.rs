@@ -13,6 +13,7 @@ pub const SIZE: u64 = 64 << 20;
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/aa51cc2/mirror");
 
 #[test]
+#[ignore = "slow"]
 fn drbd_loses_no_commit_in_a_blackout() -> Result<()> {
     in_lab(Drbd, SIZE, [Xfs(512), Ext4(512)], |mirror| {
         start(mirror)?;
@@ -34,6 +35,7 @@ fn drbd_loses_no_commit_in_a_blackout() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drbd_continues_after_a_freeze_during_a_flush() -> Result<()> {
     in_lab(Drbd, SIZE, [Ext4(512); 2], |mirror| {
         start(mirror)?;
@@ -49,26 +51,31 @@ fn drbd_continues_after_a_freeze_during_a_flush() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drbd_works_on_large_sectors() -> Result<()> {
     in_lab(Drbd, SIZE, [Ext4(4096), Xfs(4096)], large_sectors)
 }
 
 #[test]
+#[ignore = "slow"]
 fn md_works_on_large_sectors() -> Result<()> {
     in_lab(Md, SIZE, [Xfs(4096), Ext4(512)], large_sectors)
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drbd_volume_of_aa51cc2_opens() -> Result<()> {
     released_volume(Drbd, "drbd")
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_md_volume_of_aa51cc2_opens() -> Result<()> {
     released_volume(Md, "md")
 }
 
 #[test]
+#[ignore = "slow"]
 fn drbd_verifies_the_whole_volume() -> Result<()> {
     in_lab(Drbd, SIZE, [Ext4(512); 2], |mirror| {
         let speed = |rate| format!("sh drbdsetup disk-options 7700 --c-plan-ahead=0 --resync-rate={rate}");
@@ -82,6 +89,7 @@ fn drbd_verifies_the_whole_volume() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn md_verifies_the_whole_volume() -> Result<()> {
     const ARRAY: &str = "/sys/block/md_farm0/md";
     in_lab(Md, SIZE, [Ext4(512); 2], |mirror| {
@@ -93,6 +101,7 @@ fn md_verifies_the_whole_volume() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_threads_of_md_do_not_wait_for_memory() -> Result<()> {
     in_lab(Md, SIZE, [Ext4(512); 2], |mirror| {
         start(mirror)?;
@@ -105,6 +114,7 @@ fn the_threads_of_md_do_not_wait_for_memory() -> Result<()> {
 
 /// No DRBD 9 module exists for this kernel. Its version and its `drbdsetup` are imitated, but `drbdmeta` is real.
 #[test]
+#[ignore = "slow"]
 fn drbd_converts_its_metadata_for_another_module() -> Result<()> {
     const IMITATE: &str = "sh modprobe drbd; echo 'version: 9.2.14 (api:2/proto:86-123)' >/run/version; \
         echo '#!/bin/sh' >/run/drbdsetup; echo 'case $* in *dstate*) exit 10; esac' >>/run/drbdsetup; chmod +x /run/drbdsetup; \

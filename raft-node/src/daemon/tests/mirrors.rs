@@ -98,192 +98,198 @@ fn the_restart_limit_hands_over_and_replication_continues() {
     trio.until_in(A, Place::Alone);
 }
 
-mod thorough {
-    use super::*;
+/// The secondary has moved, and the primary is lost before they meet.
+#[test]
+#[ignore = "slow"]
+fn the_volume_of_a_server_with_a_new_address_is_replaced_before_it_takes_over() {
+    let mut trio = Trio::running();
+    trio.lose_power(B);
+    trio.lose_power(A);
+    trio.hosts[B] = 12;
+    trio.start(B);
+    trio.start(A);
+    trio.until(|trio| trio.disks.kept(B).len() == 1);
+    trio.until_redundant(A);
+    trio.lose_power(A);
+    trio.until_in(B, Place::Alone);
+    assert_eq!(trio.disks.kept(B).len(), 1);
+}
 
-    /// The secondary has moved, and the primary is lost before they meet.
-    #[test]
-    fn the_volume_of_a_server_with_a_new_address_is_replaced_before_it_takes_over() {
-        let mut trio = Trio::running();
-        trio.lose_power(B);
-        trio.lose_power(A);
-        trio.hosts[B] = 12;
-        trio.start(B);
-        trio.start(A);
-        trio.until(|trio| trio.disks.kept(B).len() == 1);
-        trio.until_redundant(A);
-        trio.lose_power(A);
-        trio.until_in(B, Place::Alone);
-        assert_eq!(trio.disks.kept(B).len(), 1);
+#[test]
+#[ignore = "slow"]
+fn the_only_fresh_volume_needs_an_operator_after_its_server_has_moved() {
+    let mut trio = Trio::running();
+    trio.disks.cut(true);
+    trio.until_in(A, Place::Alone);
+    trio.lose_power(A);
+    trio.hosts[A] = 11;
+    trio.disks.cut(false);
+    trio.start(A);
+    trio.until(|trio| format!("{:?}", trio.life(A)).contains("may be an old copy"));
+    assert!(!trio.disks.state(A).primary && trio.disks.kept(A).is_empty());
+    let mut force =
+        v1::ModuleForceRequest { module: MODULE.into(), node: NAMES[A].into(), ..Default::default() };
+    let dry_run = v1::ModuleForceRequest { dry_run: true, ..force.clone() };
+    force.generation = trio.call(A, async |api| api.module_force(local(dry_run)).await).generation;
+    trio.call(A, async |api| api.module_force(local(force)).await);
+    trio.until_redundant(A);
+    assert!(trio.disks.kept(A).is_empty());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_primary_keeps_its_application_without_a_peer_a_quorum_or_a_daemon() {
+    let mut trio = Trio::running();
+    let processes = trio.group(A).processes().unwrap();
+    trio.disks.cut(true);
+    trio.until_in(A, Place::Alone);
+    trio.disks.cut(false);
+    trio.until_redundant(A);
+
+    trio.kill(WITNESS);
+    trio.lose_power(B);
+    trio.kill(A);
+    trio.start(A);
+    trio.until(|trio| trio.life(A).replica.is_some_and(|replica| replica.frozen));
+    trio.start(WITNESS);
+    trio.until_in(A, Place::Alone);
+    trio.start(B);
+    trio.until_redundant(A);
+    assert_eq!((trio.calls(A), trio.group(A).processes().unwrap()), ("start_prim".into(), processes));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_primary_without_its_peer_is_not_verified() {
+    let mut trio = Trio::running();
+    trio.kill(WITNESS);
+    trio.lose_power(B);
+    trio.until(|trio| trio.life(A).replica.is_some_and(|replica| replica.frozen));
+    assert_eq!(trio.life(A).place(), Place::Prim);
+    assert_eq!(verify(&trio, A), Err("mirror_not_verifiable".into()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_failing_repair_is_retried_and_reported_once() {
+    let mut trio = Trio::running();
+    trio.disks.damage();
+    trio.disks.fail_disconnects(4);
+    assert_eq!(verify(&trio, A), Ok(()));
+    trio.until(|trio| !trio.disks.is_damaged());
+    trio.until_redundant(A);
+    assert_eq!(trio.count_events(A, "mirror_storage"), 1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn planned_stops_hand_over() {
+    let mut trio = Trio::running();
+    let request = v1::MaintenanceOnRequest { node: NAMES[A].into(), ..Default::default() };
+    trio.call(A, async |api| api.maintenance_on(local(request)).await);
+    trio.until_in(B, Place::Prim);
+    trio.call(A, async |api| {
+        api.maintenance_off(local(v1::MaintenanceOffRequest { node: NAMES[A].into() })).await
+    });
+    trio.until_redundant(B);
+
+    trio.terminate(B);
+    assert!(!trio.disks.is_mounted(B));
+    trio.start(B);
+    trio.until_redundant(A);
+
+    trio.control(Some(A), ModuleAction::Stopstart);
+    trio.until_redundant(B);
+
+    trio.control(Some(B), ModuleAction::Shutdown);
+    trio.until_in(B, Place::Stop);
+    trio.lose_power(B);
+    trio.until_in(A, Place::Alone);
+    trio.start(B);
+    trio.until_redundant(A);
+
+    trio.apply("prefer = 'b'");
+    trio.until_redundant(B);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_swap_survives_a_daemon_restart_in_each_script() {
+    let mut trio = Trio::running();
+    let mut primary = A;
+    for (script, on_primary) in
+        [("stop_prim", true), ("stop_second", false), ("start_prim", false), ("start_second", true)]
+    {
+        let (node, hold) = (if on_primary { primary } else { 1 - primary }, format!("hold-{script}"));
+        trio.set(node, &hold, true);
+        swap(&trio);
+        trio.until(|trio| trio.calls(node).ends_with(script));
+        trio.kill(node);
+        trio.set(node, &hold, false);
+        trio.start(node);
+        trio.until(|trio| [A, B].iter().all(|node| trio.life(*node).status() == LifeStatus::Ready));
+        primary = if trio.disks.is_mounted(A) { A } else { B };
+        trio.until_redundant(primary);
+        // Resets the count of automatic restarts.
+        trio.control(None, ModuleAction::Start);
     }
+}
 
-    #[test]
-    fn the_only_fresh_volume_needs_an_operator_after_its_server_has_moved() {
-        let mut trio = Trio::running();
-        trio.disks.cut(true);
-        trio.until_in(A, Place::Alone);
-        trio.lose_power(A);
-        trio.hosts[A] = 11;
-        trio.disks.cut(false);
-        trio.start(A);
-        trio.until(|trio| format!("{:?}", trio.life(A)).contains("may be an old copy"));
-        assert!(!trio.disks.state(A).primary && trio.disks.kept(A).is_empty());
-        let mut force =
-            v1::ModuleForceRequest { module: MODULE.into(), node: NAMES[A].into(), ..Default::default() };
-        let dry_run = v1::ModuleForceRequest { dry_run: true, ..force.clone() };
-        force.generation = trio.call(A, async |api| api.module_force(local(dry_run)).await).generation;
-        trio.call(A, async |api| api.module_force(local(force)).await);
-        trio.until_redundant(A);
-        assert!(trio.disks.kept(A).is_empty());
-    }
+#[test]
+#[ignore = "slow"]
+fn a_failing_start_and_a_failing_disk_hand_over() {
+    let mut trio = Trio::running();
+    trio.set(A, "fail-start_prim", true);
+    trio.control(Some(A), ModuleAction::Restart);
+    trio.until_redundant(B);
+    trio.set(A, "fail-start_prim", false);
+    trio.disks.fail_disk(B);
+    trio.until(|trio| trio.calls(A).ends_with("stop_second start_prim"));
+    trio.until_redundant(A);
+    trio.disks.fail_disk(B);
+    trio.until_in(A, Place::Alone);
+    trio.control(Some(B), ModuleAction::Stopstart);
+    trio.until_redundant(A);
+}
 
-    #[test]
-    fn a_primary_keeps_its_application_without_a_peer_a_quorum_or_a_daemon() {
-        let mut trio = Trio::running();
-        let processes = trio.group(A).processes().unwrap();
-        trio.disks.cut(true);
-        trio.until_in(A, Place::Alone);
-        trio.disks.cut(false);
-        trio.until_redundant(A);
+#[test]
+#[ignore = "slow"]
+fn an_outdated_server_waits_until_it_is_forced_and_the_other_copy_is_kept() {
+    let mut trio = Trio::running();
+    trio.lose_power(B);
+    trio.until_in(A, Place::Alone);
+    trio.until(|trio| trio.disks.read(A) != trio.disks.read(B));
+    trio.lose_power(A);
+    trio.start(B);
+    trio.until_in(B, Place::Wait);
+    trio.until(|trio| trio.life(B).cause.contains("newer"));
+    assert!(!trio.calls(B).contains("start_prim"));
 
-        trio.kill(WITNESS);
-        trio.lose_power(B);
-        trio.kill(A);
-        trio.start(A);
-        trio.until(|trio| trio.life(A).replica.is_some_and(|replica| replica.frozen));
-        trio.start(WITNESS);
-        trio.until_in(A, Place::Alone);
-        trio.start(B);
-        trio.until_redundant(A);
-        assert_eq!((trio.calls(A), trio.group(A).processes().unwrap()), ("start_prim".into(), processes));
-    }
+    trio.acknowledged = trio.disks.read(B);
+    let mut request = v1::ModuleForceRequest {
+        module: MODULE.into(),
+        node: NAMES[B].into(),
+        dry_run: true,
+        ..Default::default()
+    };
+    let planned = trio.call(B, async |api| api.module_force(local(request.clone())).await);
+    assert!(planned.loss.contains("would be lost"), "{planned:?}");
+    (request.dry_run, request.generation) = (false, planned.generation);
+    trio.call(B, async |api| api.module_force(local(request)).await);
+    trio.until_in(B, Place::Alone);
+    trio.start(A);
+    trio.until_redundant(B);
+    assert_eq!(trio.disks.kept(A).len(), 1);
+}
 
-    #[test]
-    fn a_primary_without_its_peer_is_not_verified() {
-        let mut trio = Trio::running();
-        trio.kill(WITNESS);
-        trio.lose_power(B);
-        trio.until(|trio| trio.life(A).replica.is_some_and(|replica| replica.frozen));
-        assert_eq!(trio.life(A).place(), Place::Prim);
-        assert_eq!(verify(&trio, A), Err("mirror_not_verifiable".into()));
-    }
-
-    #[test]
-    fn a_failing_repair_is_retried_and_reported_once() {
-        let mut trio = Trio::running();
-        trio.disks.damage();
-        trio.disks.fail_disconnects(4);
-        assert_eq!(verify(&trio, A), Ok(()));
-        trio.until(|trio| !trio.disks.is_damaged());
-        trio.until_redundant(A);
-        assert_eq!(trio.count_events(A, "mirror_storage"), 1);
-    }
-
-    #[test]
-    fn planned_stops_hand_over() {
-        let mut trio = Trio::running();
-        let request = v1::MaintenanceOnRequest { node: NAMES[A].into(), ..Default::default() };
-        trio.call(A, async |api| api.maintenance_on(local(request)).await);
-        trio.until_in(B, Place::Prim);
-        trio.call(A, async |api| {
-            api.maintenance_off(local(v1::MaintenanceOffRequest { node: NAMES[A].into() })).await
-        });
-        trio.until_redundant(B);
-
-        trio.terminate(B);
-        assert!(!trio.disks.is_mounted(B));
-        trio.start(B);
-        trio.until_redundant(A);
-
-        trio.control(Some(A), ModuleAction::Stopstart);
-        trio.until_redundant(B);
-
-        trio.control(Some(B), ModuleAction::Shutdown);
-        trio.until_in(B, Place::Stop);
-        trio.lose_power(B);
-        trio.until_in(A, Place::Alone);
-        trio.start(B);
-        trio.until_redundant(A);
-
-        trio.apply("prefer = 'b'");
-        trio.until_redundant(B);
-    }
-
-    #[test]
-    fn a_swap_survives_a_daemon_restart_in_each_script() {
-        let mut trio = Trio::running();
-        let mut primary = A;
-        for (script, on_primary) in
-            [("stop_prim", true), ("stop_second", false), ("start_prim", false), ("start_second", true)]
-        {
-            let (node, hold) = (if on_primary { primary } else { 1 - primary }, format!("hold-{script}"));
-            trio.set(node, &hold, true);
-            swap(&trio);
-            trio.until(|trio| trio.calls(node).ends_with(script));
-            trio.kill(node);
-            trio.set(node, &hold, false);
-            trio.start(node);
-            trio.until(|trio| [A, B].iter().all(|node| trio.life(*node).status() == LifeStatus::Ready));
-            primary = if trio.disks.is_mounted(A) { A } else { B };
-            trio.until_redundant(primary);
-            // Resets the count of automatic restarts.
-            trio.control(None, ModuleAction::Start);
-        }
-    }
-
-    #[test]
-    fn a_failing_start_and_a_failing_disk_hand_over() {
-        let mut trio = Trio::running();
-        trio.set(A, "fail-start_prim", true);
-        trio.control(Some(A), ModuleAction::Restart);
-        trio.until_redundant(B);
-        trio.set(A, "fail-start_prim", false);
-        trio.disks.fail_disk(B);
-        trio.until(|trio| trio.calls(A).ends_with("stop_second start_prim"));
-        trio.until_redundant(A);
-        trio.disks.fail_disk(B);
-        trio.until_in(A, Place::Alone);
-        trio.control(Some(B), ModuleAction::Stopstart);
-        trio.until_redundant(A);
-    }
-
-    #[test]
-    fn an_outdated_server_waits_until_it_is_forced_and_the_other_copy_is_kept() {
-        let mut trio = Trio::running();
-        trio.lose_power(B);
-        trio.until_in(A, Place::Alone);
-        trio.until(|trio| trio.disks.read(A) != trio.disks.read(B));
-        trio.lose_power(A);
-        trio.start(B);
-        trio.until_in(B, Place::Wait);
-        trio.until(|trio| trio.life(B).cause.contains("newer"));
-        assert!(!trio.calls(B).contains("start_prim"));
-
-        trio.acknowledged = trio.disks.read(B);
-        let mut request = v1::ModuleForceRequest {
-            module: MODULE.into(),
-            node: NAMES[B].into(),
-            dry_run: true,
-            ..Default::default()
-        };
-        let planned = trio.call(B, async |api| api.module_force(local(request.clone())).await);
-        assert!(planned.loss.contains("would be lost"), "{planned:?}");
-        (request.dry_run, request.generation) = (false, planned.generation);
-        trio.call(B, async |api| api.module_force(local(request)).await);
-        trio.until_in(B, Place::Alone);
-        trio.start(A);
-        trio.until_redundant(B);
-        assert_eq!(trio.disks.kept(A).len(), 1);
-    }
-
-    #[test]
-    fn a_server_that_missed_the_removal_keeps_its_volume_aside() {
-        let mut trio = Trio::running();
-        trio.lose_power(B);
-        trio.until_in(A, Place::Alone);
-        stop_and_remove(&mut trio, Some(A));
-        trio.start(B);
-        trio.until(|trio| !trio.has_volume(B));
-        assert_eq!(trio.disks.kept(B).len(), 1);
-    }
+#[test]
+#[ignore = "slow"]
+fn a_server_that_missed_the_removal_keeps_its_volume_aside() {
+    let mut trio = Trio::running();
+    trio.lose_power(B);
+    trio.until_in(A, Place::Alone);
+    stop_and_remove(&mut trio, Some(A));
+    trio.start(B);
+    trio.until(|trio| !trio.has_volume(B));
+    assert_eq!(trio.disks.kept(B).len(), 1);
 }

@@ -90,6 +90,7 @@ fn two_farms_serve_side_by_side_and_leave_nothing() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn farmctl_inside_a_node_speaks_to_its_daemon_and_cables_can_be_pulled() -> Result<()> {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let farm = Kept::up("inside", &[])?;
@@ -226,6 +227,7 @@ fn guardian_of(name: &LabName) -> Result<Process> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_farm_whose_owner_is_interrupted_or_killed_leaves_nothing() -> Result<()> {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     for signal in [Signal::SIGINT, Signal::SIGKILL] {
@@ -238,6 +240,7 @@ fn a_farm_whose_owner_is_interrupted_or_killed_leaves_nothing() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_farm_that_crashed_gives_way_to_a_second_one_of_its_name() -> Result<()> {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let farm = Kept(LabName::unique("again")?);

@@ -130,6 +130,7 @@ fn every_cell_of_a_new_farm() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_cell_of_an_open_farm() -> Result<()> {
     let farm = cluster("open", 1)?;
     farm.open_access()?;

@@ -58,6 +58,7 @@ fn the_copy_in_docs_is_current() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_route_obeys_its_role_over_https_and_http() -> Result<()> {
     let farm = Farm::of("api-roles", 1, |spec| spec)?;
     let anonymous = Caller::new(&farm, ONE)?;

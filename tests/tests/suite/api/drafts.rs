@@ -29,6 +29,7 @@ const USERCONFIG: &str = r#"<safe><service mode="farm"><vip>
 "#;
 
 #[test]
+#[ignore = "slow"]
 fn drafts_are_probed_imported_and_applied() -> Result<()> {
     let farm = Farm::up("con-drafts", Mode::Directed)?;
     let (admin, directory) = (with_role(&farm, "admin")?, tempfile::tempdir()?);

@@ -30,6 +30,7 @@ fn block(farm: &Farm, rule: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_blocked_port_is_named_and_opened() -> Result<()> {
     let farm = Farm::up("con-firewall", Mode::Directed)?;
     let admin = with_role(&farm, "admin")?;
@@ -78,6 +79,7 @@ fn a_blocked_port_is_named_and_opened() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_suggested_tie_break_passes_its_self_test() -> Result<()> {
     let farm = Farm::of("con-suggest", 2, |spec| spec)?;
     let admin = with_role(&farm, "admin")?;
@@ -94,6 +96,7 @@ fn the_suggested_tie_break_passes_its_self_test() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_notification_links_to_the_console_of_each_server() -> Result<()> {
     let farm = Farm::unborn_of("con-links", farm_lab::Spec::witness)?;
     let (config, message) = (farm.configure(ONE)?, farm.directory(ONE)?.join("message"));

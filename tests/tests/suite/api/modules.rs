@@ -30,6 +30,7 @@ pub(super) fn upload(line: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_module_is_created_changed_run_and_removed() -> Result<()> {
     let farm = Farm::of("api-module", 1, |spec| spec)?;
     let admin = with_role(&farm, "admin")?;

@@ -12,6 +12,7 @@ use super::modules::upload;
 const TWO: Place = Place::Node(2);
 
 #[test]
+#[ignore = "slow"]
 fn an_operation_outlives_the_server_that_was_asked() -> Result<()> {
     let farm = Farm::up("api-operation", Mode::Directed)?;
     let token = farm.create_token(ONE, "admin", "admin")?;

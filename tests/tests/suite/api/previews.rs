@@ -14,6 +14,7 @@ use crate::facts::ensure_coded;
 const TWO: Place = Place::Node(2);
 
 #[test]
+#[ignore = "slow"]
 fn predictions_come_true() -> Result<()> {
     let farm = Farm::up("con-preview", Mode::Directed)?;
     let admin = with_role(&farm, "admin")?;

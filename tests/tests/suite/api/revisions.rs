@@ -32,6 +32,7 @@ fn a_repeated_update_is_no_conflict() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_cut_off_does_not_call_its_stale_copy_current() -> Result<()> {
     let farm = Farm::up("api-stale", Mode::Directed)?;
     let admin = with_role(&farm, "admin")?;

@@ -13,6 +13,7 @@ const TWO: Place = Place::Node(2);
 const THREE: Place = Place::Node(3);
 
 #[test]
+#[ignore = "slow"]
 fn a_farm_is_operated_through_the_api() -> Result<()> {
     let farm = Farm::up("api-farm", Mode::Directed)?;
     let admin = with_role(&farm, "admin")?;

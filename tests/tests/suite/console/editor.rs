@@ -133,6 +133,7 @@ fn a_script_is_checked_while_typing_applied_and_rolled_back() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_template_is_filled_in_tested_started_and_rebalanced() -> Result<()> {
     let (farm, app) = farm("con-new", 2)?;
     let browser = logged_in(&farm, ONE, "anne", Options::default())?;
@@ -199,6 +200,7 @@ fn edit_both_views(browser: &Browser) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_people_edit_one_module_and_neither_loses_a_change() -> Result<()> {
     let (farm, app) = farm("con-both", 2)?;
     app.apply(&farm, ONE)?;
@@ -234,6 +236,7 @@ fn two_people_edit_one_module_and_neither_loses_a_change() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_draft_survives_a_reload_the_end_of_the_login_and_the_death_of_the_server() -> Result<()> {
     let (farm, app) = farm("con-keep", 3)?;
     app.apply(&farm, ONE)?;
@@ -292,6 +295,7 @@ pub(super) fn import(browser: &Browser, file: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_safekit_module_is_imported_and_its_scripts_run() -> Result<()> {
     let (farm, app) = farm("con-safe", 2)?;
     let (browser, archive) = (logged_in(&farm, ONE, "anne", Options::default())?, safekit_archive(&app)?);
@@ -311,6 +315,7 @@ fn a_safekit_module_is_imported_and_its_scripts_run() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_scripts_a_module_is_edited_removed_and_imported() -> Result<()> {
     let (farm, app) = farm("con-bare", 2)?;
     app.run(&farm)?;

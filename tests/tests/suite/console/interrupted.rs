@@ -69,6 +69,7 @@ impl<'a> Operator<'a> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stop_a_repair_at_night_the_logs_and_the_support_file_are_finished_elsewhere() -> Result<()> {
     let (farm, app) = running("con-lost", 3)?;
     let operator = Operator::new(&farm, Options { phone: true, ..Options::default() })?;
@@ -134,6 +135,7 @@ fn get_help(operator @ Operator { browser, .. }: &Operator) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tie_break_an_import_a_script_error_and_the_start_at_boot_are_finished_elsewhere() -> Result<()> {
     let (farm, app) = (Farm::of("con-gone", 3, |spec| spec)?, App::small(1)?);
     add_user(&farm, "anne", "admin")?;

@@ -73,6 +73,7 @@ fn a_stop_shows_its_consequences_and_the_last_one_needs_a_tick() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn weights_logs_and_downloads_meet_their_goals() -> Result<()> {
     let (farm, _app) = running("con-daily", 2)?;
     let browser = logged_in(&farm, ONE, "anne", Options::default())?;
@@ -150,6 +151,7 @@ fn read_logs(farm: &Farm, browser: &Browser) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failure_at_night_takes_one_tap_on_a_french_phone() -> Result<()> {
     let (farm, app) = running("con-night", 2)?;
     let browser = logged_in(
@@ -178,6 +180,7 @@ fn a_failure_at_night_takes_one_tap_on_a_french_phone() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_keyboard_alone_switches_checks_restarts_and_ends_a_drain() -> Result<()> {
     let (farm, app) = running("con-keys", 2)?;
     let browser = logged_in(&farm, ONE, "anne", Options { keyboard: true, ..Options::default() })?;
@@ -208,6 +211,7 @@ fn the_keyboard_alone_switches_checks_restarts_and_ends_a_drain() -> Result<()> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn forms_work_without_scripts_and_survive_the_end_of_the_login() -> Result<()> {
     let (farm, app) = running("con-plain", 2)?;
     let browser = logged_in(&farm, ONE, "anne", Options { no_script: true, ..Options::default() })?;

@@ -22,6 +22,7 @@ fn wall_screen(farm: &Farm) -> Result<Browser<'_>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_overview_follows_failures_without_a_reload() -> Result<()> {
     let farm = Farm::up("con-wall", Mode::Directed)?;
     let browser = wall_screen(&farm)?;
@@ -55,6 +56,7 @@ fn the_overview_follows_failures_without_a_reload() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn input_survives_a_reload_the_end_of_the_login_and_the_death_of_the_server() -> Result<()> {
     let farm = Farm::up("con-draft", Mode::Directed)?;
     add_user(&farm, "carl", "control")?;
@@ -105,6 +107,7 @@ fn input_survives_a_reload_the_end_of_the_login_and_the_death_of_the_server() ->
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_audit_finds_planted_faults() -> Result<()> {
     let farm = Farm::of("con-audit", 1, |spec| spec)?;
     let browser = wall_screen(&farm)?;
@@ -137,6 +140,7 @@ fn processor_time(farm: &Farm, node: Place) -> Result<Duration> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sixty_four_open_pages_cost_no_lease_and_little_more_than_one() -> Result<()> {
     let farm = Farm::up("con-many", Mode::Directed)?;
     add_user(&farm, "mona", "monitor")?;

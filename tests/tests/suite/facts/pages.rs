@@ -46,6 +46,7 @@ fn english_lines(browser: &Browser) -> Result<Vec<String>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn french_pages_of_a_farm_in_trouble_have_no_english() -> Result<()> {
     let (farm, app) = (Farm::of("con-french", 3, |spec| spec)?, App::small(1)?);
     let broken = app.directory().with_file_name("broken");

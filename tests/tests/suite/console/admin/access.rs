@@ -16,11 +16,13 @@ use crate::https;
 const NEW_PASSWORD: &str = " <another> & longer ";
 
 #[test]
+#[ignore = "slow"]
 fn access_is_managed_with_the_keyboard() -> Result<()> {
     manage_access("con-users", Options { keyboard: true, ..Options::default() })
 }
 
 #[test]
+#[ignore = "slow"]
 fn access_is_managed_without_scripts() -> Result<()> {
     manage_access("con-tokens", Options { no_script: true, ..Options::default() })
 }

@@ -109,6 +109,7 @@ fn add_server(farm: &Farm, browser: &Browser) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_first_visit_continues_when_its_server_is_back() -> Result<()> {
     let farm = Farm::bare("con-again", 2)?;
     let (link, browser) = (found(&farm)?, Browser::start(&farm, Options::default())?);
@@ -132,6 +133,7 @@ fn a_first_visit_continues_when_its_server_is_back() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_farm_is_set_up_without_scripts() -> Result<()> {
     let farm = Farm::unborn_of("con-manual", Spec::witness)?;
     let (link, browser) =
@@ -183,6 +185,7 @@ fn install_ufw(farm: &Farm, node: Place) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_is_added_although_the_asked_one_dies_and_a_port_is_blocked() -> Result<()> {
     const NEW: Place = Place::Node(4);
     let farm = Farm::bare("con-add", 4)?;

@@ -18,6 +18,7 @@ use crate::console::{add_user, address, log_in, logged_in};
 const REASON: &str = "<b>\"disque\" à 100 %";
 
 #[test]
+#[ignore = "slow"]
 fn a_maintenance_counts_connections_and_outlives_the_asked_server() -> Result<()> {
     let farm = Farm::up("con-work", Mode::Directed)?;
     add_user(&farm, "anne", "admin")?;
@@ -63,6 +64,7 @@ fn a_maintenance_counts_connections_and_outlives_the_asked_server() -> Result<()
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_is_maintained_restarted_and_removed_without_scripts() -> Result<()> {
     let farm = Farm::up("con-server", Mode::Directed)?;
     add_user(&farm, "anne", "admin")?;
@@ -102,6 +104,7 @@ fn a_server_is_maintained_restarted_and_removed_without_scripts() -> Result<()> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_page_names_the_commands_that_secure_a_released_farm() -> Result<()> {
     let farm = Farm::bare("con-upgrade", 1)?;
     farm.configure(ONE)?;
@@ -121,6 +124,7 @@ fn the_page_names_the_commands_that_secure_a_released_farm() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_operator_tests_the_farm_from_a_french_phone() -> Result<()> {
     let (farm, app) = (Farm::unborn("con-drill", Mode::Directed)?, App::small(1)?);
     let (config, message) = (farm.configure(ONE)?, farm.directory(ONE)?.join("message"));
