@@ -120,9 +120,7 @@ fn measure(args: Bench) -> Result<()> {
     let whole = |report: &bench::Report| before.as_ref().map_or(Ok(report.clone()), |b| report.over(b));
     let report = bench::run(&plan, |report| whole(report)?.write(&args.out))?;
     ensure!(!report.figures.is_empty(), "--only names no figure");
-    print(&report.table())?;
-    let mut tables = report.pivots().map(|(_, table)| table).filter(|table| table.lines().count() > 2);
-    tables.try_for_each(|table| print(&format!("\n{table}")))
+    print(&report.table())
 }
 
 /// Becomes the command: signals, terminal and exit code are the command's own.

@@ -9,7 +9,6 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::figure::Figure;
 use super::group::Group;
-use super::pivot::Pivot;
 use crate::lab::{Lab, Spec};
 use crate::names::{LabName, Network, Place};
 use crate::record::Role;
@@ -18,11 +17,6 @@ use crate::{BUCKETS, FIRST_VIP, WEB_MODULE, WEB_PORT, shell};
 
 /// Name of the group.
 pub(super) const NAME: &str = "http";
-pub(super) const TABLE: Pivot = Pivot {
-    group: NAME,
-    rows: "way",
-    columns: &[("p50", "us"), ("p99", "us"), ("requests", "1/s"), ("to-direct", "ratio")],
-};
 /// The web server of this node answers everything.
 const SERVER: Place = Place::Node(1);
 /// The node that runs the proxy, and at which forwarded frames enter the farm.
@@ -167,7 +161,7 @@ fn figures((reuse, way): (Reuse, Way), runs: &[Run], direct: &[Run]) -> Vec<Figu
     let figure = |column: &str, what: &str, values: Vec<f64>| {
         let values: Vec<Option<f64>> = values.into_iter().map(Some).collect();
         let name = format!("{}-{}/{column}", way.name(), reuse.name());
-        Figure::of(Group::Http, &name, what, TABLE.unit(column), &values)
+        Figure::of(Group::Http, &name, what, unit(column), &values)
     };
     let latency = "of the requests of one run of wrk, one thread, 16 connections, always the same web server";
     let of = |part: fn(&Run) -> f64| runs.iter().map(part).collect::<Vec<f64>>();
@@ -199,6 +193,14 @@ fn start_haproxy(lab: &Lab) -> Result<()> {
         ensure!(process.alive(), "haproxy ended: {}", crate::node::tail(&log));
         lab.namespace(OTHER).run(|| Ok(std::net::TcpStream::connect(listens).ok().map(drop)))
     })
+}
+
+fn unit(column: &str) -> &'static str {
+    match column {
+        "requests" => "1/s",
+        "to-direct" => "ratio",
+        _ => "us",
+    }
 }
 
 #[cfg(test)]

@@ -16,7 +16,6 @@ mod idle;
 mod journal;
 mod margins;
 mod notice;
-mod pivot;
 mod report;
 mod scale;
 mod series;

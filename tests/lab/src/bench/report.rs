@@ -10,15 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::figure::Figure;
 use super::group::commands;
-use super::pivot::Pivot;
 use super::stats::Summary;
-use super::{flows, http, scale};
 use crate::shell;
 
 /// Version of the shape of the JSON; grows when a field changes its meaning or goes, not when one comes.
 const SCHEMA: u32 = 1;
-/// Figures that are read side by side.
-const PIVOTS: [Pivot; 3] = [scale::TABLE, http::TABLE, flows::TABLE];
 /// Unit of what is so many times something else.
 pub(super) const RATIO: &str = "ratio";
 /// Unit of frames per second of a core's time.
@@ -122,22 +118,14 @@ impl Report {
         std::fs::write(path, text).with_context(|| path.display().to_string())
     }
 
-    /// Every figure, as a Markdown table; but for those in [`Report::pivots`].
+    /// Every figure, as a Markdown table.
     #[must_use]
     pub fn table(&self) -> String {
         let head = "| figure | unit | runs | mean | p50 | p99 | max | budget | |\n|---|---|---|---|---|---|---|---|---|\n";
-        self.figures
-            .iter()
-            .filter(|figure| PIVOTS.iter().all(|pivot| pivot.cell(&figure.name).is_none()))
-            .fold(head.to_owned(), |mut text, figure| {
-                let _ = writeln!(text, "{}", line(figure));
-                text
-            })
-    }
-
-    /// The tables of figures that are read side by side, by the name of their group.
-    pub fn pivots(&self) -> impl Iterator<Item = (&'static str, String)> + '_ {
-        PIVOTS.iter().map(|pivot| (pivot.group, pivot.table(&self.figures)))
+        self.figures.iter().fold(head.to_owned(), |mut text, figure| {
+            let _ = writeln!(text, "{}", line(figure));
+            text
+        })
     }
 
     /// What was measured and where, in a sentence.
@@ -203,16 +191,6 @@ mod tests {
         assert!(table.contains("| idle/cpu | % | 1 | 1.0 | 1.0 | 1.0 | 1.0 | - | - |"), "{table}");
         let missed = "| idle/cut | ms | 1 + 1 without value | 100.0 | 100.0 | 100.0 | 100.0 | mean <= 150, p99 <= 200 | **missed** |";
         assert!(table.contains(missed), "{table}");
-    }
-
-    #[test]
-    fn what_is_read_side_by_side_stands_in_its_own_table() {
-        let reset = Figure::of(Group::Flows, "join/resets", "", "segments", &[Some(3.0)]);
-        let reset = reset.within(Budget::NONE_AT_ALL);
-        let report = Report { figures: vec![reset], ..Report::begin().expect("this machine") };
-        let (mut pivots, all) = (report.pivots(), report.table());
-        assert!(pivots.any(|(_, table)| table.contains("| join | - | - | **3** |")));
-        assert!(!all.contains("flows/join"), "{all}");
     }
 
     #[test]

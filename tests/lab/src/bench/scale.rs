@@ -11,7 +11,6 @@ use serde_json::Value;
 use super::figure::Figure;
 use super::flips;
 use super::group::Group;
-use super::pivot::Pivot;
 use crate::lab::{Lab, Spec};
 use crate::names::{LabName, Place};
 use crate::topology::in_switch;
@@ -29,20 +28,6 @@ const SPAN: Duration = Duration::from_secs(5);
 const LIMIT: Duration = Duration::from_secs(60);
 /// Leases and their answers.
 const LEASE_PORT: u16 = 7601;
-/// The columns of the table, as figures are named, with their units.
-pub(super) const TABLE: Pivot = Pivot {
-    group: NAME,
-    rows: "size",
-    columns: &[
-        ("plan", "ms"),
-        ("entry", "bytes"),
-        ("apply", "ms"),
-        ("render", "ms"),
-        ("commit-to-applied", "ms"),
-        ("lease-datagrams", "1/s"),
-        ("maps", "KiB"),
-    ],
-};
 
 /// What the example says of one size.
 #[derive(Clone, Debug, Deserialize)]
@@ -92,7 +77,7 @@ fn pure(costs: &Costs) -> Vec<Figure> {
 
 fn figure(size: &str, column: &str, what: &str, values: &[f64]) -> Figure {
     let samples: Vec<Option<f64>> = values.iter().copied().map(Some).collect();
-    Figure::of(Group::Scale, &format!("{size}/{column}"), what, TABLE.unit(column), &samples)
+    Figure::of(Group::Scale, &format!("{size}/{column}"), what, unit(column), &samples)
 }
 
 /// Real daemons: `nodes` of them, one module of `services` services.
@@ -153,4 +138,13 @@ fn maps_kib(lab: &Lab, node: Place) -> Result<f64> {
     let maps = [MAP_TABLE, MAP_WORD, MAP_PORTS, MAP_COUNTERS, MAP_EVENTS, MAP_IDENTITY];
     let bytes: f64 = maps.into_iter().map(of).sum::<Result<f64>>()?;
     Ok(bytes / 1024.0)
+}
+
+fn unit(column: &str) -> &'static str {
+    match column {
+        "entry" => "bytes",
+        "lease-datagrams" => "1/s",
+        "maps" => "KiB",
+        _ => "ms",
+    }
 }

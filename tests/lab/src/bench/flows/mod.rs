@@ -17,28 +17,11 @@ use self::tally::Seen;
 use self::wire::{Counts, Wire};
 use super::figure::{Budget, Figure};
 use super::group::Group;
-use super::pivot::Pivot;
 use crate::lab::{Lab, Spec};
 use crate::names::{LabName, Place};
 
 /// Name of the group.
 pub(super) const NAME: &str = "flows";
-pub(super) const TABLE: Pivot = Pivot {
-    group: NAME,
-    rows: "step",
-    columns: &[
-        ("flows", "flows"),
-        ("ended", "flows"),
-        ("resets", "segments"),
-        ("client-resets", "segments"),
-        ("syn-retrans", "segments"),
-        ("refused", "connections"),
-        ("connect", "ms"),
-        ("stall", "ms"),
-        ("client-late", "ms"),
-        ("rounds", "1/s"),
-    ],
-};
 /// Connections that are kept open.
 const FLOWS: usize = 10_000;
 /// The last one joins in the first step.
@@ -99,13 +82,7 @@ fn watch(lab: &Lab, crowd: &Crowd, wire: &Wire, step: Step) -> Result<Watched> {
 fn figures(watched: &Watched) -> Vec<Figure> {
     let Watched { step, seen, wire, lasted } = watched;
     let figure = |column: &str, what: &str, value: f64| {
-        Figure::of(
-            Group::Flows,
-            &format!("{}/{column}", step.name()),
-            what,
-            TABLE.unit(column),
-            &[Some(value)],
-        )
+        Figure::of(Group::Flows, &format!("{}/{column}", step.name()), what, unit(column), &[Some(value)])
     };
     let bounded = |figure: Figure, budget| if step.is_planned() { figure.within(budget) } else { figure };
     let ended = |which: &str, count: u64| {
@@ -165,6 +142,16 @@ fn figures(watched: &Watched) -> Vec<Figure> {
 /// The nodes that are there from the start.
 fn founders() -> impl Iterator<Item = Place> {
     Place::nodes(NODES - 1)
+}
+
+fn unit(column: &str) -> &'static str {
+    match column {
+        "flows" | "ended" => "flows",
+        "resets" | "client-resets" | "syn-retrans" => "segments",
+        "refused" => "connections",
+        "rounds" => "1/s",
+        _ => "ms",
+    }
 }
 
 #[cfg(test)]
