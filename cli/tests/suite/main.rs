@@ -3,7 +3,6 @@
 mod arguments;
 mod calls;
 mod common;
-mod imports;
 mod json;
 mod live;
 mod rendering;

@@ -1,4 +1,4 @@
-//! In which direction the parts of the daemon import each other.
+//! In which direction the parts of the daemon, and the files of `farmctl`, import each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,60 +27,96 @@ fn rows() -> Result<BTreeMap<String, usize>> {
 
 /// What `source` imports from other parts: every path that begins at the root of the crate.
 fn imports(source: &Source) -> Vec<Import> {
-    let Some(path) = source.path.strip_prefix(FOLDER).and_then(|path| path.strip_suffix(".rs")) else {
-        return Vec::new();
-    };
-    let modules: Vec<&str> = path.split('/').filter(|module| *module != "mod").collect();
-    let code: Vec<&str> = source.lines.iter().map(|l| l.split("//").next().unwrap_or_default()).collect();
-    let text = code.join("\n");
-    let line = |at: usize| text[..at].matches('\n').count();
-    let mut found = Vec::new();
-    for (at, _) in text.match_indices("crate::").chain(text.match_indices("super::")) {
-        if text[..at].ends_with("::") {
-            continue;
-        }
-        let path = text[at..].trim_start_matches("super::");
-        let climbed = (text.len() - at - path.len()) / "super::".len();
+    let Some(own) = module_of(source, FOLDER) else { return Vec::new() };
+    let import = |(line, path): (usize, String)| {
         // The tests at the end of a file are a module of their own.
-        let depth = modules.len() + usize::from(line(at) > source.product());
-        let path = path.strip_prefix("crate::").or((climbed == depth).then_some(path));
-        let Some(path) = path else { continue };
-        let start = text.len() - path.len();
-        let heads = heads(path).into_iter().filter(|(_, to)| *to != modules[0] && !to.is_empty());
-        found.extend(heads.map(|(offset, to)| Import {
-            from: modules[0].to_owned(),
-            to: to.to_owned(),
-            line: line(start + offset) + 1,
-        }));
+        let inner = [&own[..], if line > source.product() { &["tests"] } else { &[] }].concat();
+        let to = resolve(&inner, &path).first()?.to_string();
+        (to != own[0]).then(|| Import { from: own[0].to_owned(), to, line })
+    };
+    paths(source).into_iter().filter_map(import).collect()
+}
+
+/// The path of the module of `source` in the crate with the sources in `folder`.
+fn module_of<'a>(source: &'a Source, folder: &str) -> Option<Vec<&'a str>> {
+    let path = source.path.strip_prefix(folder)?.strip_suffix(".rs")?;
+    Some(path.split('/').filter(|module| *module != "mod").collect())
+}
+
+/// Every path in the code, with the number of its line. Groups in braces are expanded.
+fn paths(source: &Source) -> Vec<(usize, String)> {
+    let (mut groups, mut found) = (Vec::<String>::new(), Vec::new());
+    for (index, line) in source.lines.iter().enumerate() {
+        let is_end = |c: char| !(c.is_alphanumeric() || c == '_' || c == ':');
+        for piece in line.split("//").next().unwrap_or_default().split_inclusive(is_end) {
+            let path = piece.trim_end_matches(is_end);
+            let whole = groups.last().cloned().unwrap_or_default() + path;
+            if piece.ends_with("::{") {
+                groups.push(whole);
+            } else if !path.is_empty() && whole.contains("::") {
+                found.push((index + 1, whole));
+            }
+            if piece.ends_with('}') {
+                groups.pop();
+            }
+        }
     }
     found
 }
 
-/// Where `path` leads first, with the offset: one name, or each one of a group in braces.
-fn heads(path: &str) -> Vec<(usize, &str)> {
-    let word = |at: usize| {
-        let rest = &path[at..];
-        (at, rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default())
+/// What `path` means in the module `from`, as a path from the root of the crate.
+fn resolve<'a>(from: &[&'a str], path: &'a str) -> Vec<&'a str> {
+    let mut target = from.to_vec();
+    for part in path.split("::") {
+        match part {
+            "crate" => target.clear(),
+            "super" if target.is_empty() => break,
+            "super" => drop(target.pop()),
+            "self" => {}
+            _ => target.push(part),
+        }
+    }
+    target
+}
+
+/// The files of `farmctl` that are in a circle of imports, or import one. A folder that is imported by its name counts with all
+/// its files.
+fn in_circles(sources: &[Source]) -> Vec<&str> {
+    let files: BTreeMap<_, _> = sources.iter().filter_map(|s| Some((module_of(s, "cli/src/")?, s))).collect();
+    let imports = |(own, source): (&Vec<&str>, &Source)| {
+        let mut found = BTreeSet::new();
+        for (_, path) in paths(source).iter().filter(|(line, _)| *line <= source.product()) {
+            let target = resolve(own, path);
+            let file = (1..=target.len()).rev().find_map(|length| files.get(&target[..length]));
+            let folder = files.iter().filter(|(module, _)| module.starts_with(&target)).map(|(_, file)| file);
+            found.extend(file.into_iter().chain(folder).map(|file| file.path.as_str()));
+        }
+        found.remove(source.path.as_str());
+        found
     };
-    if !path.starts_with('{') {
-        return vec![word(0)];
+    let mut left: BTreeMap<&str, _> =
+        files.iter().map(|(own, s)| (s.path.as_str(), imports((own, s)))).collect();
+    while let Some(&lowest) = left.keys().find(|file| left[*file].iter().all(|used| !left.contains_key(used)))
+    {
+        left.remove(lowest);
     }
-    let (mut depth, mut begins, mut found) = (0, false, Vec::new());
-    for (at, c) in path.char_indices() {
-        match c {
-            '{' => depth += 1,
-            '}' => depth -= 1,
-            _ => {}
-        }
-        if depth == 0 {
-            break;
-        }
-        if begins && !c.is_whitespace() {
-            found.push(word(at));
-        }
-        begins = depth == 1 && (c == ',' || at == 0 || (begins && c.is_whitespace()));
+    left.into_keys().collect()
+}
+
+#[test]
+fn the_files_of_farmctl_import_in_one_direction() -> Result<()> {
+    assert_eq!(in_circles(&sources(&[".rs"])?), [""; 0]);
+    for (file, planted) in [
+        ("cli/src/client.rs", "use crate::{exit::{self, Exit}, args::Cli};"),
+        ("cli/src/cmd/setup/mod.rs", "fn f() { crate::args::command(); }"),
+        ("cli/src/cmd/drain.rs", "use super::{done, node};"),
+        ("cli/src/render/table.rs", "use super::event;"),
+    ] {
+        let mut sources = sources(&[".rs"])?;
+        sources.iter_mut().find(|source| source.path == file).context(file)?.lines.insert(0, planted.into());
+        ensure!(in_circles(&sources).contains(&file), "{planted}");
     }
-    found
+    Ok(())
 }
 
 /// The imports that do not lead down: from, to, and every place.
@@ -125,6 +161,7 @@ fn an_import_is_seen_however_it_is_written() {
         let lines = text.lines().map(str::to_owned).collect();
         let mut found = imports(&Source { path: path.into(), lines });
         found.sort_by_key(|import| import.line);
+        found.dedup();
         found.into_iter().map(|import| (import.to, import.line)).collect::<Vec<_>>()
     };
     let seen =
