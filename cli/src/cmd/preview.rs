@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use farm_proto::v1::{self, PreviewAction};
 
-use super::module::server_weight;
+use super::module::{Weight, Weights};
 use crate::client::{Daemon, ORDINARY};
 use crate::error::Error;
 use crate::exit::Exit;
@@ -20,25 +20,9 @@ pub enum Preview {
     /// Preview `module restart`: the shares until the application is up again
     Restart(Application),
     /// Preview `module weight`
-    Weight {
-        /// The module
-        #[arg(value_parser = module_name)]
-        module: String,
-        /// The node
-        #[arg(value_parser = name)]
-        node: String,
-        /// 0 to 65535
-        weight: u16,
-    },
+    Weight(Weight),
     /// Preview `module weights`
-    Weights {
-        /// The module
-        #[arg(value_parser = module_name)]
-        module: String,
-        /// For example node1=100 node2=50
-        #[arg(required = true, value_parser = server_weight, value_name = "NODE=WEIGHT")]
-        weights: Vec<v1::ServerWeight>,
-    },
+    Weights(Weights),
     /// Preview `node maintenance on` and `node drain`
     Maintenance {
         /// The node [default: the one that answers]
@@ -85,12 +69,12 @@ impl From<Preview> for v1::PreviewRequest {
         match preview {
             Preview::Stop(application) => of(PreviewAction::Stop, application),
             Preview::Restart(application) => of(PreviewAction::Restart, application),
-            Preview::Weight { module, node, weight } => Self {
+            Preview::Weight(Weight { module, node, weight }) => Self {
                 module,
                 weights: vec![v1::ServerWeight { node, weight: weight.into() }],
                 ..on(PreviewAction::Weights, None)
             },
-            Preview::Weights { module, weights } => {
+            Preview::Weights(Weights { module, weights }) => {
                 Self { module, weights, ..on(PreviewAction::Weights, None) }
             }
             Preview::Maintenance { node, no_drain } => {

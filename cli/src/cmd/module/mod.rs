@@ -11,7 +11,7 @@ mod show;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use farm_proto::v1;
 
 use super::done;
@@ -139,25 +139,9 @@ pub enum Module {
     /// Show the output of a module's scripts and application
     Applog(log::Applog),
     /// Set the weight of a node, which decides its share of the clients [default: 100; 0 drains the node]
-    Weight {
-        /// The module
-        #[arg(value_parser = module_name)]
-        module: String,
-        /// The node
-        #[arg(value_parser = name)]
-        node: String,
-        /// 0 to 65535
-        weight: u16,
-    },
+    Weight(Weight),
     /// Set the weights of several nodes in one change
-    Weights {
-        /// The module
-        #[arg(value_parser = module_name)]
-        module: String,
-        /// For example node1=100 node2=50
-        #[arg(required = true, value_parser = server_weight, value_name = "NODE=WEIGHT")]
-        weights: Vec<v1::ServerWeight>,
-    },
+    Weights(Weights),
     /// Set options of a module
     Set {
         /// The module
@@ -167,6 +151,30 @@ pub enum Module {
         #[arg(long, value_parser = drain, value_name = "TIME")]
         drain: Duration,
     },
+}
+
+/// The weight of one node.
+#[derive(Debug, Args)]
+pub struct Weight {
+    /// The module
+    #[arg(value_parser = module_name)]
+    pub(super) module: String,
+    /// The node
+    #[arg(value_parser = name)]
+    pub(super) node: String,
+    /// 0 to 65535
+    pub(super) weight: u16,
+}
+
+/// The weights of several nodes.
+#[derive(Debug, Args)]
+pub struct Weights {
+    /// The module
+    #[arg(value_parser = module_name)]
+    pub(super) module: String,
+    /// For example node1=100 node2=50
+    #[arg(required = true, value_parser = server_weight, value_name = "NODE=WEIGHT")]
+    pub(super) weights: Vec<v1::ServerWeight>,
 }
 
 pub(crate) async fn run(command: Module, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
@@ -199,9 +207,9 @@ pub(crate) async fn run(command: Module, global: &Global, out: &mut Output<'_>) 
         Module::Verify(args) => mirror::verify(args, global, out).await,
         Module::Log(which) => log::happened(which, global, out).await,
         Module::Applog(which) => log::written(which, global, out).await,
-        Module::Weights { module, weights } => set_weights(module, weights, global, out).await,
+        Module::Weights(args) => set_weights(args, global, out).await,
         Module::Set { module, drain } => set_drain(module, drain, global, out).await,
-        Module::Weight { module, node, weight } => set_weight(module, node, weight, global, out).await,
+        Module::Weight(args) => set_weight(args, global, out).await,
     }
 }
 
@@ -213,13 +221,8 @@ async fn remove(module: String, global: &Global, out: &mut Output<'_>) -> Result
     done(out, &answer, &said)
 }
 
-async fn set_weight(
-    module: String,
-    node: String,
-    weight: u16,
-    global: &Global,
-    out: &mut Output<'_>,
-) -> Result<Exit, Error> {
+async fn set_weight(args: Weight, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+    let Weight { module, node, weight } = args;
     let said = format!("{node} now has weight {weight} for {module}");
     let daemon = Daemon::connect(global).await?;
     let request = v1::ModuleWeightRequest { module, node, weight: weight.into() };
@@ -227,15 +230,14 @@ async fn set_weight(
     done(out, &answer, &said)
 }
 
-pub(super) fn server_weight(text: &str) -> Result<v1::ServerWeight, String> {
+fn server_weight(text: &str) -> Result<v1::ServerWeight, String> {
     let (node, weight) = text.split_once('=').ok_or("write it as NODE=WEIGHT, without spaces")?;
     let weight: u16 = weight.parse().map_err(|_| "a weight is a whole number from 0 to 65535")?;
     Ok(v1::ServerWeight { node: name(node)?, weight: weight.into() })
 }
 
 async fn set_weights(
-    module: String,
-    weights: Vec<v1::ServerWeight>,
+    Weights { module, weights }: Weights,
     global: &Global,
     out: &mut Output<'_>,
 ) -> Result<Exit, Error> {
