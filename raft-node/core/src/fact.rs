@@ -99,20 +99,29 @@ impl Fact {
     /// Joins names with "and".
     pub fn all_of(names: impl IntoIterator<Item = impl Into<Self>>) -> Self {
         let join = |first: Self, second: Self| fact!("list_and", "{first} and {second}", first, second);
-        names.into_iter().map(Into::into).reduce(join).unwrap_or_default()
+        join_in_halves(names.into_iter().map(Into::into).collect(), join)
     }
 
     /// Joins names with "or".
     pub fn one_of(names: impl IntoIterator<Item = impl Into<Self>>) -> Self {
         let join = |first: Self, second: Self| fact!("list_or", "{first} or {second}", first, second);
-        names.into_iter().map(Into::into).reduce(join).unwrap_or_default()
+        join_in_halves(names.into_iter().map(Into::into).collect(), join)
     }
 
     /// Joins the sentences that are not empty with semicolons.
     pub fn sequence(sentences: impl IntoIterator<Item = Self>) -> Self {
         let join = |first: Self, second: Self| fact!("sequence", "{first}; {second}", first, second);
-        sentences.into_iter().filter(|sentence| !sentence.is_empty()).reduce(join).unwrap_or_default()
+        join_in_halves(sentences.into_iter().filter(|sentence| !sentence.is_empty()).collect(), join)
     }
+}
+
+/// Keeps the nesting of a long list low, because the console does not translate deeply nested facts.
+fn join_in_halves(mut items: Vec<Fact>, join: fn(Fact, Fact) -> Fact) -> Fact {
+    if items.len() < 2 {
+        return items.pop().unwrap_or_default();
+    }
+    let second = items.split_off(items.len().div_ceil(2));
+    join(join_in_halves(items, join), join_in_halves(second, join))
 }
 
 /// A value that is the same in every language.
@@ -192,6 +201,12 @@ impl PartialEq<&str> for Fact {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_list_is_not_nested_deeply() {
+        let list = Fact::sequence((0..64).map(Fact::foreign));
+        assert!(list.starts_with("0; 1; 2; ") && list.values.iter().all(|v| v.name.matches('.').count() < 6));
+    }
 
     #[test]
     fn a_fact_keeps_its_code_inside_an_error() {

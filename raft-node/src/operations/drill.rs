@@ -110,7 +110,8 @@ impl Drills {
         // Past faults do not block a drill, nor do servers that ignore pings.
         let harmless = [ConditionCode::Unsteady, ConditionCode::NodeUnproven];
         let open = open.iter().filter(|c| !c.chosen && !ConditionCode::is_among(&c.code, &harmless));
-        let open: Vec<String> = open.map(|c| format!("{}: {}", c.resource, c.code)).collect();
+        let mut open: Vec<String> = open.map(|c| format!("{}: {}", c.resource, c.code)).collect();
+        open.dedup();
         let (voters, loops_left) = (self.cluster.role().voters, self.loops_left(&target, state).await);
         let view = View { state, present: &present, voters: &voters, open: &open, loops_left };
         let found = objections(&target, &view);
