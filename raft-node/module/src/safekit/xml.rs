@@ -41,7 +41,9 @@ impl Element {
 /// All elements in the order of the text, or the line of the first error.
 pub(super) fn parse(text: &str) -> Result<Vec<Element>, (u32, Fact)> {
     let malformed = |line| (line, fact!("import_malformed", "the XML is not well-formed"));
-    let mut reader = Reader::from_str(text);
+    // Text that was copied from a web page has no-break spaces.
+    let text = text.replace('\u{a0}', " ");
+    let mut reader = Reader::from_str(&text);
     reader.config_mut().allow_dangling_amp = true;
     let (mut elements, mut open, mut line) = (Vec::new(), Vec::<(String, u32)>::new(), 1);
     loop {

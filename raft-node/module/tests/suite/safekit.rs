@@ -81,6 +81,12 @@ fn the_report_names_every_line_and_all_that_is_left_out() {
 }
 
 #[test]
+fn no_break_spaces_count_as_spaces() {
+    let files = |config: &str| import(config).unwrap().files;
+    assert_eq!(files(&CONFIG.replace(' ', "\u{a0}")), files(CONFIG));
+}
+
+#[test]
 fn a_bare_ampersand_is_kept_and_no_declared_entity_is_expanded() {
     let config =
         CONFIG.replace("DOCTYPE safe", "DOCTYPE safe [<!ENTITY x 'y'>]").replace("<farm>", "<farm>a && b");
