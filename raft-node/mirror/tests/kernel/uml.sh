@@ -65,7 +65,7 @@ init() {
     mount -t ext4 -o noinit_itable /dev/dm-0 /srv 2>/dev/null || mount -t xfs /dev/dm-0 /srv
     echo "node$2" >/proc/sys/kernel/hostname
     printf 'link set lo up\nlink set vec0 up\naddress add 192.0.2.%s/24 dev vec0\n' "$2" | ip -batch -
-    while true; do FARM_GUEST=$2 "$3" --exact --nocapture "$4" || sleep 0.1; done
+    while true; do FARM_GUEST=$2 "$3" --exact --include-ignored --nocapture "$4" || sleep 0.1; done
 }
 
 "$@"
