@@ -31,6 +31,8 @@ struct Finding {
     resource: String,
     fact: String,
     remedy: String,
+    #[serde(rename = "coded_resource")]
+    _coded_resource: Option<serde_json::Value>,
     coded_fact: Option<serde_json::Value>,
     coded_remedy: Option<serde_json::Value>,
 }
