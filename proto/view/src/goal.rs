@@ -6,7 +6,7 @@ use std::fmt;
 use farm_proto::v1;
 
 use crate::mirror::{MirrorView, ends_a_start, has_all_clients, in_transition};
-use crate::{Open, State};
+use crate::{Level, Open, State};
 
 /// Conditions that do not delay the end of a drill: they may be left by single connections or by earlier events.
 const HARMLESS: [&str; 3] = ["change_open", "unsteady", "node_unproven"];
@@ -149,13 +149,23 @@ pub struct Goal {
     pub mark: u64,
     /// The buckets that the node of a drill must get back. The id has no place for them, so they are 0 in an operation.
     pub buckets: u32,
+    /// A drill also waits until the rest of the farm is green. An operation does not, because it has no timeout.
+    pub whole_farm: bool,
 }
 
 impl Goal {
     /// An action on one node.
     #[must_use]
     pub fn on(action: LongAction, module: &str, node: &str) -> Self {
-        Self { action, module: module.into(), nodes: vec![node.into()], index: 0, mark: 0, buckets: 0 }
+        Self {
+            action,
+            module: module.into(),
+            nodes: vec![node.into()],
+            index: 0,
+            mark: 0,
+            buckets: 0,
+            whole_farm: false,
+        }
     }
 
     /// A start, stop or restart, on the servers that have accepted it.
@@ -200,7 +210,7 @@ impl Goal {
         let action = if module.is_empty() { LongAction::Freeze } else { LongAction::Kill };
         let mark = life(before, module, node).map_or(0, |life| life.since_ms);
         let buckets = member(before, node).map_or(0, |node| buckets(before, node) * 9 / 10);
-        Self { mark, buckets, ..Self::on(action, module, node) }
+        Self { mark, buckets, whole_farm: true, ..Self::on(action, module, node) }
     }
 
     /// Reads the result of [`Goal::id`].
@@ -261,7 +271,8 @@ impl Goal {
         let Some(node) = member(status, name) else {
             return ended(self.action == LongAction::Remove, Reason::NotMember);
         };
-        let state = Reason::Node(State::of(node, status.epoch));
+        let state = State::of(node, status.epoch);
+        let (is_red, state) = (state.level() == Level::Red, Reason::Node(state));
         let is_known =
             |entry: &v1::ModuleStatus| entry.module.as_ref().is_some_and(|m| m.name == self.module);
         match (self.action, life(status, &self.module, name)) {
@@ -271,7 +282,7 @@ impl Goal {
             (LongAction::RestartDaemon, _) if run_of(node) == self.mark => failed(Reason::NotRestarted),
             (LongAction::RestartDaemon, _) => done(state),
             (LongAction::Freeze, _) if now_ms < self.mark => running(Reason::Frozen),
-            (LongAction::Freeze, _) if node.run.is_empty() => running(state),
+            (LongAction::Freeze, _) if node.run.is_empty() || is_red => running(state),
             (LongAction::Freeze, _) => self.recovery(status, node, state),
             (_, None) if !status.modules.iter().any(is_known) => failed(Reason::NoModule(&self.module)),
             (LongAction::Primary, life) => self.takeover(status, name, life),
@@ -298,7 +309,7 @@ impl Goal {
         reason: Reason<'a>,
     ) -> Step<'a> {
         let mut open = Open::all(status);
-        open.retain(|open| !open.chosen && !HARMLESS.contains(&open.word.as_str()));
+        open.retain(|open| self.whole_farm && !open.chosen && !HARMLESS.contains(&open.word.as_str()));
         if buckets(status, node) < self.buckets {
             running(Reason::NoShare)
         } else if open.is_empty() {
@@ -524,5 +535,7 @@ mod tests {
         assert_eq!(after(farm(50, 900, &[])), [Done, Running]);
         assert_eq!(after(farm(51, 899, &[])), [Running; 2]);
         assert_eq!(after(farm(51, 900, &["no_owner"])), [Running; 2]);
+        let operations = goals.map(|goal| Goal::parse(&goal.id()).unwrap());
+        assert_eq!(operations.map(|goal| goal.check(&farm(51, 900, &["no_owner"])).progress), [Done; 2]);
     }
 }

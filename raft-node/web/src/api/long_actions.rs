@@ -87,7 +87,7 @@ pub(super) async fn drill(call: Call, request: v1::DrillRequest) -> Result<Accep
     let (status, module) = (before(&call).await, &request.module);
     let drill = farm::drill(&call.client, request.clone()).await?;
     // Without the buckets, as a server that knows only the id will judge it.
-    let mut goal = Goal { buckets: 0, ..Goal::drill(&status, module, &drill.name) };
+    let mut goal = Goal { buckets: 0, whole_farm: false, ..Goal::drill(&status, module, &drill.name) };
     if goal.action == LongAction::Freeze {
         goal.mark = now_ms() + drill.begins_in_ms + drill.for_ms;
     }

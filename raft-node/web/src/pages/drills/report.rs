@@ -93,7 +93,7 @@ impl Drill {
         })
     }
 
-    /// `serves` is whether the target has clients now, and `has_recovered` whether the whole farm has recovered. They count only
+    /// `serves` is whether the target has clients now, and `has_recovered` whether it runs again. They count only
     /// until the deadline, so that a later failure does not change the report.
     fn course<'a>(
         &self,
@@ -150,7 +150,7 @@ pub(super) async fn show(client: Client, visit: Visit) -> Answer {
         visit.recent.get(async { timeline::events(&client, "", &own, KEPT).await.unwrap_or_default() }).await;
     // The status before the drill is not needed, because the events show the takeover and the return of the clients.
     let goal = Goal::drill(&v1::StatusResponse::default(), &drill.target.module, &drill.target.node);
-    let has_recovered = goal.check(&visit.status).progress == Progress::Done;
+    let has_recovered = Goal { whole_farm: false, ..goal }.check(&visit.status).progress == Progress::Done;
     let course = drill.course(&journal, !drill.target.shares(&visit).is_empty(), has_recovered, now_ms());
     Ok(page(&visit, &drill, &course).into())
 }
@@ -246,7 +246,7 @@ mod tests {
         });
         assert_eq!(drill.course(&journal[..3], false, true, 120).outcome, Outcome::Running);
         assert_eq!(drill.course(&journal, false, true, 120).outcome, Outcome::Passed);
-        assert_eq!(drill.course(&journal, false, false, 120).outcome, Outcome::Running, "not green yet");
+        assert_eq!(drill.course(&journal, false, false, 120).outcome, Outcome::Running, "not running yet");
         assert_eq!(
             drill.course(&journal, false, false, 9_000_000).outcome,
             Outcome::Passed,
