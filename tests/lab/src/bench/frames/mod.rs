@@ -61,7 +61,6 @@ fn figures(found: &Rounds) -> Vec<Figure> {
     let own = Rival::ALL.into_iter().filter_map(|rival| Some((rival, found.get(&rival)?)));
     let own = own.flat_map(|(rival, rounds)| figures_of(rival, rounds));
     let ratios = [
-        ratio(found, Rival::Empty),
         ratio(found, Rival::Jhash).within(Budget::at_least(3.0)),
         ratio(found, Rival::Cluster).within(Budget::at_least(5.0)),
     ];
