@@ -51,39 +51,32 @@ fn two_crashes_or_late_entries() {
     holds(false, &[Cut, PowerLoss, DaemonCrash, Timeout, Suspicion, Swap], 2);
 }
 
-mod deep {
-    use super::*;
+#[test]
+#[ignore = "slow"]
+fn any_two_faults() {
+    holds(false, ALL, 2);
+}
 
-    #[test]
-    #[ignore = "slow"]
-    fn any_two_faults() {
-        holds(false, ALL, 2);
-    }
+#[test]
+fn crashes_and_late_entries() {
+    holds(false, &[Cut, PowerLoss, DaemonCrash, Timeout, Suspicion, Swap], 3);
+}
 
-    #[test]
-    #[ignore = "slow"]
-    fn crashes_and_late_entries() {
-        holds(false, &[Cut, PowerLoss, DaemonCrash, Timeout, Suspicion, Swap], 3);
-    }
+#[test]
+fn stale_records() {
+    holds(false, &[Cut, Lag, Timeout, Suspicion], 3);
+}
 
-    #[test]
-    #[ignore = "slow"]
-    fn stale_records() {
-        holds(false, &[Cut, Lag, Timeout, Suspicion], 3);
-    }
+#[test]
+#[ignore = "slow"]
+fn a_forgotten_disk_failure() {
+    holds(false, &[DiskFailure, ForgetFailure, Recover], 3);
+    holds(false, &[DiskFailure, ForgetFailure, Lag, Timeout], 3);
+}
 
-    #[test]
-    #[ignore = "slow"]
-    fn a_forgotten_disk_failure() {
-        holds(false, &[DiskFailure, ForgetFailure, Recover], 3);
-        holds(false, &[DiskFailure, ForgetFailure, Lag, Timeout], 3);
-    }
-
-    #[test]
-    #[ignore = "slow"]
-    fn lost_logs() {
-        holds(false, &[PowerLoss, Restore, Force], 3);
-    }
+#[test]
+fn lost_logs() {
+    holds(false, &[PowerLoss, Restore, Force], 3);
 }
 
 /// Each bug, with an engine and faults that show it.

@@ -101,7 +101,6 @@ fn breaks_in(bug: Bug, config: &Config) {
 }
 
 #[test]
-#[ignore = "slow"]
 fn a_survivor_needs_some_rules_twice() {
     for (bug, config) in ALONE_AGAIN {
         breaks_in(bug, &config);
@@ -109,8 +108,8 @@ fn a_survivor_needs_some_rules_twice() {
 }
 
 macro_rules! planted {
-    ($($name:ident: $bug:ident;)+) => {
-        $(#[test] #[ignore = "slow"] fn $name() { breaks(Bug::$bug); })+
+    ($($(#[$mark:meta])? $name:ident: $bug:ident;)+) => {
+        $(#[test] $(#[$mark])? fn $name() { breaks(Bug::$bug); })+
 
         #[test]
         fn no_bug_that_the_model_can_have_is_left_out() {
@@ -123,17 +122,17 @@ macro_rules! planted {
 }
 
 planted! {
-    lease_from_answer: LeaseFromAnswer;
-    fence_only_committed: FenceOnlyCommitted;
+    #[ignore = "slow"] lease_from_answer: LeaseFromAnswer;
+    #[ignore = "slow"] fence_only_committed: FenceOnlyCommitted;
     no_grant_reset: NoGrantReset;
     check_apart_from_stamp: CheckApartFromStamp;
-    no_incarnation: NoIncarnation;
+    #[ignore = "slow"] no_incarnation: NoIncarnation;
     activate_without_waiting: ActivateWithoutWaiting;
-    evidence_by_epoch: EvidenceByEpoch;
-    wait_equals_lease: WaitEqualsLease;
-    no_base_check: NoBaseCheck;
+    #[ignore = "slow"] evidence_by_epoch: EvidenceByEpoch;
+    #[ignore = "slow"] wait_equals_lease: WaitEqualsLease;
+    #[ignore = "slow"] no_base_check: NoBaseCheck;
     accept_from_anyone: AcceptFromAnyone;
-    report_before_flip: ReportBeforeFlip;
+    #[ignore = "slow"] report_before_flip: ReportBeforeFlip;
     lower_epoch_after_restart: LowerEpochAfterRestart;
     joint_without_seal: JointWithoutSeal;
     no_hush: NoMute;

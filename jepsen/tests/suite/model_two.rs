@@ -102,9 +102,8 @@ fn answer_before_withdrawn() {
 }
 
 planted! {
-    late_claim: LateClaim;
+    #[ignore = "slow"] late_claim: LateClaim;
     claim_again: ClaimAgain;
-    #[ignore = "slow"]
     no_hold: NoHold;
     gap_ignored: GapIgnored;
 }

@@ -268,7 +268,6 @@ fn logins_and_tokens_survive_quorum_loss_a_restart_and_a_restore() -> Result<()>
 }
 
 #[test]
-#[ignore = "slow"]
 fn the_configuration_overrides_the_setting_of_the_farm() -> Result<()> {
     let farm = cluster("override", 1)?;
     let path = farm.directory(ONE)?.join("farmd.toml");

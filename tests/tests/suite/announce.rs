@@ -64,6 +64,7 @@ fn a_host_that_sends_to_a_server_without_buckets_learns_of_its_death() -> Result
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_that_is_cut_off_from_its_peers_draws_no_host_to_itself() -> Result<()> {
     let farm = Farm::on("told-deaf", Mode::Directed, FIRST_VIP)?;
     let leader = farm.leader()?;

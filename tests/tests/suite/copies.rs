@@ -16,6 +16,7 @@ enum Copied {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_a_store_from_a_backup_says_so_and_joins_anew_by_itself() -> Result<()> {
     rejoins("copies", Copied::Cold)
 }

@@ -200,7 +200,6 @@ fn a_node_to_which_the_switch_floods_nothing_is_named() -> Result<()> {
 }
 
 #[test]
-#[ignore = "slow"]
 fn native_mode_in_a_container_is_warned_of() -> Result<()> {
     let farm = Farm::unborn_of("doctor-veth", Spec::native)?;
     farm.configure(ONE)?;

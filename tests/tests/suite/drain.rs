@@ -195,6 +195,7 @@ fn a_drain_whose_new_owner_dies_goes_on() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drain_whose_leader_dies_goes_on() -> Result<()> {
     struck("drain-lead", ONE, |farm, node| farm.kill_farmd(node))
 }

@@ -17,6 +17,7 @@ fn follower(farm: &Farm) -> Result<Place> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_followers_node_is_cut_off_and_returns() -> Result<()> {
     let farm = Farm::up("cut", Mode::Directed)?;
     survive(&farm, follower(&farm)?, Place::Client, Fault::Cut).map(drop)
@@ -56,6 +57,7 @@ fn a_daemon_is_frozen_past_its_lease_and_thawed() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_daemon_is_killed_and_started_again() -> Result<()> {
     let farm = Farm::up("killed", Mode::Flood)?;
     let leader = farm.leader()?;
@@ -63,6 +65,7 @@ fn a_daemon_is_killed_and_started_again() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_daemon_that_is_told_to_stop_hands_over_first() -> Result<()> {
     for mode in [Mode::Directed, Mode::Flood] {
         let farm = Farm::up("stopped", mode)?;

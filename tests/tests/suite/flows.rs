@@ -26,6 +26,7 @@ const THREE_FRAMES: usize = 4_000;
 const ROUNDS: usize = 30;
 
 #[test]
+#[ignore = "slow"]
 fn connected_datagram_sockets_keep_their_clients_in_a_change() -> Result<()> {
     chat_through_a_change("flows-d", Mode::Directed, FIRST_VIP)
 }

@@ -84,6 +84,7 @@ pub(super) fn replace(browser: &Browser, path: &str, old: &str, new: &str) -> Re
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_script_is_checked_while_typing_applied_and_rolled_back() -> Result<()> {
     let (farm, app) = farm("con-edit", 2)?;
     app.run(&farm)?;
