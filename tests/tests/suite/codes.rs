@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use farm_core::code::{ConditionCode, EventCode, Severity};
 use farmctl::args::parse_cure;
+
+use crate::structure::{product_code, root};
 
 const PAGE: &str = "docs/operate/codes.md";
 /// What makes an error or a recommendation with a code, which is then its first literal.
@@ -21,28 +22,6 @@ const CHOICES: [&str; 3] = [
     "raft-node/consensus/src/denied.rs",
     "raft-node/store/src/error.rs",
 ];
-
-pub(crate) fn root() -> PathBuf {
-    let own = Path::new(env!("CARGO_MANIFEST_DIR"));
-    own.parent().expect("this crate is a folder of the project").to_path_buf()
-}
-
-/// The sources below `directory` without their tests, by path from the root.
-pub(crate) fn sources(directory: &str) -> Result<BTreeMap<String, String>> {
-    let mut found = BTreeMap::new();
-    for entry in fs::read_dir(root().join(directory)).with_context(|| directory.to_owned())? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        let path = format!("{directory}/{name}");
-        if root().join(&path).is_dir() {
-            found.extend(sources(&path)?);
-        } else if name.ends_with(".rs") && !name.ends_with("_test.rs") {
-            let text = fs::read_to_string(root().join(&path))?;
-            let product = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
-            found.insert(path, product.to_owned());
-        }
-    }
-    Ok(found)
-}
 
 /// The literal at the start of `text`, if it is `snake_case`.
 fn literal(text: &str) -> Option<String> {
@@ -85,24 +64,8 @@ fn made(path: &str, text: &str) -> Result<Vec<String>> {
 /// Every code of an error or a recommendation in the sources, with one place of it.
 fn in_sources() -> Result<BTreeMap<String, String>> {
     let mut codes = BTreeMap::new();
-    for directory in [
-        "cli/src",
-        "raft-node/src",
-        "raft-node/auth/src",
-        "raft-node/web/src",
-        "raft-node/consensus/src",
-        "raft-node/core/src",
-        "raft-node/lease/src",
-        "raft-node/mirror/src",
-        "raft-node/module/src",
-        "raft-node/supervisor/src",
-        "raft-node/traffic/src",
-        "raft-node/store/src",
-        "raft-node/telemetry/src",
-        "proto/wire/src",
-        "tests/lab/src",
-    ] {
-        for (path, text) in sources(directory)? {
+    for directory in ["cli/src", "raft-node", "proto/wire/src", "tests/lab/src"] {
+        for (path, text) in product_code(directory)? {
             codes.extend(made(&path, &text)?.into_iter().map(|code| (code, path.clone())));
         }
     }

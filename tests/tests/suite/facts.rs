@@ -11,7 +11,7 @@ use farm_proto::v1;
 use farm_tests::farm::{Farm, LIMIT};
 use serde_json::Value;
 
-use crate::codes::{root, sources};
+use crate::structure::{product_code, root};
 
 const LIST: &str = "proto/facts.txt";
 const ONE: Place = Place::Node(1);
@@ -32,7 +32,7 @@ fn literal(source: &str) -> Option<(String, &str)> {
 
 fn in_sources() -> Result<BTreeMap<String, String>> {
     let mut all = BTreeMap::new();
-    for (path, source) in sources("raft-node")?.into_iter().filter(|(path, _)| !path.contains("/tests")) {
+    for (path, source) in product_code("raft-node")? {
         let lines: Vec<&str> = source.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
         for (code, rest) in lines.join("\n").split("fact!(").skip(1).filter_map(literal) {
             let (sentence, _) =

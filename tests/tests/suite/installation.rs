@@ -9,6 +9,8 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use farm_lab::{binaries, shell};
 
+use crate::structure::root;
+
 /// Keys by section, as systemd.unit(5), systemd.service(5), systemd.exec(5), systemd.kill(5) and
 /// systemd.resource-control(5) spell them: what systemd does not know it ignores.
 const KEYS: [(&str, &[&str]); 3] = [
@@ -57,11 +59,6 @@ const KEYS: [(&str, &[&str]); 3] = [
     ),
     ("[Install]", &["WantedBy"]),
 ];
-
-fn root() -> PathBuf {
-    let own = Path::new(env!("CARGO_MANIFEST_DIR"));
-    own.parent().expect("this crate is a folder of the project").to_path_buf()
-}
 
 fn conf(name: &str) -> Result<String> {
     let path = root().join("conf").join(name);

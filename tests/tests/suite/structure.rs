@@ -28,7 +28,7 @@ const IMPURE: [&str; 13] = [
     "tonic",
 ];
 
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     own.parent().expect("this crate is a folder of the project").to_path_buf()
 }
@@ -213,6 +213,12 @@ fn sources(endings: &[&str]) -> Result<Vec<Source>> {
     }
     ensure!(found.len() > 20 || endings != [".rs"], "only {} sources found", found.len());
     Ok(found)
+}
+
+/// The sources below `directory` without their tests, by path from the root.
+pub(crate) fn product_code(directory: &str) -> Result<BTreeMap<String, String>> {
+    let below = sources(&[".rs"])?.into_iter().filter(|s| s.path.starts_with(directory) && !s.is_test());
+    Ok(below.map(|source| (source.path.clone(), source.lines[..source.product()].join("\n"))).collect())
 }
 
 impl Source {

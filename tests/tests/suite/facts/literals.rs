@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use crate::codes::sources;
+use crate::structure::product_code;
 
 const EXCEPTIONS: &str = include_str!("english.txt");
 /// Nearly every English sentence has one of these words.
@@ -66,7 +66,7 @@ fn is_excepted(path: &str, text: &str) -> bool {
 #[test]
 fn every_sentence_that_the_console_can_show_is_a_fact() -> Result<()> {
     let mut bare = Vec::new();
-    for (path, source) in sources("raft-node")? {
+    for (path, source) in product_code("raft-node")? {
         if path.contains("/src/") && !path.contains("/tests") {
             let texts = bare_sentences(&source).into_iter().filter(|text| !is_excepted(&path, text));
             bare.extend(texts.map(|text| format!("{path}: {text}")));
