@@ -160,7 +160,11 @@ impl Driver {
     fn decide(&mut self, seen: Observation) -> (Observation, Decision) {
         if let Some(suspicion) = &self.suspicion {
             if let Some(suspect) = seen.of_suspect(peer_can_serve(&self.context.cluster, &self.name)) {
-                return (suspect, self.replica.decide(&suspect).of_suspect());
+                let mut decision = self.replica.decide(&suspect).of_suspect();
+                // A force holds only for the reported condition of the volume, so the operator is asked after the report.
+                let is_reporting = matches!(decision.step, Some(Step::Propose(_)));
+                decision.wait.take_if(|wait| is_reporting && *wait == Wait::Suspect);
+                return (suspect, decision);
             }
             if let Err(problem) = suspicion.end() {
                 self.note_problem(&problem);
