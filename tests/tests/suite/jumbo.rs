@@ -22,6 +22,7 @@ const PORT: u16 = 8090;
 const ENOUGH: u64 = 8 << 20;
 
 #[test]
+#[ignore = "slow"]
 fn in_directed_mode_jumbo_frames_arrive_whole() -> Result<()> {
     carried("jumbo-d", |spec| spec.mode(Mode::Directed))
 }

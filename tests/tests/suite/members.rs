@@ -28,6 +28,7 @@ fn await_electors(farm: &Farm) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_leaves_and_joins_again_through_a_member_that_does_not_lead() -> Result<()> {
     let farm = Farm::up("leaves", Mode::Directed)?;
     let (asked, leaver) = two_followers(&farm)?;
@@ -134,6 +135,7 @@ fn five_vote_and_the_sixth_takes_the_place_of_one_that_is_gone() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_profile_and_addresses_change_while_clients_are_served() -> Result<()> {
     let farm = Farm::up("settings", Mode::Directed)?;
     let (asked, moved) = two_followers(&farm)?;

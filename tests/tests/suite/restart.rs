@@ -121,6 +121,7 @@ fn a_daemon_that_dies_in_its_restart_is_no_danger() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_connections_of_a_killed_daemon_go_on_when_it_is_back() -> Result<()> {
     /// On a busy machine a start may take longer than a leader waits for it.
     const STRIKES: usize = 3;

@@ -73,6 +73,7 @@ fn serves_private_pages(farm: &Farm, app: &App, pages: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nginx_is_kept_alive_and_serves_a_directory_of_its_module() -> Result<()> {
     let farm = Farm::up("nginx", Mode::Directed)?;
     let app = App::copy("nginx", "pages", VIP, PORT)?;

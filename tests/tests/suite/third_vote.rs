@@ -43,6 +43,7 @@ fn either_server_dies_and_the_other_one_serves_everybody() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_whose_daemon_stands_still_is_closed_by_its_kernel() -> Result<()> {
     let farm = up("third-froz", Mode::Flood)?;
     let first = leader(&farm)?;

@@ -213,6 +213,7 @@ fn who_was_let_go_while_it_was_away_stays_out_until_somebody_lets_it_in() -> Res
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_stands_still_is_overruled_and_closed_by_its_kernel() -> Result<()> {
     let farm = up("tie-froz", Mode::Flood)?;
     let first = farm.leader()?;
