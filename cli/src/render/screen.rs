@@ -7,7 +7,7 @@ use super::status::{raft, title};
 use super::table::{Paint, Table, Text};
 use super::words::{Names, percent, service};
 use super::{mirror, state};
-use crate::view::mirror::{MirrorView, in_transition};
+use crate::view::mirror::{MirrorView, in_transition, runs_application};
 use crate::view::{BUCKETS, Level, Open, State};
 
 /// Lines of the smallest common terminal (DEC VT100). The output never has more.
@@ -123,7 +123,7 @@ fn module_row(cluster: &v1::StatusResponse, status: &v1::ModuleStatus, names: &N
     Some((level, cells.into()))
 }
 
-/// The shares of nodes that can accept clients. A node without a filter accepts none, even if it owns buckets.
+/// The shares of nodes that can accept clients. A node without a filter, or whose application does not run, accepts none even if it owns buckets.
 pub(super) fn open_shares<'a>(
     cluster: &'a v1::StatusResponse,
     status: &'a v1::ModuleStatus,
@@ -132,7 +132,8 @@ pub(super) fn open_shares<'a>(
         let of_node = |n: &&v1::NodeStatus| n.node.as_ref().is_some_and(|node| node.id == id);
         cluster.nodes.iter().find(of_node).is_some_and(|node| node.filter_ok == Some(false))
     };
-    status.shares.iter().filter(move |share| !closed(share.node))
+    let is_down = |id: u64| status.lives.iter().any(|life| life.node == id && !runs_application(life));
+    status.shares.iter().filter(move |share| !closed(share.node) && !is_down(share.node))
 }
 
 /// The state of a module, and its level.

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use crate::code::ConditionCode;
 use crate::event::with_end_and_reason;
 use crate::id::{Epoch, NodeId};
-use crate::model::{
-    BucketState, Maintenance, Membership, Module, ModuleName, Node, Phase, Readiness, Role, Weight,
-};
+use crate::model::{BucketState, Maintenance, Membership, Module, ModuleName, Node, Phase, Readiness};
+use crate::obstacle::Obstacles;
+pub use crate::obstacle::{Absence, Applications};
 use crate::state::ClusterState;
 use crate::tiebreak::decide::Kind;
 use crate::time::BootTime;
@@ -39,20 +39,14 @@ pub enum Since {
     Unknown,
 }
 
-/// Why a node cannot serve, as others see it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Absence {
-    /// It is not heard, since this instant of the asking node's clock.
-    Silent(BootTime),
-    /// It is heard, and says that it holds no lease.
-    Idle,
-}
-
 /// What is not green in `state`, and of the nodes that are `absent`.
 #[must_use]
 pub fn conditions(state: &ClusterState, absent: &BTreeMap<NodeId, Absence>) -> Vec<Condition> {
-    let mut found: Vec<Condition> =
-        state.modules.iter().filter_map(|(name, m)| unowned(state, name, m, absent)).collect();
+    let mut found: Vec<Condition> = state
+        .modules
+        .iter()
+        .filter_map(|module| unserved(state, module, absent, &Applications::default()))
+        .collect();
     let missed = absent.iter().filter(|(id, _)| is_missed(state, **id));
     found.extend(missed.map(|(node, absence)| away(state, *node, *absence)));
     let nodes = state.nodes.values().filter(|n| !state.has_returned(n));
@@ -73,55 +67,49 @@ pub fn conditions(state: &ClusterState, absent: &BTreeMap<NodeId, Absence>) -> V
     found
 }
 
-/// Clients of the module are not served: their buckets have no owner, or its application is up on no node that responds.
-fn unowned(
+/// Clients of the module are not served, and no server is about to take them: the cause and the next step.
+#[must_use]
+pub fn unserved(
     state: &ClusterState,
-    name: &ModuleName,
-    module: &Module,
+    (name, module): (&ModuleName, &Module),
     absent: &BTreeMap<NodeId, Absence>,
+    applications: &Applications,
 ) -> Option<Condition> {
     if !module.has_clients() {
         return None;
     }
-    let servers = || state.nodes.values().filter(|node| node.role == Role::Server && state.takes_part(node));
-    let silent = |node: &Node| matches!(absent.get(&node.id), Some(Absence::Silent(_)));
-    let up = |node: &&Node| module.readiness(node.id) == Readiness::Open && !silent(node);
-    let down = module.has_application() && !servers().any(|node| up(&node));
-    let orphans = module.assignment.iter().filter(|b| b.current.is_none()).count();
-    let code = match (orphans, down) {
-        (0, false) => return None,
-        (0, true) => ConditionCode::NotServed,
-        (_, _) => ConditionCode::NoOwner,
+    let obstacles = Obstacles::of(state, (name, module), absent, applications);
+    let is_up = |node: &Node| {
+        let is_silent = matches!(absent.get(&node.id), Some(Absence::Silent(_)));
+        state.takes_part(node) && module.readiness(node.id) == Readiness::Open && !is_silent
     };
-    // Where one may serve it is not for lack of a weight: such nodes are unreachable, or have no lease or filter.
-    let allowed = state.nodes.values().any(|node| state.may_serve(node, module));
-    let weightless = servers().find(|node| up(node) && module.weight(node.id).0 == 0);
-    let (cause, next) = match weightless {
-        _ if down => (
-            fact!("up_nowhere", "{name} is up on no node that responds", name),
-            format!("farmctl module start {name}"),
-        ),
-        Some(node) if !allowed => (
-            fact!(
-                "unowned_weightless",
-                "the clients in {orphans} buckets are not served: every node that could \
-                 serve {name} has weight 0",
-                orphans,
-                name
-            ),
-            format!("farmctl module weight {name} {} {}", node.name, Weight::DEFAULT.0),
-        ),
-        _ => (
-            fact!(
-                "unowned",
-                "the clients in {orphans} buckets are not served: no running node may serve {name}",
-                orphans,
-                name
-            ),
-            "farmctl node list".into(),
-        ),
+    let is_down = module.has_application() && !state.nodes.values().any(is_up);
+    // An owner keeps its clients while no other server can take them, also with weight 0.
+    let accepts = |node| module.readiness(node) != Readiness::Closed && !absent.contains_key(&node);
+    let buckets = module.assignment.iter().filter(|bucket| !bucket.current.is_some_and(accepts)).count();
+    let has_orphans = module.assignment.iter().any(|bucket| bucket.current.is_none());
+    if !(has_orphans || is_down || (buckets > 0 && obstacles.block_all())) {
+        return None;
+    }
+    let is_total = is_down || buckets == module.assignment.len();
+    let why = if obstacles.block_all() {
+        obstacles.cause()
+    } else {
+        fact!("not_assigned", "they are not assigned to a server yet")
     };
-    Some(Condition { code, resource: name.0.clone(), since: Since::Unknown, cause, next })
+    let cause = if is_total && obstacles.block_all() {
+        fact!("not_served", "no node serves {name}: {why}", name, why)
+    } else {
+        fact!(
+            "partly_served",
+            "the clients in {buckets} buckets of {name} are not served: {why}",
+            buckets,
+            name,
+            why
+        )
+    };
+    let code = if is_total && !has_orphans { ConditionCode::NotServed } else { ConditionCode::NoOwner };
+    Some(Condition { code, resource: name.0.clone(), since: Since::Unknown, cause, next: obstacles.next() })
 }
 
 /// A node that people took out, and that has nothing left to serve, may be as silent as it likes; so may the former self

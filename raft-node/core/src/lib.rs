@@ -39,6 +39,7 @@ pub mod limits;
 pub mod mirror;
 pub mod model;
 pub mod notice;
+mod obstacle;
 pub mod outage;
 pub mod planner;
 #[cfg(feature = "planted")]

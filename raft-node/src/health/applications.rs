@@ -1,9 +1,10 @@
 //! Conditions of applications, by what the nodes report. An application is green only if it is up and its checks pass, or if
 //! an operator has stopped it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use farm_core::code::ConditionCode;
+use farm_core::condition::{Absence, Applications, Condition, unserved};
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Readiness};
 use farm_core::state::ClusterState;
@@ -43,27 +44,32 @@ fn open(state: &ClusterState, module: &Module) -> BTreeSet<NodeId> {
     servers.map(|node| node.id).filter(|id| module.readiness(*id) == Readiness::Open).collect()
 }
 
-/// Adds the cause to the conditions of unserved modules, which were computed without the nodes' reports.
-pub(super) fn explain(conditions: &mut [v1::Condition], state: &ClusterState, reports: &NodeReports) {
+/// Adds the nodes' reports to the conditions of unserved modules, which were computed without them.
+pub(super) fn explain(
+    conditions: &mut [v1::Condition],
+    state: &ClusterState,
+    absent: &BTreeMap<NodeId, Absence>,
+    reports: &NodeReports,
+) {
     let codes = [ConditionCode::NoOwner, ConditionCode::NotServed];
-    for unserved in conditions.iter_mut().filter(|c| ConditionCode::is_among(&c.code, &codes)) {
-        let name = ModuleName(unserved.resource.clone());
-        let up = state.modules.get(&name).is_none_or(|m| !m.has_application() || !open(state, m).is_empty());
-        if up {
+    for found in conditions.iter_mut().filter(|c| ConditionCode::is_among(&c.code, &codes)) {
+        let Some((name, module)) = state.modules.get_key_value(&ModuleName(found.resource.clone())) else {
             continue;
-        }
-        let lives = lives(state, reports, &name);
-        if let Some((why, next)) = reason(&name, &lives) {
-            let cause = fact!("not_served", "no node serves {name}: {why}", name, why);
-            (unserved.coded_cause, unserved.cause) = (coded(&cause), cause.text);
-            unserved.next = next;
-            // A deliberate stop blocks nothing, not even a drill.
-            unserved.chosen = lives.iter().all(|(_, life)| is_stopped(life));
+        };
+        let mut lives = lives(state, reports, name);
+        // A deliberate stop blocks nothing, not even a drill.
+        found.chosen = !lives.is_empty() && lives.iter().all(|(_, life)| is_stopped(life));
+        lives.retain(|(_, life)| module.readiness(NodeId(life.node)) != Readiness::Open);
+        let wanted =
+            lives.iter().filter(|(_, life)| life.wanted || life.failed).map(|(_, life)| NodeId(life.node));
+        let applications = Applications { wanted: wanted.collect(), reason: reason(name, &lives) };
+        if let Some(Condition { cause, next, .. }) = unserved(state, (name, module), absent, &applications) {
+            (found.coded_cause, found.cause, found.next) = (coded(&cause), cause.text, next);
         }
     }
 }
 
-/// Why an application is not up on any node, and the command to run next. Failures take precedence over transitions.
+/// Why an application is not up on these nodes, and the command to run next. Failures take precedence over transitions.
 fn reason(name: &ModuleName, lives: &[Instance<'_>]) -> Option<(Fact, String)> {
     let log = |node: &str| format!("farmctl module applog {name} --node {node}");
     let all = |is: fn(&v1::ModuleLife) -> bool| {

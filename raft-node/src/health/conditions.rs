@@ -58,13 +58,18 @@ pub fn conditions(health: &Health) -> Vec<v1::Condition> {
     let mut history = health.history.lock().unwrap_or_else(PoisonError::into_inner);
     let (snapshot, now) = (health.cluster.snapshot(), farm_lease::now());
     let state = &snapshot.state;
-    let others = state.nodes.keys().filter(|id| **id != health.cluster.me());
-    let absent = others.filter_map(|id| Some((*id, health.cluster.absence(*id)?))).collect();
+    let absent = absent(health, state);
     let shared = condition::conditions(state, &absent).into_iter().map(|c| to_wire(c, now));
     let found = history.set_ages(local_conditions(health, now).into_iter().chain(shared).collect(), now);
     let present = state.nodes.values().filter(|node| !absent.contains_key(&node.id));
     history.arrived.extend(present.map(|node| node.name.clone()));
     found
+}
+
+/// The other nodes that cannot serve.
+pub(super) fn absent(health: &Health, state: &ClusterState) -> BTreeMap<NodeId, Absence> {
+    let others = state.nodes.keys().filter(|id| **id != health.cluster.me());
+    others.filter_map(|id| Some((*id, health.cluster.absence(*id)?))).collect()
 }
 
 fn to_wire(c: Condition, now: BootTime) -> v1::Condition {

@@ -42,7 +42,7 @@ pub(super) async fn of(health: &Health) -> v1::StatusResponse {
     let from_nodes =
         reported(state, &reports, &reach).into_iter().chain(unanswered(health, state, &reports)).collect();
     let mut conditions = merge_conditions(health.conditions(), from_nodes);
-    applications::explain(&mut conditions, state, &reports);
+    applications::explain(&mut conditions, state, &super::conditions::absent(health, state), &reports);
     let role = health.cluster.role();
     let mut status = v1::StatusResponse {
         cluster: state.cluster.0.to_vec().into(),

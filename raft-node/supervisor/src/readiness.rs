@@ -103,14 +103,11 @@ impl Gate {
         self.wanted.send_replace(Some(Readiness::Closed));
     }
 
-    /// Whether no other node can take over the clients, because none is both open and reachable.
+    /// Whether no other node can take over the clients, because none may serve them and is reachable.
     fn is_last(&self, state: &ClusterState, module: &Module) -> bool {
-        let context = &self.context;
-        let others =
-            state.nodes.values().filter(|node| node.id != context.cluster.me() && state.takes_part(node));
-        let serves =
-            |id| module.readiness(id) == Readiness::Open && context.cluster.absence_in(state, id).is_none();
-        !others.map(|node| node.id).any(serves)
+        let cluster = &self.context.cluster;
+        let mut others = state.nodes.values().filter(|node| node.id != cluster.me());
+        !others.any(|node| state.may_serve(node, module) && cluster.absence_in(state, node.id).is_none())
     }
 
     /// Whether this node is the only one that could serve the module.

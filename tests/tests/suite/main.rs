@@ -32,6 +32,7 @@ mod module;
 mod mtu;
 mod networks;
 mod notify;
+mod obstacles;
 mod packet;
 mod reach;
 mod recover;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use farm_core::condition::{Absence, Condition, conditions};
+use farm_core::condition::{Absence, Applications, Condition, conditions, unserved};
 use farm_core::id::NodeId;
-use farm_core::model::{Definition, Readiness, Weight};
+use farm_core::model::{Definition, Maintenance, Readiness, Weight};
 use farm_core::state::ClusterState;
-use farm_core::time::BootTime;
+use farm_core::time::{BootTime, UnixTime};
 
 use crate::settled::{settled, web};
 
@@ -58,4 +58,56 @@ fn where_weights_keep_it_from_being_served_the_command_names_a_node() {
     module.weights = nodes.iter().map(|id| (*id, Weight(0))).collect();
     module.assignment.iter_mut().for_each(|bucket| bucket.current = None);
     assert_eq!(code_and_next(&found(&state, &[])), [("no_owner", "farmctl module weight web node1 100")]);
+}
+
+/// The next step if node1 owns all buckets, and each server has the obstacles that its word names.
+fn next_step(servers: [&str; 3]) -> Option<String> {
+    let (mut state, mut absent, mut wanted) = (with_application(3), BTreeMap::new(), Vec::new());
+    let nodes: Vec<NodeId> = state.nodes.keys().copied().collect();
+    let module = state.modules.get_mut(&web()).unwrap();
+    module.assignment.iter_mut().for_each(|bucket| bucket.current = Some(nodes[0]));
+    let maintenance = Maintenance { since: UnixTime(1), until: None, reason: String::new(), no_drain: false };
+    for (id, words) in nodes.into_iter().zip(servers) {
+        for word in words.split_whitespace() {
+            let application = module.definition.as_mut().unwrap().application.as_mut().unwrap();
+            match word {
+                "stopped" => drop(application.remove(&id)),
+                "failed" => wanted.extend(application.remove(&id).map(|_| id)),
+                "weightless" => drop(module.weights.insert(id, Weight(0))),
+                "maintained" => drop(state.maintenance.insert(id, maintenance.clone())),
+                "silent" => drop(absent.insert(id, Absence::Silent(BootTime(1)))),
+                "idle" => drop(absent.insert(id, Absence::Idle)),
+                "elsewhere" => state.nodes.get_mut(&id).unwrap().links.clear(),
+                _ => panic!("unknown obstacle {word}"),
+            }
+        }
+    }
+    let applications = Applications { wanted, reason: Some(("it failed".into(), "applog".into())) };
+    let found = unserved(&state, (&web(), &state.modules[&web()]), &absent, &applications)?;
+    Some(found.next.replace("farmctl ", ""))
+}
+
+#[test]
+fn the_next_step_removes_the_cheapest_obstacle() {
+    for (servers, expected) in [
+        (["stopped", "weightless", "weightless"], "module start web --node node1"),
+        (["failed", "weightless", "maintained"], "node maintenance off node3"),
+        (["failed", "weightless", "maintained weightless"], "module weight web node2 100"),
+        (["silent", "maintained", "maintained"], "node maintenance off node2"),
+        (["silent", "stopped maintained", "weightless"], "module weight web node3 100"),
+        (["silent", "silent maintained", "failed"], "applog"),
+        (["failed", "failed", "stopped"], "module start web --node node3"),
+        (["stopped", "stopped", "stopped maintained"], "module start web"),
+        (["idle", "weightless idle", "weightless"], "module weight web node3 100"),
+        (["silent", "elsewhere", "silent"], "doctor --node node2"),
+    ] {
+        assert_eq!(next_step(servers).as_deref(), Some(expected), "{servers:?}");
+    }
+}
+
+#[test]
+fn a_module_is_served_while_its_owner_accepts_or_another_server_can_take_over() {
+    for servers in [["weightless"; 3], ["", "failed", "silent"], ["silent", "", "maintained"]] {
+        assert_eq!(next_step(servers), None, "{servers:?}");
+    }
 }

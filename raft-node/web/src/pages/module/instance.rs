@@ -33,8 +33,10 @@ impl<'a> Instance<'a> {
     ) -> Vec<Self> {
         let on = |(node, server): (&'a v1::Node, _)| {
             let life = status.lives.iter().find(|life| life.node == node.id);
+            // A server keeps its buckets while no other one can take them, but serves none without its application.
+            let share = status.shares.iter().find(|share| share.node == node.id);
             let buckets =
-                status.shares.iter().find(|share| share.node == node.id).map_or(0, |share| share.buckets);
+                share.filter(|_| life.is_none_or(runs_application)).map_or(0, |share| share.buckets);
             Self { visit, module, node, server, life, buckets }
         };
         let takes_part = |name| status.mirror.as_ref().is_none_or(|mirror| mirror.servers.contains(name));

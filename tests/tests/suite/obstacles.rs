@@ -1,0 +1,119 @@
+//! A module that is not served: status is red, and the next step that it prints brings the service back.
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr};
+
+use anyhow::{Context, Result, ensure};
+use farm_lab::app::App;
+use farm_lab::{Mode, Place, shell};
+use farm_tests::farm::{Farm, LIMIT};
+
+const ONE: Place = Place::Node(1);
+const TWO: Place = Place::Node(2);
+const THREE: Place = Place::Node(3);
+const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 101));
+
+/// A farm in which only node1 has a weight for `shop`.
+fn served_by_one(prefix: &str) -> Result<(Farm, App)> {
+    let (farm, app) = (Farm::up(prefix, Mode::Directed)?, App::nginx("shop", VIP, 8080)?);
+    app.run(&farm)?;
+    farm.farmctl(ONE, &["module", "weights", "shop", "node2=0", "node3=0"])?;
+    app.await_served_by(&farm, &[ONE])?;
+    Ok((farm, app))
+}
+
+/// Waits until `shop` is not served and status ends with `next`. Runs that command, and returns the status.
+fn follow_next_step(farm: &Farm, next: &str) -> Result<String> {
+    farm.await_status(ONE, "shop is not served", LIMIT, |status| {
+        status.conditions.iter().any(|c| c.code == "not_served" && c.resource == "shop")
+    })?;
+    let mut screen = String::new();
+    shell::await_value(next, LIMIT, || {
+        screen = farm.farmctl(ONE, &["status"])?;
+        Ok(screen.ends_with(&format!("Next: farmctl {next}\n")).then_some(()))
+    })
+    .with_context(|| screen.clone())?;
+    farm.farmctl(ONE, &next.split(' ').collect::<Vec<_>>())?;
+    Ok(screen)
+}
+
+#[test]
+fn the_only_server_with_a_weight_stops_without_a_drain_and_is_missed() -> Result<()> {
+    let (farm, app) = served_by_one("obst-weight")?;
+    farm.farmctl(ONE, &["module", "set", "shop", "--drain", "1h"])?;
+    farm.farmctl(ONE, &["module", "stop", "shop", "--node", "node1"])?;
+    let screen = follow_next_step(&farm, "module start shop --node node1")?;
+    let row = screen.lines().find(|line| line.starts_with("shop ")).context("the row of shop")?;
+    ensure!(screen.contains("RED") && !row.contains('%'), "{screen}");
+    app.await_served_by(&farm, &[ONE])
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_loss_of_the_only_server_with_a_weight_is_repaired_with_a_weight() -> Result<()> {
+    let (farm, app) = served_by_one("obst-loss")?;
+    farm.farmctl(ONE, &["module", "weights", "shop", "node1=0", "node3=100"])?;
+    app.await_served_by(&farm, &[THREE])?;
+    farm.power_off(THREE)?;
+    follow_next_step(&farm, "module weight shop node1 100")?;
+    app.await_served_by(&farm, &[ONE])
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_loss_of_the_last_server_is_repaired_by_the_end_of_a_maintenance() -> Result<()> {
+    let (farm, app) = (Farm::up("obst-maint", Mode::Directed)?, App::nginx("shop", VIP, 8080)?);
+    app.run(&farm)?;
+    for node in [ONE, TWO] {
+        farm.farmctl(ONE, &["node", "maintenance", "on", &node.to_string()])?;
+    }
+    app.await_served_by(&farm, &[THREE])?;
+    farm.cut(THREE)?;
+    follow_next_step(&farm, "node maintenance off node1")?;
+    app.await_served_by(&farm, &[ONE])
+}
+
+#[test]
+#[ignore = "slow"]
+fn files_that_were_deleted_are_written_again_before_a_script_runs() -> Result<()> {
+    let (farm, app) = served_by_one("obst-files")?;
+    for entry in fs::read_dir(farm.data(ONE)?.join("modules/shop"))? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with("revision-") {
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
+    let noted = farm.events(ONE)?.len();
+    app.die(&farm, ONE)?;
+    shell::await_value("shop is up again", LIMIT, || {
+        Ok(farm.events(ONE)?[noted..].iter().any(|event| event.kind == "module_opened").then_some(()))
+    })?;
+    app.await_served_by(&farm, &[ONE])
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_former_member_is_not_told_to_create_a_cluster() -> Result<()> {
+    let farm = Farm::up("obst-former", Mode::Directed)?;
+    farm.farmctl(THREE, &["node", "leave"])?;
+    farm.await_alone(THREE)?;
+    farm.await_members(ONE, 2)?;
+    farm.terminate_farmd(TWO)?;
+    fs::remove_dir_all(farm.data(TWO)?.join("log"))?;
+    farm.start_farmd(TWO)?;
+    for node in [TWO, THREE] {
+        shell::await_value("it knows that it was a member", LIMIT, || {
+            let status = farm.farmctl_output(node, &["--json", "cluster", "status"])?;
+            Ok(String::from_utf8(status.stdout)?.contains("former_member").then_some(()))
+        })?;
+        for command in ["status", "node list", "service list", "module list", "events"] {
+            let said = farm.farmctl_output(node, &command.split(' ').collect::<Vec<_>>())?;
+            let said = String::from_utf8([said.stdout, said.stderr].concat())?;
+            ensure!(
+                said.contains("farmctl node invite") && !said.contains("cluster init"),
+                "{command}: {said}"
+            );
+        }
+    }
+    Ok(())
+}
