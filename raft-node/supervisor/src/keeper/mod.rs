@@ -260,6 +260,9 @@ impl ActiveKeeper {
             // Processes are expected to exit during a stop.
             Step::Run(_) | Step::Close { .. } | Step::Kill => false,
         };
+        if matches!(step, Step::Run(_)) {
+            self.restore_files();
+        }
         self.update_watchers();
         let (runner, gate) = (self.runner(), self.gate.clone());
         let definition = self.running.definition.clone();

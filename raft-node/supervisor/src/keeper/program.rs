@@ -1,8 +1,10 @@
 //! Sets a module up on this node: parses a revision and writes its files to disk.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use farm_core::code::EventCode;
 use farm_core::model::Revision;
 use farm_core::state::Snapshot;
 use farm_core::{Fact, fact};
@@ -70,11 +72,13 @@ impl Keeper {
         written.unwrap_or_else(|| newest.clone())
     }
 
+    fn unusable(&self, number: u64, why: &dyn Display) -> Fact {
+        fact!("revision_unusable", "revision {number} of {name}: {why}", number, name = self.name, why)
+    }
+
     fn write_revision(&self, revision: &Revision) -> Result<Program, Fact> {
         let number = revision.number;
-        let failed = |why: &dyn std::fmt::Display| {
-            fact!("revision_unusable", "revision {number} of {name}: {why}", number, name = self.name, why)
-        };
+        let failed = |why: &dyn Display| self.unusable(number, why);
         let files = self.context.cluster.vault().files(revision).map_err(|e| failed(&e))?;
         let definition = Definition::parse(&self.name.0, files).map_err(|found| {
             let first = found.first().map(ToString::to_string).unwrap_or_default();
@@ -89,6 +93,19 @@ impl Keeper {
 }
 
 impl ActiveKeeper {
+    /// Writes the files of the running revision again if one has been deleted. Changed files are left alone, because the
+    /// application may have written them.
+    pub(super) fn restore_files(&self) {
+        let (home, Program { revision, definition, files }) = (&self.keeper.home, &self.running);
+        if definition.files.0.keys().all(|path| files.join(path).exists()) {
+            return;
+        }
+        let visibility = definition.visibility.unwrap_or_default();
+        if let Err(why) = home.make().and_then(|()| home.write(*revision, &definition.files, visibility)) {
+            self.keeper.note(EventCode::ModuleUnusable, self.keeper.unusable(*revision, &why));
+        }
+    }
+
     /// Removes the unused revisions of a private module from the disk, because they may be public and have the same passwords.
     pub(super) fn prune_if_private(&self) {
         if self.newest.definition.visibility == Some(Visibility::Private) {
