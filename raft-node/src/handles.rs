@@ -40,8 +40,8 @@ pub trait Lifecycle: Send + Sync {
     /// The handles, while this node belongs to a cluster.
     fn handles(&self) -> Option<Arc<Handles>>;
 
-    /// The condition of a node that is rejoining its cluster.
-    fn rejoining(&self) -> Option<v1::Condition>;
+    /// The condition of a node that was a member, and is none now.
+    fn why_outside(&self) -> Option<v1::Condition>;
 }
 
 /// The running parts of a node that belongs to a cluster.

@@ -37,7 +37,7 @@ pub use reach::{reached, servers};
 pub use screen::screen;
 pub use status::{node_list, recommendations, status};
 pub use tiebreak::{suggestion, tie_break};
-use words::{NO_CLUSTER, NO_SERVICE, time};
+use words::{NO_SERVICE, time};
 pub use words::{Names, in_vlan, service};
 
 use crate::view;
@@ -49,7 +49,7 @@ const CLOCK_OFF: u64 = 1_000;
 #[must_use]
 pub fn services(status: &v1::StatusResponse, list: &view::Services) -> String {
     if !status.member {
-        return NO_CLUSTER.into();
+        return status::alone(status, false);
     }
     if list.services.is_empty() {
         return NO_SERVICE.into();

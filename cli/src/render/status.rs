@@ -37,7 +37,7 @@ pub(super) fn alone(status: &v1::StatusResponse, colour: bool) -> String {
 #[must_use]
 pub fn node_list(status: &v1::StatusResponse, colour: bool) -> String {
     if !status.member {
-        return NO_CLUSTER.into();
+        return alone(status, colour);
     }
     let mut table = Table::new(&["NODE", "ID", "STATE", "ROLE", "RAFT", "ROOM", "ADDRESSES"]);
     for (entry, node) in status.nodes.iter().filter_map(|n| Some((n, n.node.as_ref()?))) {

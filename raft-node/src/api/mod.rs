@@ -72,6 +72,8 @@ impl Api {
     }
 
     fn handles(&self) -> Result<Arc<Handles>, Status> {
-        self.daemon.handles().ok_or_else(refuse::not_member)
+        self.daemon
+            .handles()
+            .ok_or_else(|| self.daemon.why_outside().map_or_else(refuse::not_member, refuse::outside))
     }
 }

@@ -2,7 +2,9 @@
 
 use farm_consensus::{ProposeError, no_leader};
 use farm_core::access::Denial;
+use farm_core::code::ConditionCode;
 use farm_core::{Fact, Problem, fact};
+use farm_proto::v1;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
@@ -48,6 +50,16 @@ pub fn not_member() -> Status {
         "this node belongs to no cluster yet: create one (farmctl cluster init), or join one"
     );
     status(Code::FailedPrecondition, &Problem::new("not_a_member", fact, "farmctl node join PEER"))
+}
+
+/// This daemon is no member any more, for the reason in `condition`.
+#[must_use]
+pub fn outside(condition: v1::Condition) -> Status {
+    let cause = farm_wire::fact_from_wire(&condition.cause, condition.coded_cause.as_ref());
+    // A node that is no member has no list of events.
+    let next =
+        if condition.code == ConditionCode::Rejoining { "farmctl status".into() } else { condition.next };
+    status(Code::FailedPrecondition, &Problem::new("not_a_member", cause, next))
 }
 
 /// The command could not be proposed, or its outcome is unknown.

@@ -40,7 +40,7 @@ impl SharedStatus {
     }
 }
 
-/// The status now. Without a cluster it says only whether this node is rejoining one.
+/// The status now. Without a cluster it says only why this node is no member any more.
 pub(super) async fn now(api: &Api, caller: &Caller) -> v1::StatusResponse {
     recent(api, caller, Duration::ZERO).await
 }
@@ -61,7 +61,7 @@ async fn recent(api: &Api, caller: &Caller, age_max: Duration) -> v1::StatusResp
     match api.daemon.handles() {
         Some(handles) => api.status.get(&handles.health, caller, age_max).await,
         None => v1::StatusResponse {
-            conditions: api.daemon.rejoining().into_iter().collect(),
+            conditions: api.daemon.why_outside().into_iter().collect(),
             ..v1::StatusResponse::default()
         },
     }

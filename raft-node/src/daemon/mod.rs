@@ -40,7 +40,7 @@ use crate::handles::{Handles, Lifecycle};
 use crate::membership::copies::{Displaced, machine_hash};
 use crate::membership::join::{Join, JoinCause, bad_answer};
 use crate::membership::program::Program;
-use crate::membership::rejoin::Rejoin;
+use crate::membership::rejoin::{Rejoin, former_member};
 use crate::membership::restart::Replace;
 use crate::membership::{keys, measure};
 use crate::operations::console::Console;
@@ -496,8 +496,14 @@ impl Lifecycle for Daemon {
         &self.config
     }
 
-    fn rejoining(&self) -> Option<v1::Condition> {
-        self.rejoining.borrow().clone()
+    fn why_outside(&self) -> Option<v1::Condition> {
+        let was_member = || {
+            self.key_files().roster().is_ok_and(|roster| roster.is_some())
+                || farm_store::has_quarantined(&self.store_dir())
+        };
+        // The lock is held while a member starts or stops.
+        let is_former = || self.changing.try_lock().is_ok() && was_member();
+        self.rejoining.borrow().clone().or_else(|| is_former().then(|| former_member(&self.config.name)))
     }
 
     fn handles(&self) -> Option<Arc<Handles>> {

@@ -137,6 +137,17 @@ pub fn rejoining(name: &str, why: &Fact, last: &Fact) -> v1::Condition {
     condition(ConditionCode::Rejoining, name, cause, "farmctl events")
 }
 
+/// The condition of a node that was a member, and does not rejoin by itself.
+#[must_use]
+pub fn former_member(name: &str) -> v1::Condition {
+    let cause = fact!(
+        "former_member",
+        "{name} has left its cluster, or has lost its log; to return, it needs an invitation from a member",
+        name
+    );
+    condition(ConditionCode::FormerMember, name, cause, "farmctl node invite")
+}
+
 /// Why a copy of the member `name` is not a member.
 #[must_use]
 pub fn refusal(name: &str) -> Fact {

@@ -60,6 +60,7 @@ codes! {
     ElectorsChanging = "electors_changing" => yellow("The electors are being changed", "Un changement d’électeurs est en cours").follows();
     FilterLost = "filter_lost" => red("This server has lost its filter", "Ce serveur a perdu son filtre");
     FlowsUnknown = "flows_unknown" => red("{name} cannot drain some connections", "{name} ne peut pas drainer certaines connexions");
+    FormerMember = "former_member" => yellow("{name} is no longer a member of its farm", "{name} ne fait plus partie de sa ferme");
     GuardUnknown = "guard_unknown" => red("The nftables guard cannot be verified", "La protection nftables ne peut pas être vérifiée");
     HttpClosed = "http_closed" => red("The console is unavailable on {name}", "La console est indisponible sur {name}");
     MirrorDegraded = "mirror_degraded" => yellow("{name} has no up-to-date secondary", "{name} n’a pas de secondaire à jour");
