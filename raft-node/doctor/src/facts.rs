@@ -57,9 +57,9 @@ pub struct Facts {
     /// Release of the kernel, as `uname -r`.
     pub kernel: Looked<String>,
     /// Whether the kernel takes the filter, as machine code; else what it says against it.
-    pub filter: Result<bool, Fact>,
+    pub filter: Looked<Result<bool, Fact>>,
     /// Why the clock of this process is not that of the filter.
-    pub clock: Result<(), Fact>,
+    pub clock: Looked<Result<(), Fact>>,
     /// The kernel's clock source.
     pub clock_source: Looked<String>,
     /// How the clock is steered.

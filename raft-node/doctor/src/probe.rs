@@ -95,10 +95,10 @@ async fn within_limit<T: Send + 'static>(
 }
 
 /// Whether the kernel takes the filter, and reads the same clock.
-async fn own_filter() -> (Result<bool, Fact>, Result<(), Fact>) {
+async fn own_filter() -> (Looked<Result<bool, Fact>>, Looked<Result<(), Fact>>) {
     let filter =
-        || farm_dataplane::attach::rehearse().and_then(|loaded| loaded.jitted()).map_err(Fact::foreign);
-    let clock = || farm_dataplane::clock::refuse_time_namespace().map_err(Fact::foreign);
+        || Ok(farm_dataplane::attach::rehearse().and_then(|loaded| loaded.jitted()).map_err(Fact::foreign));
+    let clock = || Ok(farm_dataplane::clock::refuse_time_namespace().map_err(Fact::foreign));
     tokio::join!(
         within_limit(LOAD_LIMIT, fact!("the_kernel", "the kernel"), filter),
         within(fact!("the_kernel", "the kernel"), clock)

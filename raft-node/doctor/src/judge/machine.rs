@@ -59,7 +59,7 @@ fn kernel(facts: &Facts) -> Finding {
 }
 
 fn filter(facts: &Facts) -> Finding {
-    match &facts.filter {
+    looked("filter", "kernel", &facts.filter, "uptime", |found| match found {
         Ok(true) => Finding::ok(
             "filter",
             "kernel",
@@ -82,7 +82,7 @@ fn filter(facts: &Facts) -> Finding {
             );
             Finding::new("filter", Level::Fault, "kernel", why.clone(), remedy)
         }
-    }
+    })
 }
 
 fn capabilities(facts: &Facts) -> Finding {
@@ -104,7 +104,7 @@ fn capabilities(facts: &Facts) -> Finding {
 }
 
 fn clock(facts: &Facts) -> Finding {
-    match &facts.clock {
+    looked("time_namespace", "clock", &facts.clock, "uptime", |found| match found {
         Ok(()) => Finding::ok(
             "time_namespace",
             "clock",
@@ -117,7 +117,7 @@ fn clock(facts: &Facts) -> Finding {
             );
             Finding::new("time_namespace", Level::Fault, "clock", why.clone(), remedy)
         }
-    }
+    })
 }
 
 fn clock_source(facts: &Facts) -> Finding {

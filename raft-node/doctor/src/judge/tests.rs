@@ -46,8 +46,8 @@ fn well() -> Facts {
     Facts {
         kernel: Ok("6.1.0-18-amd64".into()),
         serves: true,
-        filter: Ok(true),
-        clock: Ok(()),
+        filter: Ok(Ok(true)),
+        clock: Ok(Ok(())),
         clock_source: Ok("tsc".into()),
         slew: Ok(Slew { ppm: -12.5, synchronised: true }),
         stall: Ok(Duration::from_millis(2)),
@@ -90,10 +90,11 @@ fn veth(facts: &mut Facts, end: OtherEnd) {
 
 const MACHINE: &[Row] = &[
     (|f| f.kernel = Err("no /proc".into()), "kernel", Level::Advice, "no /proc"),
-    (|f| f.filter = Err("unknown func bpf_skc".into()), "filter", Level::Fault, "unknown func bpf_skc"),
-    (|f| f.filter = Ok(false), "filter", Level::Warning, "bpf_jit_enable"),
+    (|f| f.filter = Ok(Err("unknown func bpf_skc".into())), "filter", Level::Fault, "unknown func bpf_skc"),
+    (|f| f.filter = Err("no answer".into()), "filter", Level::Advice, "could not be checked"),
+    (|f| f.filter = Ok(Ok(false)), "filter", Level::Warning, "bpf_jit_enable"),
     (|f| f.missing = Ok(vec!["CAP_BPF".into()]), "capabilities", Level::Fault, "lacks CAP_BPF"),
-    (|f| f.clock = Err("shifted by 5 s".into()), "time_namespace", Level::Fault, "shifted by 5 s"),
+    (|f| f.clock = Ok(Err("shifted by 5 s".into())), "time_namespace", Level::Fault, "shifted by 5 s"),
     (|f| f.clock_source = Ok("kvm-clock".into()), "clock_source", Level::Warning, "hide a pause"),
     (|f| f.clock_source = Ok("hpet".into()), "clock_source", Level::Warning, "is unstable"),
     (|f| f.clock_source = Err("none".into()), "clock_source", Level::Advice, "could not be checked: none"),
@@ -260,7 +261,7 @@ fn a_witness_needs_nothing_that_a_filter_needs() {
         serves: false,
         links: Vec::new(),
         kernel: Ok("5.10.0".into()),
-        filter: Err("Operation not permitted".into()),
+        filter: Ok(Err("Operation not permitted".into())),
         missing: Ok(vec!["CAP_BPF".into()]),
         ..well()
     };
