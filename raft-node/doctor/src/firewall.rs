@@ -1,4 +1,4 @@
-//! What the rules of nftables do with a packet for one of Farm's ports, as far as they can be read. What is not known of
+//! What the rules of nftables do with a packet for a port of Farm or of a service, as far as they can be read. What is not known of
 //! a rule makes the answer unknown: then only trying tells.
 
 use std::net::IpAddr;
@@ -61,6 +61,83 @@ pub struct Packet {
     pub port: u16,
 }
 
+/// A first packet, as far as rules can match it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Arrival {
+    /// The protocol.
+    pub protocol: Protocol,
+    /// The destination address.
+    pub to: IpAddr,
+    /// The destination port.
+    pub port: u16,
+    /// The interface on which it arrives, if that is known.
+    pub interface: Option<String>,
+}
+
+/// What the rules do with the clients of a service.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ServiceRules {
+    /// A rule may send them to another address or port, for example to a container.
+    pub translated: bool,
+    /// They are dropped or rejected, whatever their source.
+    pub dropped: bool,
+    /// Only some sources, or only a limited rate, may be accepted. One failed attempt then says nothing about others.
+    pub selective: bool,
+}
+
+impl ServiceRules {
+    /// The assumption for rules that cannot be read.
+    pub const UNKNOWN: Self = Self { translated: true, dropped: false, selective: true };
+
+    /// Evaluates `ruleset`. Translations and restrictions count even in chains that the packet may never enter.
+    #[must_use]
+    pub fn of(ruleset: &Value, packet: &Arrival) -> Self {
+        let (mut translated, mut selective) = (false, false);
+        let is_outgoing = |chain: &Value| matches!(chain["hook"].as_str(), Some("output" | "postrouting"));
+        for chain in objects(ruleset, "chain").filter(|c| applies(ruleset, c, packet) && !is_outgoing(c)) {
+            let walk = Walk { ruleset, chain, packet, depth: DEPTH };
+            let has_nat = objects(ruleset, "chain").any(|other| other["type"] == "nat" && walk.beside(other));
+            let rules = objects(ruleset, "rule").filter(|rule| is_in(rule, chain));
+            for statements in rules.filter_map(|rule| rule["expr"].as_array()) {
+                if bodies(statements, "match").all(|body| walk.matched(body) != Matches::No) {
+                    translated |= translates(statements, has_nat);
+                    selective |= selects(statements);
+                }
+            }
+        }
+        Self { translated, selective, dropped: !translated && evaluate(ruleset, packet) == Ruling::Dropped }
+    }
+}
+
+fn bodies<'a>(statements: &'a [Value], name: &'a str) -> impl Iterator<Item = &'a Value> {
+    statements.iter().filter_map(move |statement| statement.get(name))
+}
+
+fn has_any(statements: &[Value], names: &[&str]) -> bool {
+    names.iter().any(|name| bodies(statements, name).next().is_some())
+}
+
+/// A target of iptables is the last statement of its rule. Older versions of nft do not print its name.
+fn translates(statements: &[Value], has_nat: bool) -> bool {
+    let target = statements.last().and_then(|last| last.get("xt")).map(|target| target["name"].as_str());
+    let by_iptables = match target {
+        Some(Some(name)) => ["DNAT", "REDIRECT", "NETMAP", "TPROXY"].contains(&name),
+        Some(None) => has_nat,
+        None => false,
+    };
+    by_iptables || has_any(statements, &["dnat", "redirect", "tproxy"])
+}
+
+/// Whether a rule accepts only some sources, or limits a rate. A ban of single sources leaves all others alike.
+fn selects(statements: &[Value]) -> bool {
+    let refuses = has_any(statements, &["drop", "reject"]);
+    let is_allow_list =
+        |body: &Value| body["left"]["payload"]["field"] == "saddr" && !(refuses && body["op"] == "==");
+    let limits = has_any(statements, &["limit", "ct count", "meter", "set"]);
+    bodies(statements, "match").any(is_allow_list)
+        || (limits && (refuses || has_any(statements, &["accept"])))
+}
+
 /// What becomes of it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ruling {
@@ -93,11 +170,24 @@ pub fn manager(ruleset: &Value) -> Option<Manager> {
 /// What `ruleset` does with `packet`: every base chain of the hooks on the way in must let it pass.
 #[must_use]
 pub fn ruling(ruleset: &Value, packet: &Packet) -> Ruling {
+    let Packet { protocol, to, port, .. } = *packet;
+    evaluate(ruleset, &Arrival { protocol, to, port, interface: None })
+}
+
+/// Whether the table of `chain` is active, and sees packets of this family.
+fn applies(ruleset: &Value, chain: &Value, packet: &Arrival) -> bool {
+    let own = if packet.to.is_ipv4() { "ip" } else { "ip6" };
+    let is_dormant = |table: &Value| {
+        (&table["family"], &table["name"]) == (&chain["family"], &chain["table"])
+            && table["flags"].to_string().contains("dormant")
+    };
+    (chain["family"] == "inet" || chain["family"] == own) && !objects(ruleset, "table").any(is_dormant)
+}
+
+fn evaluate(ruleset: &Value, packet: &Arrival) -> Ruling {
     let on_the_way = |chain: &&Value| {
-        let family = chain["family"].as_str().unwrap_or_default();
         let hook = chain["hook"].as_str().unwrap_or_default();
-        let own = if packet.to.is_ipv4() { "ip" } else { "ip6" };
-        ["inet", own].contains(&family)
+        applies(ruleset, chain, packet)
             && ["prerouting", "input"].contains(&hook)
             && chain["type"].as_str() == Some("filter")
     };
@@ -141,7 +231,7 @@ enum Verdict {
 struct Walk<'a> {
     ruleset: &'a Value,
     chain: &'a Value,
-    packet: &'a Packet,
+    packet: &'a Arrival,
     depth: usize,
 }
 
@@ -213,6 +303,10 @@ impl Walk<'_> {
 
     /// Whether `{"op": …, "left": …, "right": …}` is true of the packet.
     fn matched(self, body: &Value) -> Matches {
+        // A field of a header that the packet lacks never matches, not even with `!=`.
+        if body["left"]["payload"]["protocol"].as_str().is_some_and(|header| self.lacks(header)) {
+            return Matches::No;
+        }
         let Some(holds) = self.compared(&body["left"], &body["right"]) else { return Matches::Maybe };
         match (body["op"].as_str(), holds) {
             (Some("==" | "in"), true) | (Some("!="), false) => Matches::Yes,
@@ -221,9 +315,29 @@ impl Walk<'_> {
         }
     }
 
+    fn lacks(self, header: &str) -> bool {
+        match header {
+            "tcp" | "udp" => header != self.packet.protocol.word(),
+            "ip" => !self.packet.to.is_ipv4(),
+            "ip6" => self.packet.to.is_ipv4(),
+            "icmp" | "icmpv6" | "sctp" | "dccp" | "igmp" => true,
+            _ => false,
+        }
+    }
+
+    /// Whether an interface name in a rule, which may end with `*`, is that of the packet. It is never `lo`.
+    fn is_interface(self, value: &Value) -> Option<bool> {
+        let name = value.as_str()?;
+        match (self.packet.interface.as_deref(), name.strip_suffix('*')) {
+            (Some(own), Some(prefix)) => Some(own.starts_with(prefix)),
+            (Some(own), None) => Some(own == name),
+            (None, _) => (name == "lo").then_some(false),
+        }
+    }
+
     /// Whether what is on the left is, or is among, what is on the right; `None`: not known.
     fn compared(self, left: &Value, right: &Value) -> Option<bool> {
-        let Packet { protocol, to, port, .. } = *self.packet;
+        let Arrival { protocol, to, port, .. } = *self.packet;
         let right = self.elements(right)?;
         let named = |value: &Value| {
             Some(value.as_str() == Some(protocol.word()) || value.as_u64() == Some(protocol.number()))
@@ -231,11 +345,7 @@ impl Walk<'_> {
         if let Some(payload) = left.get("payload") {
             let field = payload["field"].as_str()?;
             return match payload["protocol"].as_str()? {
-                of @ ("tcp" | "udp") if of != protocol.word() => Some(false),
-                "icmp" | "icmpv6" | "sctp" | "dccp" | "igmp" => Some(false),
                 "tcp" | "udp" | "th" if field == "dport" => among(&right, |value| number(value, port)),
-                "ip" if !to.is_ipv4() => Some(false),
-                "ip6" if to.is_ipv4() => Some(false),
                 "ip" if field == "protocol" => among(&right, named),
                 "ip6" if field == "nexthdr" => among(&right, named),
                 "ip" | "ip6" if field == "daddr" => among(&right, |value| address(value, to)),
@@ -244,8 +354,11 @@ impl Walk<'_> {
         }
         match left.get("meta").or(left.get("ct"))?["key"].as_str()? {
             "l4proto" => among(&right, named),
-            // It comes from another machine; on which interface is not known.
-            "iifname" | "iif" => among(&right, |value| (value.as_str() == Some("lo")).then_some(false)),
+            "iifname" | "iif" => among(&right, |value| self.is_interface(value)),
+            // Only services have an interface, and their rules are evaluated only if nothing translates them.
+            "status" if self.packet.interface.is_some() => {
+                among(&right, |value| (*value == "dnat").then_some(false))
+            }
             "state" => among(&right, |value| Some(value.as_str() == Some("new"))),
             _ => None,
         }
@@ -385,6 +498,41 @@ mod tests {
             Ruling::Accepted,
             "either way"
         );
+    }
+
+    fn for_web(policy: &str, statements: Value) -> [bool; 3] {
+        let to = "10.0.0.100".parse().unwrap();
+        let packet = Arrival { protocol: Protocol::Tcp, to, port: 80, interface: Some("eth0".into()) };
+        let ruleset = json!({ "nftables": [chain("input", policy), rule("input", statements)] });
+        let ServiceRules { translated, dropped, selective } = ServiceRules::of(&ruleset, &packet);
+        [translated, dropped, selective]
+    }
+
+    #[test]
+    fn a_service_is_blocked_only_if_every_client_is() {
+        let on =
+            |name: &str| json!({"match": {"op": "==", "left": {"meta": {"key": "iifname"}}, "right": name}});
+        let from = |header: &str, op: &str| json!({"match": {"op": op, "left": {"payload": {"protocol": header, "field": "saddr"}}, "right": "@some"}});
+        let (web, refuse) = (port("tcp", json!(80)), json!({"drop": null}));
+        let (open, blocked, selective) = ([false; 3], [false, true, false], [false, false, true]);
+        assert_eq!(for_web("accept", json!([on("eth0"), web, refuse])), blocked);
+        assert_eq!(for_web("accept", json!([on("eth*"), web, refuse])), blocked);
+        assert_eq!(for_web("accept", json!([on("eth1"), web, refuse])), open);
+        assert_eq!(for_web("accept", json!([from("ip", "=="), web, refuse])), open, "a ban");
+        assert_eq!(for_web("accept", json!([from("ip6", "!="), web, refuse])), open, "the other family");
+        assert_eq!(for_web("accept", json!([from("ip", "!="), web, refuse])), selective);
+        assert_eq!(for_web("drop", json!([from("ip", "=="), web, {"accept": null}])), selective);
+        assert_eq!(for_web("drop", json!([web, {"limit": {"rate": 9}}, {"accept": null}])), selective);
+    }
+
+    #[test]
+    fn a_translation_counts_only_for_its_port() {
+        for target in
+            [json!({"dnat": {"addr": "172.17.0.2"}}), json!({"xt": {"type": "target", "name": "DNAT"}})]
+        {
+            assert_eq!(for_web("drop", json!([port("tcp", json!(80)), target])), [true, false, false]);
+            assert_eq!(for_web("accept", json!([port("tcp", json!(81)), target])), [false; 3]);
+        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ pub mod measure;
 
 pub use facts::{Clients, Disk, Facts, Firewall, Link, Looked, Mode, Pair, Plan, Ports, Slew, Sync};
 pub use finding::{Finding, Level, summary};
-pub use firewall::{Manager, Packet, Protocol, Purpose, Ruling, ruling};
+pub use firewall::{Arrival, Manager, Packet, Protocol, Purpose, Ruling, ServiceRules, ruling};
 pub use judge::{judge, readable_module};
 pub use nodes::{Answered, Node, across};
-pub use probe::{Peer, carried, look, port_open};
+pub use probe::{Peer, carried, look, port_open, service_rules};

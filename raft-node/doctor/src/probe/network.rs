@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::Purpose;
 use crate::firewall::{manager, ruling};
-use crate::{Firewall, Looked, Packet, Plan, Ports, Protocol};
+use crate::{Arrival, Firewall, Looked, Packet, Plan, Ports, Protocol, ServiceRules};
 
 /// nft has listed its rules by then.
 const NFT: Duration = Duration::from_secs(5);
@@ -108,11 +108,40 @@ pub(super) async fn firewall(plan: &Plan) -> Looked<Firewall> {
         let ruling = ruling(&ruleset, &packet);
         (packet, ruling)
     });
-    // Names of tables of the old iptables; without its module there is no such file.
-    let legacy = ["/proc/net/ip_tables_names", "/proc/net/ip6_tables_names"];
-    let legacy =
-        legacy.iter().any(|path| std::fs::read_to_string(path).is_ok_and(|names| names.contains("filter")));
-    Ok(Firewall { manager: manager(&ruleset), legacy, rulings: rulings.collect() })
+    Ok(Firewall {
+        manager: manager(&ruleset),
+        legacy: has_legacy_table("filter"),
+        rulings: rulings.collect(),
+    })
+}
+
+/// Whether the old iptables has this table. Without its module the files do not exist.
+fn has_legacy_table(table: &str) -> bool {
+    let lists = ["/proc/net/ip_tables_names", "/proc/net/ip6_tables_names"];
+    lists.iter().any(|path| std::fs::read_to_string(path).is_ok_and(|names| names.contains(table)))
+}
+
+/// What the rules of this machine do with each of `packets`, in their order.
+///
+/// # Errors
+/// Why the rules cannot be read.
+pub async fn service_rules(packets: Vec<Arrival>) -> Looked<Vec<ServiceRules>> {
+    let ruleset = ruleset().await?;
+    // The old iptables and IPVS translate with rules that nft does not list.
+    let has_ipvs = std::fs::read_to_string("/proc/net/ip_vs").is_ok_and(|list| {
+        list.lines().any(|line| ["TCP", "UDP", "FWM"].iter().any(|kind| line.starts_with(kind)))
+    });
+    let (hidden_nat, hidden_filter) = (has_ipvs || has_legacy_table("nat"), has_legacy_table("filter"));
+    let of = move |packet: &Arrival| {
+        let rules = ServiceRules::of(&ruleset, packet);
+        ServiceRules {
+            translated: rules.translated || hidden_nat,
+            dropped: rules.dropped && !hidden_nat,
+            selective: rules.selective || hidden_filter,
+        }
+    };
+    let all = move || packets.iter().map(of).collect::<Vec<_>>();
+    tokio::task::spawn_blocking(all).await.map_err(Fact::foreign)
 }
 
 async fn ruleset() -> Looked<Value> {
