@@ -51,6 +51,7 @@ pub mod resource;
 pub mod restart;
 pub mod rule;
 pub mod run;
+pub mod service;
 pub mod state;
 pub mod survival;
 pub mod table;

@@ -35,6 +35,7 @@ pub mod probe;
 pub mod processes;
 pub mod quota;
 pub mod reach;
+pub mod route;
 pub mod router;
 pub mod script;
 pub mod sockets;

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use farm_core::model::Protocol;
+use farm_core::service::Listener;
 use farm_core::{Fact, fact};
 use futures::{Stream, StreamExt};
 use netlink_packet_sock_diag::SockDiagMessage;
@@ -10,8 +12,9 @@ use netlink_packet_sock_diag::constants::{
     AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP, TCP_CLOSE_WAIT, TCP_CLOSING, TCP_ESTABLISHED, TCP_FIN_WAIT1,
     TCP_FIN_WAIT2, TCP_LAST_ACK, TCP_SYN_RECV, TCP_SYN_SENT,
 };
+use netlink_packet_sock_diag::inet::nlas::Nla;
 use netlink_packet_sock_diag::inet::{
-    ExtensionFlags, InetRequest, InetResponseHeader, SocketId, StateFlags, Timer,
+    ExtensionFlags, InetRequest, InetResponse, InetResponseHeader, SocketId, StateFlags, Timer,
 };
 use rtnetlink::packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use rtnetlink::proto::ConnectionHandle;
@@ -100,7 +103,7 @@ impl SockDiag {
     /// # Errors
     /// As [`SockDiag::tcp`].
     pub async fn listeners(&mut self, ports: &BTreeSet<u16>) -> Result<BTreeSet<SocketAddr>, Error> {
-        self.bound(IPPROTO_TCP, &StateFlags::LISTEN, ports).await
+        Ok(self.bound(Protocol::Tcp, ports).await?.iter().map(|listener| listener.at).collect())
     }
 
     /// Where a UDP socket is bound to one of `ports`, connected or not.
@@ -108,25 +111,34 @@ impl SockDiag {
     /// # Errors
     /// As [`SockDiag::tcp`].
     pub async fn receivers(&mut self, ports: &BTreeSet<u16>) -> Result<BTreeSet<SocketAddr>, Error> {
-        self.bound(IPPROTO_UDP, &(StateFlags::ESTABLISHED | StateFlags::CLOSE), ports).await
+        Ok(self.bound(Protocol::Udp, ports).await?.iter().map(|listener| listener.at).collect())
     }
 
-    async fn bound(
-        &mut self,
-        protocol: u8,
-        states: &StateFlags,
-        ports: &BTreeSet<u16>,
-    ) -> Result<BTreeSet<SocketAddr>, Error> {
-        let mut found = BTreeSet::new();
+    /// The sockets that take new clients on one of `ports`.
+    ///
+    /// # Errors
+    /// As [`SockDiag::tcp`].
+    pub async fn bound(&mut self, protocol: Protocol, ports: &BTreeSet<u16>) -> Result<Vec<Listener>, Error> {
+        let mut found = Vec::new();
         if ports.is_empty() {
             return Ok(found);
         }
+        let (number, states) = match protocol {
+            Protocol::Tcp => (IPPROTO_TCP, StateFlags::LISTEN),
+            Protocol::Udp => (IPPROTO_UDP, StateFlags::ESTABLISHED | StateFlags::CLOSE),
+        };
         for family in [AF_INET, AF_INET6] {
-            let mut answers = self.dump(request(family, protocol, states))?;
+            let mut answers = self.dump(request(family, number, &states))?;
             while let Some(answer) = answers.next().await {
-                let local = header(answer.payload)?.socket_id;
-                let at = SocketAddr::new(local.source_address.to_canonical(), local.source_port);
-                found.extend(Some(at).filter(|at| ports.contains(&at.port())));
+                let InetResponse { header, nlas } = response(answer.payload)?;
+                let local = &header.socket_id;
+                let listener = Listener {
+                    at: SocketAddr::new(local.source_address.to_canonical(), local.source_port),
+                    v6_only: nlas.iter().any(|nla| matches!(nla, Nla::SkV6Only(true))),
+                    // For a TCP listener, these fields are the length and the limit of its accept queue.
+                    full: protocol == Protocol::Tcp && header.recv_queue > header.send_queue,
+                };
+                found.extend(Some(listener).filter(|listener| ports.contains(&listener.at.port())));
             }
         }
         Ok(found)
@@ -146,7 +158,7 @@ impl SockDiag {
         for family in [AF_INET, AF_INET6] {
             let mut answers = self.dump(request(family, protocol, states))?;
             while let Some(answer) = answers.next().await {
-                found.extend(socket(&header(answer.payload)?).filter(|s| is_of(s, services)));
+                found.extend(socket(&response(answer.payload)?.header).filter(|s| is_of(s, services)));
             }
         }
         Ok(found.into_iter().collect())
@@ -182,9 +194,9 @@ fn tcp_states() -> StateFlags {
         | StateFlags::CLOSING
 }
 
-fn header(payload: NetlinkPayload<SockDiagMessage>) -> Result<InetResponseHeader, Error> {
+fn response(payload: NetlinkPayload<SockDiagMessage>) -> Result<InetResponse, Error> {
     match payload {
-        NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(answer)) => Ok(answer.header),
+        NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(answer)) => Ok(*answer),
         NetlinkPayload::Error(e) => Err(Error::system(action(), e.to_io())),
         NetlinkPayload::Overrun(_) => Err(malformed(fact!("host_answers_lost", "answers were lost"))),
         other => Err(malformed(format!("{other:?}"))),

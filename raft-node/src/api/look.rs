@@ -81,6 +81,7 @@ impl SelfReport {
             key_proof: key_proof.map(|proof| proof.as_bytes().to_vec()).unwrap_or_default().into(),
             roster_saved: self.roster.index(),
             console,
+            services: Some(self.probes.services()),
             certificate: self.console.certificate_warning(),
         }
     }

@@ -23,6 +23,7 @@ use super::tasks::{Tasks, abort_on_panic};
 use crate::api::look::SelfReport;
 use crate::api::peer::PeerApi;
 use crate::config::Config;
+use crate::failover::clients::ClientCheck;
 use crate::failover::driver::{Driver, INPUTS_MAX};
 use crate::failover::effects::{EffectContext, Effects, Feedback};
 use crate::failover::election::campaign_on_leader_loss;
@@ -248,6 +249,11 @@ impl Member {
 
     fn start_prober(&self, results: Arc<ProbeResults>) {
         let h = &self.handles;
+        let (alarm, alarms) = mpsc::channel(ALARMS_MAX);
+        let check =
+            ClientCheck { cluster: h.cluster.clone(), peers: h.peers.clone(), results: results.clone() };
+        self.tasks.spawn(farm_traffic::watch_host(alarm));
+        self.tasks.spawn(check.run(alarms));
         let prober = ProberContext {
             cluster: h.cluster.clone(),
             lease: h.lease.clone(),

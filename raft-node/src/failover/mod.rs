@@ -1,5 +1,6 @@
 //! Detects failed nodes, and moves their clients. The decisions are made by [`farm_core::controller`] on the leader.
 
+pub mod clients;
 pub mod driver;
 pub mod effects;
 pub mod election;

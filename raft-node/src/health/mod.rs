@@ -11,6 +11,7 @@ mod mirrors_test;
 mod outage;
 pub mod reach;
 mod recommendations;
+mod services;
 pub mod status;
 
 use std::sync::{Arc, Mutex};

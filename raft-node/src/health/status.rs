@@ -19,7 +19,7 @@ use farm_wire::{Wire, maintenance_to_wire};
 use futures::future::join_all;
 
 use super::reach::{self, Reached};
-use super::{Health, applications, mirrors};
+use super::{Health, applications, mirrors, services};
 
 /// Each node's response to the peer call `Look`.
 pub(crate) type NodeReports = BTreeMap<NodeId, v1::LookResponse>;
@@ -192,6 +192,7 @@ pub(crate) fn reported(state: &ClusterState, reports: &NodeReports, reach: &Reac
         .into_iter()
         .chain(mirrors::reported(state, reports))
         .chain(hosts)
+        .chain(services::conditions(reports, reach))
         .collect()
 }
 

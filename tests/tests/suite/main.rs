@@ -40,6 +40,7 @@ mod refusals;
 mod released;
 mod restart;
 mod secrets;
+mod served;
 mod snapshot;
 mod splits;
 mod structure;

@@ -75,7 +75,9 @@ codes! {
     NoFilter = "no_filter" => red("{name} has no filter", "{name} n’a pas de filtre");
     NoLeader = "no_leader" => red("The farm has no leader", "La ferme n’a pas de leader");
     NoLease = "no_lease" => red("{name} accepts no clients", "{name} n’accepte aucun client");
+    NoListener = "no_listener" => red("Nothing listens on a port of {name}", "Aucun processus n’écoute sur un port de {name}");
     NoOwner = "no_owner" => red("Clients of {name} are not served", "Des clients de {name} ne sont pas servis");
+    NoRouteBack = "no_route_back" => red("A server cannot answer distant clients of {name}", "Un serveur ne peut pas répondre aux clients distants de {name}");
     NodeAway = "node_away" => yellow("{name} is stopped", "{name} est arrêté");
     NodeIdle = "node_idle" => red("{name} accepts no clients", "{name} n’accepte aucun client");
     NodeLearner = "node_learner" => yellow("{name} does not vote yet", "{name} ne vote pas encore");
@@ -92,6 +94,7 @@ codes! {
     NotifyFailed = "notify_failed" => yellow("A notification was not delivered", "Une notification n’a pas été remise");
     PeerPortClosed = "peer_port_closed" => yellow("The peer port of {name} is unreachable", "Le port TCP de {name} est injoignable");
     PeersAtOdds = "peers_at_odds" => red("This node conflicts with another node", "Ce nœud est en conflit avec un autre");
+    PortBlocked = "port_blocked" => red("A firewall blocks a port of {name}", "Un pare-feu bloque un port de {name}");
     Rejoining = "rejoining" => yellow("{name} is rejoining the farm", "{name} réintègre la ferme");
     ResourceDown = "resource_down" => yellow("A health check of {name} is failing", "Un contrôle de santé de {name} échoue");
     RouterSilent = "router_silent" => red("The router {name} does not respond", "Le routeur {name} ne répond pas");

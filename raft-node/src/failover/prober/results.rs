@@ -7,7 +7,10 @@ use farm_proto::v1;
 
 /// The latest probe results of this server, shared with the API.
 #[derive(Debug, Default)]
-pub struct ProbeResults(Mutex<ProbeReport>);
+pub struct ProbeResults {
+    probes: Mutex<ProbeReport>,
+    services: Mutex<v1::ServiceReport>,
+}
 
 /// Which servers this one reaches.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -32,8 +35,19 @@ impl ProbeResults {
         *self.lock() = report;
     }
 
+    /// Returns the latest check of this server's own services.
+    #[must_use]
+    pub fn services(&self) -> v1::ServiceReport {
+        self.services.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Replaces that check.
+    pub fn put_services(&self, report: v1::ServiceReport) {
+        *self.services.lock().unwrap_or_else(PoisonError::into_inner) = report;
+    }
+
     fn lock(&self) -> MutexGuard<'_, ProbeReport> {
         // The value is replaced as a whole, so a panic cannot leave it inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.probes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

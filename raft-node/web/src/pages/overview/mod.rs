@@ -25,6 +25,14 @@ const EVENTS_READ: usize = 100;
 /// The conditions under which clients of a module get no answer.
 const UNSERVED: [ConditionCode; 3] =
     [ConditionCode::NoOwner, ConditionCode::NotServed, ConditionCode::NotHealthy];
+/// The conditions under which some clients get no answer.
+const PARTLY_SERVED: &[ConditionCode] = &[
+    ConditionCode::ServiceNetworkDown,
+    ConditionCode::VipDuplicate,
+    ConditionCode::NoListener,
+    ConditionCode::NoRouteBack,
+    ConditionCode::PortBlocked,
+];
 
 /// What the page shows besides the status. It is empty if the daemon cannot tell.
 #[derive(Default)]
@@ -76,7 +84,9 @@ fn clients(visit: &Visit) -> Markup {
         conditions.iter().any(|c| c.resource == **name && ConditionCode::is_among(&c.code, &UNSERVED))
     };
     let unserved: Vec<_> = visit.modules().map(|(module, _)| &module.name).filter(is_unserved).collect();
-    let has = |codes| conditions.iter().any(|condition| ConditionCode::is_among(&condition.code, codes));
+    let has = |codes: &[ConditionCode]| {
+        conditions.iter().any(|condition| ConditionCode::is_among(&condition.code, codes))
+    };
     let is_stranded =
         |node: &v1::NodeStatus| node.buckets > 0 && State::of(node, visit.status.epoch).level() == Level::Red;
     if visit.status.modules.is_empty() {
@@ -85,9 +95,7 @@ fn clients(visit: &Visit) -> Markup {
         verdict(Tone::Failed, t.no_quorum())
     } else if !unserved.is_empty() {
         verdict(Tone::Failed, t.not_served(t.0.list(unserved)))
-    } else if has(&[ConditionCode::ServiceNetworkDown, ConditionCode::VipDuplicate])
-        || visit.status.nodes.iter().any(is_stranded)
-    {
+    } else if has(PARTLY_SERVED) || visit.status.nodes.iter().any(is_stranded) {
         verdict(Tone::Failed, t.partly_served())
     } else {
         verdict(Tone::Up, t.all_served())

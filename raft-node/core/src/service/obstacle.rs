@@ -1,0 +1,200 @@
+//! What a server can know about a service without any client.
+
+use core::net::SocketAddr;
+
+use crate::code::ConditionCode;
+use crate::event::protocol_name;
+use crate::model::{ModuleName, ServiceKey};
+use crate::time::Span;
+use crate::{Fact, fact};
+
+/// How long an application may take to open its port after it has been reported as up.
+const LISTENER_GRACE: Span = Span::seconds(10);
+/// The same if it has opened the port on another address.
+const ADDRESS_GRACE: Span = Span::seconds(5);
+/// Outlasts the reload of a firewall or of the network configuration.
+const RELOAD_GRACE: Span = Span::seconds(3);
+
+/// A socket that takes new clients.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Listener {
+    /// Its local address.
+    pub at: SocketAddr,
+    /// It has `IPV6_V6ONLY` set.
+    pub v6_only: bool,
+    /// Its accept queue is full.
+    pub full: bool,
+}
+
+impl Listener {
+    /// Whether it receives the clients of `service`.
+    #[must_use]
+    pub fn covers(&self, service: SocketAddr) -> bool {
+        let family = if self.at.is_ipv4() { service.is_ipv4() } else { service.is_ipv6() || !self.v6_only };
+        let address = self.at.ip() == service.ip() || (self.at.ip().is_unspecified() && family);
+        address && self.at.port() == service.port()
+    }
+}
+
+/// What the kernel of a server says about one service.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct LocalFacts {
+    /// The sockets on its port, at any address.
+    pub listeners: Vec<Listener>,
+    /// A rule may send its clients to another address or port.
+    pub translated: bool,
+    /// The firewall drops all its clients.
+    pub dropped: bool,
+    /// The server has no default route, although it had one before or a peer has one.
+    pub lacks_route: bool,
+}
+
+impl LocalFacts {
+    /// The first obstacle that a client of `service` meets.
+    #[must_use]
+    pub fn obstacle(&self, service: SocketAddr) -> Option<Obstacle> {
+        if self.dropped {
+            return Some(Obstacle::PortBlocked);
+        }
+        if !self.translated && !self.listeners.iter().any(|listener| listener.covers(service)) {
+            let elsewhere = self.listeners.iter().map(|listener| listener.at).min();
+            return Some(elsewhere.map_or(Obstacle::NoListener, Obstacle::ListensElsewhere));
+        }
+        self.lacks_route.then_some(Obstacle::NoRoute)
+    }
+}
+
+/// Why a server cannot serve the clients of a service.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Obstacle {
+    /// No socket has the port.
+    NoListener,
+    /// The port is open only at this other address.
+    ListensElsewhere(SocketAddr),
+    /// The firewall drops the port.
+    PortBlocked,
+    /// Answers cannot leave the local networks.
+    NoRoute,
+}
+
+/// A service on one server.
+#[derive(Clone, Copy, Debug)]
+pub struct Site<'a> {
+    /// The name of the server.
+    pub node: &'a str,
+    /// The module of the service.
+    pub module: &'a ModuleName,
+    /// The service.
+    pub service: ServiceKey,
+}
+
+impl Site<'_> {
+    /// The service as commands name it: `192.0.2.100:80/tcp`.
+    #[must_use]
+    pub fn label(&self) -> String {
+        let (vip, protocol, port) = self.service;
+        format!("{}/{}", vip.at(port), protocol_name(protocol))
+    }
+}
+
+impl Obstacle {
+    /// How long it must last to be reported while no client calls. Without an application, Farm does not know whether a
+    /// port should be open yet, so only a listener on the loopback address counts.
+    #[must_use]
+    pub fn grace(self, has_application: bool) -> Option<Span> {
+        match self {
+            Self::NoListener => has_application.then_some(LISTENER_GRACE),
+            Self::ListensElsewhere(at) => (has_application || at.ip().is_loopback()).then_some(ADDRESS_GRACE),
+            Self::PortBlocked | Self::NoRoute => Some(RELOAD_GRACE),
+        }
+    }
+
+    /// The code, the cause and the next step of its condition.
+    #[must_use]
+    pub fn describe(self, site: &Site<'_>) -> (ConditionCode, Fact, String) {
+        let (Site { node, module, service: (vip, protocol, port) }, service) = (*site, site.label());
+        let sockets =
+            format!("ss --listening --numeric --processes --{} sport = :{port}", protocol_name(protocol));
+        match self {
+            Self::NoListener => {
+                let cause = fact!(
+                    "no_listener",
+                    "nothing listens on {service} on {node}: start the application there, or correct its port",
+                    service,
+                    node
+                );
+                (ConditionCode::NoListener, cause, sockets)
+            }
+            Self::ListensElsewhere(at) => {
+                let cause = fact!(
+                    "listens_elsewhere",
+                    "nothing listens on {service} on {node}, only on {at}: make the application listen on {ip} or on \
+                     all addresses",
+                    service,
+                    node,
+                    at,
+                    ip = vip.ip
+                );
+                (ConditionCode::NoListener, cause, sockets)
+            }
+            Self::PortBlocked => {
+                let cause = fact!(
+                    "port_blocked",
+                    "the firewall of {node} blocks {service}: open that port there",
+                    node,
+                    service
+                );
+                (ConditionCode::PortBlocked, cause, format!("farmctl firewall check --module {module}"))
+            }
+            Self::NoRoute => {
+                let cause = fact!(
+                    "no_route_back",
+                    "{node} has no default route, so it cannot answer clients of {service} in other networks: add the \
+                     route there",
+                    node,
+                    service
+                );
+                let family = if vip.ip.is_ipv4() { 4 } else { 6 };
+                (ConditionCode::NoRouteBack, cause, format!("ip -{family} route show default"))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(text: &str) -> SocketAddr {
+        text.parse().unwrap()
+    }
+
+    fn listening(text: &str, v6_only: bool) -> LocalFacts {
+        LocalFacts {
+            listeners: vec![Listener { at: at(text), v6_only, full: false }],
+            ..LocalFacts::default()
+        }
+    }
+
+    #[test]
+    fn a_service_needs_a_listener_for_its_address_or_a_translation() {
+        let web = at("10.0.0.100:80");
+        for bound in ["10.0.0.100:80", "0.0.0.0:80", "[::]:80"] {
+            assert_eq!(listening(bound, false).obstacle(web), None, "{bound}");
+        }
+        for (bound, v6_only) in [("127.0.0.1:80", false), ("[::]:80", true)] {
+            assert_eq!(listening(bound, v6_only).obstacle(web), Some(Obstacle::ListensElsewhere(at(bound))));
+        }
+        assert!(listening("0.0.0.0:80", false).obstacle(at("[fd00::100]:80")).is_some());
+        assert_eq!(LocalFacts::default().obstacle(web), Some(Obstacle::NoListener));
+        assert_eq!(LocalFacts { translated: true, ..LocalFacts::default() }.obstacle(web), None);
+    }
+
+    #[test]
+    fn a_closed_port_is_expected_without_an_application() {
+        assert_eq!(Obstacle::NoListener.grace(false), None);
+        assert_eq!(Obstacle::ListensElsewhere(at("10.0.0.1:80")).grace(false), None);
+        assert!(Obstacle::ListensElsewhere(at("127.0.0.1:80")).grace(false).is_some());
+        assert!(Obstacle::NoListener.grace(true).is_some());
+    }
+}
