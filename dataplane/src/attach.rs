@@ -300,6 +300,14 @@ impl Filter {
         self.object.counters()
     }
 
+    /// The counters of services and peers since this daemon loaded the program.
+    ///
+    /// # Errors
+    /// Where the kernel refuses to read the map.
+    pub fn tally(&self) -> io::Result<farm_common::tally::Tally> {
+        self.object.tally()
+    }
+
     /// The hosts that have resolved a virtual IP on any link, and when. The list outlives the daemon.
     ///
     /// # Errors

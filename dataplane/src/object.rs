@@ -11,8 +11,9 @@ use aya::programs::{Program, Xdp};
 use aya::{Ebpf, EbpfLoader, Pod, include_bytes_aligned};
 use farm_common::layout::{
     Asked, Asker, Identity, MAP_ASKERS, MAP_COUNTERS, MAP_ELSEWHERE, MAP_EVENTS, MAP_FLOWS, MAP_IDENTITY,
-    MAP_PORTS, MAP_TABLE, MAP_WORD, PROGRAM, Port,
+    MAP_PORTS, MAP_TABLE, MAP_WORD, MAP_WORKSPACE, PROGRAM, Port,
 };
+use farm_common::tally::{Tally, Workspace};
 use farm_common::verdict::Reason;
 
 use crate::attach::AttachError;
@@ -48,6 +49,8 @@ unsafe impl Pod for Raw<Port> {}
 unsafe impl Pod for Raw<Asker> {}
 // SAFETY: as above.
 unsafe impl Pod for Raw<Asked> {}
+// SAFETY: as above; proven in `tally`.
+unsafe impl Pod for Raw<Workspace> {}
 
 /// The object file that `build.rs` has chosen.
 static BYTES: &[u8] = include_bytes_aligned!(env!("FARM_XDP"));
@@ -167,6 +170,15 @@ impl Object {
         let map = self.ebpf.map(MAP_ASKERS).ok_or_else(|| io::Error::other(missing(MAP_ASKERS)))?;
         let map = HashMap::<_, Raw<Asker>, Raw<Asked>>::try_from(map).map_err(io::Error::other)?;
         Ok(map.iter().filter_map(Result::ok).map(|(asker, asked)| (asker.0, asked.0)).collect())
+    }
+
+    /// The counters of services and peers, summed over the CPUs.
+    pub(crate) fn tally(&self) -> io::Result<Tally> {
+        let map = self.ebpf.map(MAP_WORKSPACE).ok_or_else(|| io::Error::other(missing(MAP_WORKSPACE)))?;
+        let cells = PerCpuArray::<_, Raw<Workspace>>::try_from(map).map_err(io::Error::other)?;
+        let mut sum = Tally::default();
+        cells.get(&0, 0).map_err(io::Error::other)?.iter().for_each(|cpu| sum.include(&cpu.0.tally));
+        Ok(sum)
     }
 
     /// Counters by name, summed over the CPUs.

@@ -143,11 +143,10 @@ impl SlotBuilder {
         port: u16,
         criterion: Criterion,
     ) -> Result<(), ImageError> {
-        if self.services.len() == SERVICES {
-            return Err(ImageError::Fill("services", FillError::TooMany(SERVICES)));
-        }
+        let counter = u8::try_from(self.services.len());
+        let counter = counter.map_err(|_| ImageError::Fill("services", FillError::TooMany(SERVICES)))?;
         let key = service_key(vip.0, protocol, port);
-        self.services.push(Service { key, criterion: criterion.into(), reserved: [0; 3] });
+        self.services.push(Service { key, criterion: criterion.into(), counter, reserved: [0; 2] });
         Ok(())
     }
 

@@ -180,7 +180,7 @@ fn decided(
 
 /// The node that a frame came from, and whether the packet's source is that node's own address.
 #[inline(always)]
-fn by(slot: &Slot, link: u8, sender: u64, source: &Address) -> Option<(NodeIndex, bool)> {
+pub(crate) fn by(slot: &Slot, link: u8, sender: u64, source: &Address) -> Option<(NodeIndex, bool)> {
     let node = slot.owner_of_mac(sender)?;
     let known = slot.node(link, node);
     let own = match source.family() {

@@ -12,7 +12,7 @@ use core::mem::{offset_of, size_of};
 
 use crate::flow::Address;
 
-/// Grows with every change of this file; pins of another version are never taken up.
+/// Grows with every change of a pinned map that the previous version would misread; pins of another version are never taken up.
 pub const LAYOUT_VERSION: u32 = 3;
 
 /// Buckets of a module (docs/protocol.md). A power of two.
@@ -49,6 +49,9 @@ pub const MAP_COUNTERS: &str = "FARM_COUNTERS";
 pub const MAP_PORTS: &str = "FARM_PORTS";
 /// Name of the ring buffer of sampled [`Event`]s.
 pub const MAP_EVENTS: &str = "FARM_EVENTS";
+
+/// Name of the per-CPU map with one `tally::Workspace`. It is not pinned, so its layout may change with any version.
+pub const MAP_WORKSPACE: &str = "FARM_WORKSPACE";
 
 /// Name of the LRU map of first fragments: `fragment::Whole` to `fragment::Ports` as a number.
 pub const MAP_FRAGMENTS: &str = "FARM_FRAGMENTS";
@@ -121,8 +124,10 @@ pub struct Service {
     pub key: u32,
     /// `verdict::Criterion as u8`.
     pub criterion: u8,
+    /// Its index in [`crate::tally::Tally::services`]. Older versions write 0, and do not read it.
+    pub counter: u8,
     /// Reserved, 0.
-    pub reserved: [u8; 3],
+    pub reserved: [u8; 2],
 }
 
 /// A node as seen on one link.
@@ -318,7 +323,7 @@ impl Slot {
             link: 0,
             reserved: [0; 6],
         }; VIP_CELLS],
-        services: [Service { key: 0, criterion: 0, reserved: [0; 3] }; SERVICE_CELLS],
+        services: [Service { key: 0, criterion: 0, counter: 0, reserved: [0; 2] }; SERVICE_CELLS],
         nodes: [[Node { address6: [0; 16], address4: [0; 4], mac: [0; 6], reserved: [0; 6] }; NODES]; LINKS],
         macs: [MacCell(0); MAC_CELLS],
         entries: [[Entry { current: 0, previous: 0, phase: 0, reserved: 0 }; BUCKETS]; MODULES],
@@ -335,7 +340,7 @@ macro_rules! packed {
 }
 packed!(Entry, 4; current: u8, previous: u8, phase: u8, reserved: u8);
 packed!(Vip, 32; address: Address, vmac: [u8; 6], id: u8, module: u8, mode: u8, link: u8, reserved: [u8; 6]);
-packed!(Service, 8; key: u32, criterion: u8, reserved: [u8; 3]);
+packed!(Service, 8; key: u32, criterion: u8, counter: u8, reserved: [u8; 2]);
 packed!(Node, 32; address6: [u8; 16], address4: [u8; 4], mac: [u8; 6], reserved: [u8; 6]);
 packed!(Head, 56; deadline: u64, epoch: u64, generation: u64, hash_key: [u64; 2], vip_seed: u32, service_seed: u32,
     mac_seed: u32, me: u8, hash_generation: u8, reserved: [u8; 2]);

@@ -15,6 +15,7 @@
 //! | [`verdict`], [`mod@decide`] | [`flow::Flow`] + table entry -> [`verdict::Verdict`] |
 //! | [`mod@read`], [`judge`] | all of the above for one frame, in two halves |
 //! | [`mod@asker`] | who has asked for a virtual IP |
+//! | [`tally`] | counters for each service and peer |
 //! | `image` | building a table outside of the kernel |
 //! | [`rewrite`] | what a verdict does to the frame |
 #![no_std]
@@ -38,5 +39,6 @@ pub mod parse;
 pub mod read;
 pub mod rewrite;
 pub mod table;
+pub mod tally;
 pub mod verdict;
 pub mod vlan;

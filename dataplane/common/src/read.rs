@@ -30,17 +30,17 @@ pub enum First {
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Reading {
-    client: [u64; 2],
+    pub(crate) client: [u64; 2],
     source: [u64; 2],
     /// MACs as numbers.
     pub(crate) to: u64,
     pub(crate) sender: u64,
     /// Where the virtual IP is in the table.
     vip: u16,
-    client_port: u16,
-    service_port: u16,
-    protocol: u16,
-    kind: u16,
+    pub(crate) client_port: u16,
+    pub(crate) service_port: u16,
+    pub(crate) protocol: u16,
+    pub(crate) kind: u16,
     /// DSCP and ECN.
     class: u8,
     /// As the header says.
@@ -48,7 +48,9 @@ pub struct Reading {
     ethertype: u16,
     tags: u16,
     vlan: Vlan,
-    link: u32,
+    link: u16,
+    /// Bytes of the IP packet, as its header says.
+    pub(crate) length: u16,
 }
 
 impl Reading {
@@ -69,7 +71,8 @@ impl Reading {
             ethertype: ethernet.ethertype,
             tags: ethernet.tags as u16,
             vlan: ethernet.vlan,
-            link: u32::from(link),
+            link: u16::from(link),
+            length: header.end.wrapping_sub(ethernet.payload()) as u16,
         }
     }
 

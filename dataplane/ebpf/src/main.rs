@@ -18,8 +18,9 @@ use farm_common::fragment;
 use farm_common::judge::{Ingress, conclude, solicited};
 use farm_common::layout::Slot;
 use farm_common::parse::Ethernet;
-use farm_common::read::{First, Reading, read};
+use farm_common::read::{First, read};
 use farm_common::rewrite::{rewrite, rewrite_packet};
+use farm_common::tally::Workspace;
 use farm_common::verdict::{Reason, Verdict};
 
 use crate::host::Host;
@@ -33,9 +34,9 @@ const ANSWER: u32 = 0xff;
 #[xdp(frags)]
 #[inline(always)]
 pub fn farm_filter(ctx: XdpContext) -> u32 {
-    let (Some(arrival), Some(reading)) = (arrival(&ctx), maps::reading()) else { return pass(&ctx) };
+    let (Some(arrival), Some(workspace)) = (arrival(&ctx), maps::workspace()) else { return pass(&ctx) };
     let Arrival { slot, ingress, ethernet } = arrival;
-    match read(slot, ingress.link, &ethernet, &Packet::of(&ctx), reading) {
+    match read(slot, ingress.link, &ethernet, &Packet::of(&ctx), &mut workspace.reading) {
         First::Packet => {}
         First::Fragment => recall(ctx.ctx),
         First::Solicitation => {
@@ -47,13 +48,25 @@ pub fn farm_filter(ctx: XdpContext) -> u32 {
         First::Done(Reason::Passed) => return pass(&ctx),
         First::Done(reason) => return finish(&ctx, XDP_DROP, reason),
     }
-    let reading = reread(reading);
+    let Workspace { reading, tally } = reread(workspace);
+    let reading = &*reading;
     let ingress = Ingress { link: reading.link(), ..ingress };
     let verdict = conclude(slot, &ingress, reading, &Host { ctx: &ctx, slot, port: ingress.port });
     if ingress.port.remembers != 0 && matches!(verdict, Verdict::Accept(_)) {
         flows::record(ctx.ctx, slot);
     }
-    carry_out(&ctx, &verdict, |packet| rewrite_packet(&verdict, slot, &ingress, &reading.ethernet(), packet))
+    if let Verdict::Forward { node, .. } = verdict {
+        tally.count_forwarded(node);
+    }
+    let action = carry_out(&ctx, &verdict, |packet| {
+        rewrite_packet(&verdict, slot, &ingress, &reading.ethernet(), packet)
+    });
+    // Counted last, where few values are left, so that the verifier need not follow it for every path of the decision.
+    tally.count_received(slot, reading);
+    if action == XDP_PASS {
+        tally.count_accepted(slot, reading, maps::tag);
+    }
+    action
 }
 
 /// A frame that may be for a virtual IP.
@@ -76,9 +89,9 @@ fn arrival(ctx: &XdpContext) -> Option<Arrival> {
 /// The reading as the map has it. Without this the compiler would go on with the values that it has just stored, and
 /// the verifier with all it knows of each.
 #[inline(always)]
-fn reread(reading: &mut Reading) -> &Reading {
+fn reread(workspace: &mut Workspace) -> &mut Workspace {
     // SAFETY: the pointer is that of the reference.
-    unsafe { &*afresh(reading) }
+    unsafe { &mut *afresh(workspace) }
 }
 
 /// Gives a fragment the ports of its first one. Out of line, as [`answer`] is.

@@ -13,6 +13,7 @@ use farm_common::layout::{
 };
 use farm_common::memory::{FlowKey, ServiceKey};
 use farm_common::read::Reading;
+use farm_common::tally::{TAGS, Workspace};
 use farm_common::verdict::{REASONS, Reason};
 use farm_common::vlan::Vlan;
 
@@ -30,9 +31,12 @@ static FARM_COUNTERS: PerCpuArray<u64> = PerCpuArray::with_max_entries(REASONS, 
 /// Pinned: a client whose entry never ages is not heard again, so a daemon that comes back must know it from before.
 #[map]
 static FARM_ASKERS: LruHashMap<Asker, Asked> = LruHashMap::with_max_entries(ASKERS, 0);
-/// Not pinned, and nobody's but the program's: see [`Reading`].
+/// Not pinned, so that every version can have its own layout.
 #[map]
-static FARM_READING: PerCpuArray<Reading> = PerCpuArray::with_max_entries(1, 0);
+static FARM_WORKSPACE: PerCpuArray<Workspace> = PerCpuArray::with_max_entries(1, 0);
+/// Not pinned either. All CPUs share it, because the packets of one flow may arrive on several.
+#[map]
+static FARM_TAGS: Array<u32> = Array::with_max_entries(TAGS, 0);
 #[map]
 static FARM_FRAGMENTS: LruHashMap<Whole, u32> = LruHashMap::with_max_entries(FRAGMENTS, 0);
 #[map]
@@ -61,10 +65,24 @@ pub fn ingress(ifindex: u32, vlan: Vlan) -> Option<Ingress<'static>> {
 /// Where this CPU keeps what it has read of a packet.
 #[inline(always)]
 pub fn reading() -> Option<&'static mut Reading> {
-    let reading = FARM_READING.get_ptr_mut(0)?;
+    Some(&mut workspace()?.reading)
+}
+
+/// The reading and the counters of this CPU.
+#[inline(always)]
+pub fn workspace() -> Option<&'static mut Workspace> {
+    let workspace = FARM_WORKSPACE.get_ptr_mut(0)?;
     // SAFETY: a valid, aligned pointer to this CPU's element; the program is not preempted by itself, and only one
     // half of the judgement has the reference at a time.
-    Some(unsafe { &mut *reading })
+    Some(unsafe { &mut *workspace })
+}
+
+/// The tag of a connection attempt.
+#[inline(always)]
+pub fn tag(index: u32) -> Option<&'static mut u32> {
+    let tag = FARM_TAGS.get_ptr_mut(index)?;
+    // SAFETY: a valid, aligned pointer to an element. If two CPUs write it at once, one attempt is miscounted.
+    Some(unsafe { &mut *tag })
 }
 
 /// The memory of first fragments. Full, it forgets the oldest; an update that fails is as if this one were forgotten.

@@ -10,5 +10,6 @@ mod program;
 mod program_support;
 mod sockets;
 mod table;
+mod tally;
 mod torn;
 mod verifier;

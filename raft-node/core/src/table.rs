@@ -10,7 +10,9 @@ use farm_common::image::{Image, ImageError, SlotBuilder};
 use farm_common::{layout, verdict};
 
 use crate::id::{ClusterId, NodeId};
-use crate::model::{BucketState, Criterion, Link, Mode, Module, Node, Phase, Protocol, VirtualIp};
+use crate::model::{
+    BucketState, Criterion, Link, Mode, Module, Node, Phase, Protocol, ServiceKey, VirtualIp,
+};
 use crate::state::ClusterState;
 
 /// Why a table cannot be rendered.
@@ -49,6 +51,30 @@ pub fn render(state: &ClusterState, me: NodeId) -> Result<Image, RenderError> {
         render_module(&mut builder, state, own, module, &indices)?;
     }
     Ok(builder.finish()?)
+}
+
+/// Where the filter of a node counts each service and each peer.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct CounterIndices {
+    /// Indices in `Tally::services`.
+    pub services: BTreeMap<ServiceKey, u8>,
+    /// Indices in `Tally::peers`.
+    pub peers: BTreeMap<NodeId, u8>,
+}
+
+/// Reads the indices from the table of `me`; `None` if it cannot be rendered.
+#[must_use]
+pub fn counter_indices(state: &ClusterState, me: NodeId) -> Option<CounterIndices> {
+    let (table, own) = (render(state, me).ok()?, state.nodes.get(&me)?);
+    let index = |key: &ServiceKey| {
+        let vip = table.vip(link_for(own, key.0)?, &Address::from(key.0.ip))?;
+        Some((*key, table.service(vip, protocol_of(key.1), key.2)?.counter))
+    };
+    let services =
+        state.modules.values().flat_map(|module| module.services.keys()).filter_map(index).collect();
+    let mut peers = indices(state);
+    peers.remove(&me);
+    Some(CounterIndices { services, peers })
 }
 
 /// The MAC to which a virtual IP resolves in flood mode: a local unicast address that no interface has.

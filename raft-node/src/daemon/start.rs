@@ -250,8 +250,12 @@ impl Member {
     fn start_prober(&self, results: Arc<ProbeResults>) {
         let h = &self.handles;
         let (alarm, alarms) = mpsc::channel(ALARMS_MAX);
-        let check =
-            ClientCheck { cluster: h.cluster.clone(), peers: h.peers.clone(), results: results.clone() };
+        let check = ClientCheck {
+            cluster: h.cluster.clone(),
+            peers: h.peers.clone(),
+            host: h.host.clone(),
+            results: results.clone(),
+        };
         self.tasks.spawn(farm_traffic::watch_host(alarm));
         self.tasks.spawn(check.run(alarms));
         let prober = ProberContext {

@@ -3,6 +3,7 @@
 
 use std::fmt::Error;
 
+use farm_common::tally::{PeerCounts, ServiceCounts};
 use farm_proto::v1;
 use farm_traffic::Spread;
 use prometheus_client::collector::Collector;
@@ -52,6 +53,7 @@ impl Collector for Sample {
 impl MemberSample {
     fn write(&self, page: &mut Page) -> Result<(), Error> {
         self.filter(page)?;
+        self.clients(page)?;
         self.lease.write(page)?;
         self.epochs(page)?;
         modules(&self.modules, page)?;
@@ -79,6 +81,30 @@ impl MemberSample {
         page.gauge(&Family("filter_attached", None, "1 if a filter is attached."), flag(self.attached))?;
         let help = "1 if filter and guard are in place, or not needed; 0: the node accepts no clients.";
         page.gauge(&Family("filter_sound", None, help), flag(self.sound))
+    }
+
+    fn clients(&self, page: &mut Page) -> Result<(), Error> {
+        let mut write = |name, unit, help, value: fn(&ServiceCounts) -> u64| {
+            let rows = self.services.iter().map(|(module, service, counts)| {
+                ([("module", module.clone()), ("service", service.clone())], value(counts))
+            });
+            page.counters(&Family(name, unit, help), rows)
+        };
+        write("service_packets", None, "Packets that this node has accepted for a service.", |c| c.packets)?;
+        write("service_received", Some(Unit::Bytes), "Size of the accepted packets.", |c| c.bytes)?;
+        write("service_attempts", None, "New TCP connection attempts.", |c| c.attempts)?;
+        write("service_repeats", None, "SYNs that repeated an open attempt.", |c| c.repeats)?;
+        write("service_completions", None, "Attempts that the client continued.", |c| c.completions)?;
+        let mut write = |name, help, value: fn(&PeerCounts) -> u64| {
+            let rows = self.peers.iter().map(|(peer, counts)| ([("peer", peer.clone())], value(counts)));
+            page.counters(&Family(name, None, help), rows)
+        };
+        write("peer_forwarded_packets", "Packets of clients that this node forwarded to a peer.", |c| {
+            c.forwarded
+        })?;
+        write("peer_received_packets", "Packets of clients that a peer forwarded to this node.", |c| {
+            c.received
+        })
     }
 
     fn epochs(&self, page: &mut Page) -> Result<(), Error> {

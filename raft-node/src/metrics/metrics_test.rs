@@ -1,6 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use farm_common::tally::{PeerCounts, ServiceCounts};
 use farm_proto::v1;
 use farm_supervisor::RunLabels;
 use farm_telemetry::histogram::Histogram;
@@ -51,7 +52,10 @@ fn full() -> Sample {
         ready: true,
         copies: Some(1),
     };
+    let counts = ServiceCounts { packets: 9, bytes: 900, attempts: 3, repeats: 2, completions: 1 };
     let member = MemberSample {
+        services: vec![("shop".into(), "10.0.0.1:80/tcp".into(), counts)],
+        peers: vec![("node2".into(), PeerCounts { forwarded: 5, received: 4 })],
         packets: vec![counter],
         attached: true,
         sound: false,
@@ -125,6 +129,24 @@ fn every_metric_has_its_sampled_value() {
 }
 
 #[test]
+fn services_and_peers_have_their_counters() {
+    let text = render(full());
+    let services = [
+        ("packets", 9.0),
+        ("received_bytes", 900.0),
+        ("attempts", 3.0),
+        ("repeats", 2.0),
+        ("completions", 1.0),
+    ];
+    for (name, wanted) in services {
+        let line = format!("farm_service_{name}_total{{module=\"shop\",service=\"10.0.0.1:80/tcp\"}}");
+        assert_eq!(value(&text, &line), Some(wanted), "{line}");
+    }
+    assert_eq!(value(&text, "farm_peer_forwarded_packets_total{peer=\"node2\"}"), Some(5.0));
+    assert_eq!(value(&text, "farm_peer_received_packets_total{peer=\"node2\"}"), Some(4.0));
+}
+
+#[test]
 fn a_node_without_a_cluster_says_so_and_nothing_else() {
     let text = render(Sample::default());
     assert_eq!(value(&text, "farm_member"), Some(0.0));
@@ -158,8 +180,8 @@ fn every_family_has_meaning_type_and_unit_and_every_sample_a_family() {
 #[test]
 fn only_bounded_labels_are_used() {
     let bounded = BTreeSet::from([
-        "code", "le", "level", "module", "node", "reason", "resource", "result", "script", "state", "status",
-        "verdict", "version",
+        "code", "le", "level", "module", "node", "peer", "reason", "resource", "result", "script", "service",
+        "state", "status", "verdict", "version",
     ]);
     let text = render(full());
     let labels = text.lines().filter(|l| !l.starts_with('#')).filter_map(|l| l.split_once('{'));

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use farm_common::tally::{PeerCounts, ServiceCounts};
 use farm_core::code::ConditionCode;
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Phase};
+use farm_core::service::Site;
 use farm_core::time::BootTime;
 use farm_proto::v1;
 use farm_supervisor::RunLabels;
@@ -30,6 +32,10 @@ pub(super) struct Sample {
 pub(super) struct MemberSample {
     /// The filter's counters; none without a filter.
     pub packets: Vec<v1::Counter>,
+    /// Counters by module and service.
+    pub services: Vec<(String, String, ServiceCounts)>,
+    /// Forwarded packets by the name of the peer.
+    pub peers: Vec<(String, PeerCounts)>,
     /// Whether a filter is attached.
     pub attached: bool,
     /// Whether filter and guard are in place, or not needed.
@@ -129,8 +135,18 @@ impl MemberSample {
         for condition in handles.health.conditions().into_iter().chain(reported) {
             *conditions.entry((condition.code, condition.passing)).or_default() += 1;
         }
+        let totals = handles.host.tallies.totals();
+        let services = totals.services.into_iter().filter_map(|(service, counts)| {
+            let (module, _) = state.module_of(service.0)?;
+            Some((module.0.clone(), Site { node: &handles.name, module, service }.label(), counts))
+        });
+        // A node that has rejoined is in the state twice for a while, and a name must have one row.
+        let peers =
+            totals.peers.into_iter().filter(|(id, _)| state.node_named(&state.name_of(*id)) == Some(*id));
         Self {
             packets,
+            services: services.collect(),
+            peers: peers.map(|(id, counts)| (state.name_of(id), counts)).collect(),
             attached: handles.host.attached(),
             sound: handles.host.sound(),
             lease: Lease::of(handles),

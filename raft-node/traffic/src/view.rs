@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use farm_common::layout;
+use farm_core::id::NodeId;
 use farm_core::model::VirtualIp;
+use farm_core::state::ClusterState;
 use farm_core::{Fact, fact};
 use farm_dataplane::attach::{Filter, Port, PortConfig, Unsupported, XdpMode, inspect};
 use farm_dataplane::explain::Explained;
@@ -17,7 +19,7 @@ use farm_host::{Netlink, address, links, probe};
 use crate::hosted::Hosted;
 use crate::network::{LinkMismatch, mismatch};
 use crate::unattached::Unattached;
-use crate::{Drains, Duplicates, LinkConfig, Settings, SocketlessServices, Spreads};
+use crate::{Counts, Drains, Duplicates, LinkConfig, Settings, SocketlessServices, Spreads, Tallies};
 
 /// The state of the host, which any task may read. [`super::FilterHost`] writes it.
 pub struct HostView {
@@ -36,6 +38,8 @@ pub struct HostView {
     pub drains: Arc<Drains>,
     /// Connections by bucket.
     pub spreads: Arc<Spreads>,
+    /// Counters of services and peers.
+    pub tallies: Tallies,
     /// Other hosts that use a virtual IP.
     pub duplicates: Duplicates,
     /// Link of each virtual IP.
@@ -60,6 +64,7 @@ impl HostView {
             hosted: Hosted::default(),
             drains: Arc::default(),
             spreads: Arc::default(),
+            tallies: Tallies::default(),
             duplicates: Duplicates::default(),
             carried: Mutex::default(),
             guard_error: Mutex::default(),
@@ -131,6 +136,12 @@ impl HostView {
     /// If the map cannot be read.
     pub fn counters(&self) -> std::io::Result<Option<BTreeMap<&'static str, u64>>> {
         self.filter().as_ref().map(Filter::counters).transpose()
+    }
+
+    /// Samples the counters of services and peers, and returns their increase if it is known. Only one task may call this.
+    pub fn sample(&self, state: &ClusterState, me: NodeId) -> Option<Counts> {
+        let tally = self.filter().as_ref()?.tally().ok()?;
+        self.tallies.advance(state, me, tally)
     }
 
     /// The hosts that resolved a virtual IP; empty without a filter.

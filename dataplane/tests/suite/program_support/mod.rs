@@ -13,9 +13,10 @@ use farm_common::fragment::Whole;
 use farm_common::image::{Image, SlotBuilder};
 use farm_common::layout::{
     Asked, Asker, BUCKETS, Entry, LINKS, MAP_ASKERS, MAP_COUNTERS, MAP_ELSEWHERE, MAP_FRAGMENTS, MAP_PORTS,
-    MAP_TABLE, MAP_WORD, Node, PROGRAM, Port, Slot, Word,
+    MAP_TABLE, MAP_WORD, MAP_WORKSPACE, Node, PROGRAM, Port, Slot, Word,
 };
 use farm_common::memory::ServiceKey;
+use farm_common::tally::{Tally, Workspace};
 use farm_common::verdict::{Criterion, Mode, Phase, Reason};
 use farm_dataplane::netns::NetNs;
 
@@ -47,6 +48,8 @@ unsafe impl Pod for Raw<Word> {}
 unsafe impl Pod for Raw<ServiceKey> {}
 // SAFETY: as above.
 unsafe impl Pod for Raw<Whole> {}
+// SAFETY: as above.
+unsafe impl Pod for Raw<Workspace> {}
 
 pub fn node_mac(node: u8) -> [u8; 6] {
     [2, 0, 0, 0, 0, node]
@@ -159,6 +162,15 @@ impl Kernel {
         let map: &Map = self.ebpf.map(MAP_ASKERS).unwrap();
         let map = HashMap::<_, Raw<Asker>, Raw<Asked>>::try_from(map).unwrap();
         map.iter().map(Result::unwrap).map(|(asker, asked)| (asker.0, asked.0)).collect()
+    }
+
+    /// The counters of services and peers, summed over the CPUs.
+    pub fn tally(&self) -> Tally {
+        let map: &Map = self.ebpf.map(MAP_WORKSPACE).unwrap();
+        let map = PerCpuArray::<_, Raw<Workspace>>::try_from(map).unwrap();
+        let mut sum = Tally::default();
+        map.get(&0, 0).unwrap().iter().for_each(|cpu| sum.include(&cpu.0.tally));
+        sum
     }
 
     /// Counters, summed over the CPUs, in the order of `Reason::ALL`.

@@ -14,7 +14,7 @@ use farm_core::service::{Obstacle, Site};
 use farm_core::state::ClusterState;
 use farm_core::time::BootTime;
 use farm_proto::v1;
-use farm_traffic::Alarm;
+use farm_traffic::{Alarm, HostView};
 use tokio::sync::mpsc;
 
 use self::facts::FactReader;
@@ -29,6 +29,8 @@ pub struct ClientCheck {
     pub cluster: Cluster,
     /// Calls the other servers.
     pub peers: Peers,
+    /// The filter and the interfaces of this node.
+    pub host: Arc<HostView>,
     /// Receives the results.
     pub results: Arc<ProbeResults>,
 }
@@ -45,6 +47,7 @@ impl ClientCheck {
             let Some(own) = state.nodes.get(&self.cluster.me()) else { continue };
             let services = open_services(state, own);
             let facts = reader.read(&self.peers, state, own, &services).await.unwrap_or_default();
+            self.host.sample(state, own.id);
             let (now, before, mut faults) = (farm_lease::now(), std::mem::take(&mut seen), Vec::new());
             for (service, facts) in facts {
                 let Some(obstacle) = facts.obstacle(SocketAddr::new(service.0.ip, service.2)) else {
