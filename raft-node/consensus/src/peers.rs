@@ -120,6 +120,7 @@ enum Purpose {
     Logs,
     Examine,
     Probe,
+    Service,
 }
 
 /// Calls any node of the cluster. A question to this node goes straight to its own [`PeerHandler`]. Connections to other
@@ -309,6 +310,18 @@ impl Peers {
     ) -> Result<v1::ConnectionsResponse, Problem> {
         self.ensure_alive(node)?;
         ask!(self, node, connections(request), Purpose::Modules, CALL_TIMEOUT)
+    }
+
+    /// Asks `node` to connect to a service on this node.
+    ///
+    /// # Errors
+    /// It does not respond, or runs an older version.
+    pub async fn try_service(
+        &self,
+        node: NodeId,
+        request: v1::TryServiceRequest,
+    ) -> Result<v1::TryServiceResponse, Problem> {
+        ask!(self, node, try_service(request), Purpose::Service, CALL_TIMEOUT)
     }
 
     /// Tries the health checks and the ports of a draft on `node`.

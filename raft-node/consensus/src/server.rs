@@ -75,6 +75,12 @@ pub trait PeerHandler: Send + Sync + 'static {
         from: Caller,
         request: v1::ConnectionsRequest,
     ) -> Result<v1::ConnectionsResponse, Status>;
+    /// Tries to connect to a service on the caller.
+    async fn try_service(
+        &self,
+        from: Caller,
+        request: v1::TryServiceRequest,
+    ) -> Result<v1::TryServiceResponse, Status>;
     /// Tries the health checks and the ports of a draft on this node.
     async fn probe_draft(
         &self,
@@ -313,6 +319,14 @@ impl v1::peer_server::Peer for PeerService {
     ) -> Result<Response<v1::ConnectionsResponse>, Status> {
         let from = member(&request)?;
         self.answer(self.handler.connections(from, request.into_inner()).await?)
+    }
+
+    async fn try_service(
+        &self,
+        request: Request<v1::TryServiceRequest>,
+    ) -> Result<Response<v1::TryServiceResponse>, Status> {
+        let from = server(&request)?;
+        self.answer(self.handler.try_service(from, request.into_inner()).await?)
     }
 
     async fn probe_draft(

@@ -27,6 +27,7 @@ pub mod cgroup;
 pub mod check;
 pub mod claim;
 pub mod fdb;
+pub mod handshake;
 pub mod links;
 pub mod multicast;
 pub mod neighbour;

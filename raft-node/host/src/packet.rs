@@ -1,6 +1,7 @@
 //! AF_PACKET sockets, for frames that the kernel itself must not send or answer.
 
 use std::io::{self, Read};
+use std::net::SocketAddr;
 
 use libc::{BPF_ABS, BPF_B, BPF_H, BPF_IND, BPF_JEQ, BPF_JMP, BPF_K, BPF_LD, BPF_LDX, BPF_MSH, BPF_RET};
 use socket2::{Domain, Protocol, SockAddr, SockFilter, Socket, Type};
@@ -58,6 +59,32 @@ fn echo_replies6(id: u16) -> [SockFilter; 8] {
     ]
 }
 
+/// Only TCP segments to `port`.
+fn segments_to(port: u16) -> [SockFilter; 7] {
+    [
+        load(BPF_B | BPF_ABS, 14 + 9),
+        skip(6, 0, 4),
+        // The length of the IP header.
+        SockFilter::new((BPF_LDX | BPF_B | BPF_MSH) as u16, 0, 0, 14),
+        load(BPF_H | BPF_IND, 14 + 2),
+        skip(port.into(), 0, 1),
+        end(u32::MAX),
+        end(0),
+    ]
+}
+
+/// The same of IPv6.
+fn segments6_to(port: u16) -> [SockFilter; 6] {
+    [
+        load(BPF_B | BPF_ABS, 14 + 6),
+        skip(6, 0, 3),
+        load(BPF_H | BPF_ABS, 14 + 42),
+        skip(port.into(), 0, 1),
+        end(u32::MAX),
+        end(0),
+    ]
+}
+
 /// Instruction of a socket filter: reads what is at `at`, in size and addressing of `what`.
 pub(crate) const fn load(what: u32, at: u32) -> SockFilter {
     SockFilter::new((BPF_LD | what) as u16, 0, 0, at)
@@ -110,6 +137,19 @@ impl Tap {
         let socket = sender()?;
         socket.attach_filter(&echo_replies6(id))?;
         Self::open(socket, ALL_LINKS, libc::ETH_P_IPV6)
+    }
+
+    /// For TCP segments of the family of `to` to its port, on all links. Must be called within a tokio runtime.
+    pub(crate) fn segments(to: SocketAddr) -> io::Result<Self> {
+        let socket = sender()?;
+        let ethertype = if to.is_ipv4() {
+            socket.attach_filter(&segments_to(to.port()))?;
+            libc::ETH_P_IP
+        } else {
+            socket.attach_filter(&segments6_to(to.port()))?;
+            libc::ETH_P_IPV6
+        };
+        Self::open(socket, ALL_LINKS, ethertype)
     }
 
     /// `socket` was opened with protocol 0 and is bound here: otherwise the frames of all other

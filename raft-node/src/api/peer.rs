@@ -23,6 +23,7 @@ use super::login::page_address;
 use super::look::SelfReport;
 use super::mirrors::preflight;
 use super::refuse::status;
+use crate::failover::clients::try_service;
 use crate::failover::effects::Feedback;
 use crate::membership::admission::Admission;
 use crate::operations::collect::Collector;
@@ -142,6 +143,18 @@ impl PeerHandler for PeerApi {
         let modules =
             counted.map(|(name, spread)| v1::ModuleSockets { module: name.0, sockets: spread.connections });
         Ok(v1::ConnectionsResponse { modules: modules.collect() })
+    }
+
+    async fn try_service(
+        &self,
+        from: Caller,
+        request: v1::TryServiceRequest,
+    ) -> Result<v1::TryServiceResponse, Status> {
+        let caller = from.node.ok_or_else(|| Status::invalid_argument("unknown caller"))?;
+        let snapshot = self.snapshot();
+        let answered =
+            try_service(&self.report.host, &snapshot.state, self.report.me, caller, &request).await;
+        Ok(v1::TryServiceResponse { answered })
     }
 
     async fn probe_draft(

@@ -2,8 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use farm_core::Fact;
+use farm_core::code::ConditionCode;
+use farm_core::id::NodeId;
 use farm_core::reach::Reachability;
+use farm_core::service::is_lost;
+use farm_core::state::ClusterState;
+use farm_core::time::Span;
+use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_wire::{coded, fact_from_wire};
 
@@ -14,7 +19,7 @@ use super::status::NodeReports;
 const CAUSES_MAX: usize = 3;
 
 /// One condition for each code and resource. A server that clients cannot reach at all has its own condition.
-pub(super) fn conditions(reports: &NodeReports, reach: &Reached) -> Vec<v1::Condition> {
+pub(super) fn conditions(state: &ClusterState, reports: &NodeReports, reach: &Reached) -> Vec<v1::Condition> {
     let reached = reports.iter().filter(|(id, _)| reach.get(*id) != Some(&Reachability::Unreached));
     let services: BTreeMap<_, _> =
         reached.filter_map(|(id, look)| Some((*id, look.services.as_ref()?))).collect();
@@ -22,7 +27,41 @@ pub(super) fn conditions(reports: &NodeReports, reach: &Reached) -> Vec<v1::Cond
     for fault in services.values().flat_map(|report| report.faults.clone()) {
         alike.entry((fault.code.clone(), fault.resource.clone())).or_default().push(fault);
     }
-    alike.values().filter_map(|faults| merged(faults)).collect()
+    let forwarding = services.keys().filter_map(|sender| forwarding(state, &services, *sender));
+    alike.values().filter_map(|faults| merged(faults)).chain(forwarding).collect()
+}
+
+/// Compares what `sender` has forwarded with what its peers have received.
+fn forwarding(
+    state: &ClusterState,
+    reports: &BTreeMap<NodeId, &v1::ServiceReport>,
+    sender: NodeId,
+) -> Option<v1::Condition> {
+    let millis = |ms: u64| Span::millis(ms.min(Span::MAX_MILLIS));
+    let own = reports.get(&sender)?;
+    let lost = |sent: &v1::PeerTraffic| {
+        let (sending, theirs) =
+            (millis(sent.sending_ms?) + millis(own.age_ms), reports.get(&NodeId(sent.node))?);
+        let quiet = millis(theirs.peers.iter().find(|received| received.node == sender.0)?.quiet_ms);
+        is_lost(sending, quiet, millis(theirs.age_ms)).then(|| state.name_of(NodeId(sent.node)))
+    };
+    let (node, peers) = (state.name_of(sender), Fact::all_of(own.peers.iter().filter_map(lost)));
+    if peers.is_empty() {
+        return None;
+    }
+    let cause = fact!(
+        "forwarding_blocked",
+        "the packets of clients that {node} forwards to {peers} do not arrive: disable the check of source \
+         addresses (port security) on the switch port of {node}",
+        node,
+        peers
+    );
+    Some(farm_wire::condition(
+        ConditionCode::ForwardingBlocked,
+        &node,
+        cause,
+        "farmctl help forwarding_blocked",
+    ))
 }
 
 fn merged(faults: &[v1::Condition]) -> Option<v1::Condition> {

@@ -192,7 +192,7 @@ pub(crate) fn reported(state: &ClusterState, reports: &NodeReports, reach: &Reac
         .into_iter()
         .chain(mirrors::reported(state, reports))
         .chain(hosts)
-        .chain(services::conditions(reports, reach))
+        .chain(services::conditions(state, reports, reach))
         .collect()
 }
 

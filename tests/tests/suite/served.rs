@@ -1,11 +1,14 @@
 //! Status shows whether clients are served, also when leases, probes and health checks all pass.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
-use farm_lab::{Condition, Mode, Place, Status, WEB_MODULE, shell};
-use farm_tests::farm::{Farm, LIMIT};
+use farm_lab::topology::mac_text;
+use farm_lab::witness::{RunningSyns, SynStream};
+use farm_lab::{Condition, FIRST_VIP, Family, Mode, Network, Place, Status, WEB_MODULE, shell};
+use farm_tests::farm::{Farm, LIMIT, Service, WEB};
 
 const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
@@ -75,4 +78,81 @@ fn a_server_without_the_default_route_of_its_peers_is_red() -> Result<()> {
     await_red(&farm, "no_route_back", &["node2"])?;
     farm.namespace(TWO).ip("route add default via 10.77.0.1\n")?;
     await_green(&farm)
+}
+
+/// Clients at `from` that keep trying the web service. Their kernel resets every answer, which counts as a completion.
+fn call(farm: &Farm, from: Place, rate: u32) -> Result<RunningSyns> {
+    SynStream { from, sources: SynStream::clients(from, Family::V4, 60), service: WEB, rate }.start(farm)
+}
+
+/// No fact on the way in explains this fault.
+const DROP_ANSWERS: &str = "tcp sport 80 drop";
+
+#[test]
+#[ignore = "slow"]
+fn a_peer_confirms_that_no_connection_completes() -> Result<()> {
+    let farm = Farm::up("served-peer", Mode::Directed)?;
+    let clients = call(&farm, Place::Client, 50)?;
+    shut(&farm, TWO, "inet", "output", DROP_ANSWERS)?;
+    await_red(&farm, "connections_failing", &["node2", "10.77.0.100:80"])?;
+    reopen(&farm, TWO, "inet")?;
+    await_green(&farm)?;
+    clients.stop().map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_switch_that_checks_source_addresses_is_red() -> Result<()> {
+    let rule = |n: u8| format!("iifname node{n} ip saddr != {{ 10.77.0.1{n}, 10.77.0.100 }} drop");
+    behind_port_security(Mode::Directed, rule, "forwarding_blocked")
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_switch_that_inspects_arp_is_red_in_flood_mode() -> Result<()> {
+    let rule = |n: u8| {
+        let own = mac_text(Place::Node(n).mac(Network::Lan).expect("nodes are on the link"));
+        format!("iifname node{n} arp saddr ether != {own} drop")
+    };
+    behind_port_security(Mode::Flood, rule, "arp_blocked")
+}
+
+fn behind_port_security(mode: Mode, rule: fn(u8) -> String, code: &str) -> Result<()> {
+    let farm = Farm::up("served-port", mode)?;
+    shut(&farm, Place::Switch, "bridge", "prerouting", &[1, 2, 3].map(rule).join("\n"))?;
+    farm.namespace(Place::Router).ip("neigh flush all\n")?;
+    let clients = call(&farm, Place::Remote, 50)?;
+    await_red(&farm, code, &[])?;
+    reopen(&farm, Place::Switch, "bridge")?;
+    await_green(&farm)?;
+    clients.stop().map(drop)
+}
+
+/// The remote machine drops all answers, so its SYNs look like those of forged sources and of broken clients.
+#[test]
+#[ignore = "slow"]
+fn unanswered_syns_a_scan_and_a_mute_udp_service_raise_no_alarm() -> Result<()> {
+    const WATCHED: Duration = Duration::from_secs(15);
+    let farm = Farm::up("served-calm", Mode::Directed)?;
+    let mute = Service::udp(FIRST_VIP, 5140);
+    let bind =
+        |place, port| farm.namespace(place).run(|| Ok(UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?));
+    let _receivers = farm.nodes().map(|node| bind(node, mute.at.port())).collect::<Result<Vec<_>>>()?;
+    farm.add_service(mute, "source-port")?;
+    let epoch = farm.await_status(ONE, "at rest", LIMIT, Status::at_rest)?.epoch;
+    shut(&farm, Place::Remote, "inet", "input", "ip saddr 10.77.0.100 drop")?;
+    let (flood, talker) = (call(&farm, Place::Remote, 1_000)?, bind(Place::Client, 0)?);
+    let start = Instant::now();
+    for port in (1_000..u16::MAX).take_while(|_| start.elapsed() < WATCHED) {
+        talker.send_to(b"log", mute.at)?;
+        let closed = SocketAddr::new(FIRST_VIP, port);
+        let scan = || Ok(TcpStream::connect_timeout(&closed, Duration::from_millis(100)).is_err());
+        ensure!(farm.namespace(Place::Client).run(scan)?, "void: {closed} is open");
+        let status = farm.status(ONE)?;
+        ensure!(status.colour != "red" && status.epoch == epoch, "{status:?}");
+    }
+    for node in farm.nodes() {
+        ensure!(farm.counter(node, "accept_owner")? > 500, "void: the flood missed {node}");
+    }
+    flood.stop().map(drop)
 }

@@ -45,15 +45,18 @@ impl ConditionRow {
 codes! {
     /// Something that is not green. `docs/operate/codes.md` explains each.
     ConditionCode: ConditionRow;
+    AcceptQueueFull = "accept_queue_full" => red("{name} accepts no connections", "{name} n’accepte aucune connexion");
     ApplicationNotStarted = "application_not_started" => chosen("{name} has not been started everywhere", "{name} n’a pas été démarré partout");
     ApplicationStarting = "application_starting" => yellow("{name} is starting", "{name} démarre");
     ApplicationStopped = "application_stopped" => red("{name} has failed on a server", "{name} est en panne sur un serveur");
     ApplicationStopping = "application_stopping" => yellow("{name} is stopping", "{name} est en cours d’arrêt");
     ApplicationWaits = "application_waits" => red("{name} is waiting for a resource", "{name} attend une ressource");
+    ArpBlocked = "arp_blocked" => red("Clients cannot resolve {name}", "Les clients ne peuvent pas résoudre {name}");
     CertificateExpiring = "certificate_expiring" => red("The certificate of {name} must be renewed", "Le certificat de {name} doit être renouvelé");
     ChangeOpen = "change_open" => yellow("Clients of {name} are being moved", "Des clients de {name} changent de serveur").follows();
     CheckOff = "check_off" => chosen("A health check of {name} is disabled", "Un contrôle de santé de {name} est désactivé");
     CheckUnknown = "check_unknown" => yellow("A health check of {name} cannot run", "Un contrôle de santé de {name} ne peut pas s’exécuter");
+    ConnectionsFailing = "connections_failing" => red("Connections to {name} fail", "Les connexions à {name} échouent");
     CopyRefused = "copy_refused" => red("This machine is a copy of {name}", "Cette machine est une copie de {name}");
     DiskFull = "disk_full" => red("The disk of {name} is full", "Le disque de {name} est plein");
     DiskLow = "disk_low" => yellow("The disk of {name} is nearly full", "Le disque de {name} est presque plein");
@@ -61,6 +64,7 @@ codes! {
     FilterLost = "filter_lost" => red("This server has lost its filter", "Ce serveur a perdu son filtre");
     FlowsUnknown = "flows_unknown" => red("{name} cannot drain some connections", "{name} ne peut pas drainer certaines connexions");
     FormerMember = "former_member" => yellow("{name} is no longer a member of its farm", "{name} ne fait plus partie de sa ferme");
+    ForwardingBlocked = "forwarding_blocked" => red("Packets that {name} forwards are lost", "Les paquets que {name} retransmet sont perdus");
     GuardUnknown = "guard_unknown" => red("The nftables guard cannot be verified", "La protection nftables ne peut pas être vérifiée");
     HttpClosed = "http_closed" => red("The console is unavailable on {name}", "La console est indisponible sur {name}");
     MirrorDegraded = "mirror_degraded" => yellow("{name} has no up-to-date secondary", "{name} n’a pas de secondaire à jour");

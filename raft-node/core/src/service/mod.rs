@@ -1,5 +1,13 @@
-//! Whether a server serves the clients of a service.
+//! Whether a server serves the clients of a service (docs/adr/0037-servers-measure-their-clients.md).
+//!
+//! Clients control the counters, so counters alone never decide: a local fact or a peer's attempt must confirm them.
 
+mod forwarding;
 mod obstacle;
+mod source;
+mod watch;
 
+pub use forwarding::{PeerWatch, is_lost};
 pub use obstacle::{Listener, LocalFacts, Obstacle, Site};
+pub use source::{ProbeSource, probe_source};
+pub use watch::{Fault, ServiceWatch};

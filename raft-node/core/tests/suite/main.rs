@@ -20,6 +20,7 @@ mod render;
 mod restore;
 mod rule;
 mod served;
+mod service;
 mod settled;
 mod survival;
 mod transcript;

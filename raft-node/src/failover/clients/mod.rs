@@ -1,6 +1,8 @@
 //! Checks once a second whether this server serves the clients of its services ([`farm_core::service`]).
 
+mod attempt;
 mod facts;
+mod resolution;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -10,18 +12,23 @@ use std::time::Duration;
 use farm_consensus::{Cluster, Peers};
 use farm_core::id::NodeId;
 use farm_core::model::{Module, Node, Readiness, ServiceKey};
-use farm_core::service::{Obstacle, Site};
+use farm_core::service::{LocalFacts, PeerWatch, ServiceWatch, Site};
 use farm_core::state::ClusterState;
-use farm_core::time::BootTime;
+use farm_core::time::{BootTime, Span};
+use farm_host::handshake::may_be_crowded;
 use farm_proto::v1;
-use farm_traffic::{Alarm, HostView};
+use farm_traffic::{Alarm, Counts, HostView};
 use tokio::sync::mpsc;
 
+pub use self::attempt::try_service;
 use self::facts::FactReader;
+use self::resolution::Resolution;
 use super::prober::ProbeResults;
 
 /// Clients repeat a SYN after a second, so a shorter interval would show nothing earlier.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Services that peers try in one round. Further ones take turns, so that a port scan causes little work.
+const PROBES_PER_ROUND: usize = 2;
 
 /// What the check works with.
 pub struct ClientCheck {
@@ -38,36 +45,109 @@ pub struct ClientCheck {
 impl ClientCheck {
     /// Runs until it is cancelled. `alarms` reports changes of the firewall.
     pub async fn run(self, alarms: mpsc::Receiver<Alarm>) {
-        let mut reader = FactReader::new(alarms);
-        let mut seen: BTreeMap<ServiceKey, (Obstacle, BootTime)> = BTreeMap::new();
+        let mut checker = Checker {
+            context: self,
+            reader: FactReader::new(alarms),
+            services: BTreeMap::new(),
+            peers: BTreeMap::new(),
+            resolution: Resolution::default(),
+            turn: 0,
+        };
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            let snapshot = self.cluster.snapshot();
-            let state = &snapshot.state;
-            let Some(own) = state.nodes.get(&self.cluster.me()) else { continue };
-            let services = open_services(state, own);
-            let facts = reader.read(&self.peers, state, own, &services).await.unwrap_or_default();
-            self.host.sample(state, own.id);
-            let (now, before, mut faults) = (farm_lease::now(), std::mem::take(&mut seen), Vec::new());
-            for (service, facts) in facts {
-                let Some(obstacle) = facts.obstacle(SocketAddr::new(service.0.ip, service.2)) else {
-                    continue;
-                };
-                let Some((name, module)) = state.module_of(service.0) else { continue };
-                let since = before.get(&service).filter(|old| old.0 == obstacle).map_or(now, |old| old.1);
-                seen.insert(service, (obstacle, since));
-                if obstacle.grace(module.has_application()).is_some_and(|grace| now.since(since) >= grace) {
-                    let (code, cause, next) =
-                        obstacle.describe(&Site { node: &own.name, module: name, service });
-                    let since_ms = now.since(since).as_millis();
-                    faults.push(v1::Condition {
-                        since_ms,
-                        ..farm_wire::condition(code, &name.0, cause, &next)
-                    });
-                }
+            let snapshot = checker.context.cluster.snapshot();
+            if let Some(own) = snapshot.state.nodes.get(&checker.context.cluster.me()) {
+                checker.check(&snapshot.state, own).await;
             }
-            self.results.put_services(v1::ServiceReport { faults, routed: reader.routed() });
         }
+    }
+}
+
+struct Checker {
+    context: ClientCheck,
+    reader: FactReader,
+    services: BTreeMap<ServiceKey, ServiceWatch>,
+    peers: BTreeMap<NodeId, PeerWatch>,
+    resolution: Resolution,
+    /// Counts the probes, so that services take turns.
+    turn: usize,
+}
+
+impl Checker {
+    async fn check(&mut self, state: &ClusterState, own: &Node) {
+        let open = open_services(state, own);
+        let facts = self.reader.read(&self.context.peers, state, own, &open).await.unwrap_or_default();
+        // The counters are read after the facts, so that the next sample has only what happened under these facts.
+        let counts = self.context.host.sample(state, own.id).unwrap_or_default();
+        let now = farm_lease::now();
+        let reach = self.context.results.get().reach.unwrap_or_default();
+        self.observe_services(now, &facts, &counts);
+        let peers = self.observe_peers(now, &counts, &reach);
+        self.probe(now, state).await;
+        let mut faults = self.faults(now, state, own);
+        faults
+            .extend(self.resolution.check(&self.context.host, state, own.id, &reach.reached, &counts).await);
+        let report = v1::ServiceReport { faults, routed: self.reader.routed(), peers, age_ms: 0 };
+        self.context.results.put_services(report, now);
+    }
+
+    fn observe_services(&mut self, now: BootTime, facts: &BTreeMap<ServiceKey, LocalFacts>, counts: &Counts) {
+        self.services.retain(|service, _| facts.contains_key(service));
+        for (service, facts) in facts {
+            let at = SocketAddr::new(service.0.ip, service.2);
+            let full = facts.listeners.iter().any(|listener| listener.covers(at) && listener.full);
+            let counts = counts.services.get(service).copied().unwrap_or_default();
+            self.services.entry(*service).or_default().observe(now, counts, facts.obstacle(at), full);
+        }
+    }
+
+    fn observe_peers(&mut self, now: BootTime, counts: &Counts, reach: &v1::Reach) -> Vec<v1::PeerTraffic> {
+        // After a missing sample, nothing is known about the packets in between.
+        self.peers.retain(|id, _| counts.peers.contains_key(id));
+        let mut reports = Vec::new();
+        for (id, counts) in &counts.peers {
+            let reachable = self.context.cluster.absence(*id).is_none() && !reach.lost.contains(&id.0);
+            let watch = self.peers.entry(*id).or_default();
+            watch.observe(now, *counts, reachable);
+            let (sending_ms, quiet_ms) =
+                (watch.sending(now).map(Span::as_millis), watch.quiet(now).as_millis());
+            reports.push(v1::PeerTraffic { node: id.0, sending_ms, quiet_ms });
+        }
+        reports
+    }
+
+    /// Lets peers try the services on which no attempt completes. A failure proves nothing if the firewall may treat a
+    /// peer differently from a client, or if a flood can crowd it out.
+    async fn probe(&mut self, now: BootTime, state: &ClusterState) {
+        let suspects: Vec<ServiceKey> = self
+            .services
+            .iter()
+            .filter(|(_, watch)| watch.wants_probe(now))
+            .map(|(service, _)| *service)
+            .collect();
+        for _ in 0..suspects.len().min(PROBES_PER_ROUND) {
+            self.turn = self.turn.wrapping_add(1);
+            let service = suspects[self.turn % suspects.len()];
+            let answered =
+                attempt::ask_peers(&self.context.cluster, &self.context.peers, state, service).await;
+            let is_proof =
+                |answered: &bool| *answered || !(self.reader.rules(&service).selective || may_be_crowded());
+            if let Some(answered) = answered.filter(is_proof) {
+                self.services.entry(service).or_default().on_probe(answered);
+            }
+        }
+    }
+
+    fn faults(&self, now: BootTime, state: &ClusterState, own: &Node) -> Vec<v1::Condition> {
+        let condition = |(service, watch): (&ServiceKey, &ServiceWatch)| {
+            let (name, module) = state.module_of(service.0)?;
+            let (fault, since) = watch.fault(now, module.has_application())?;
+            let (code, cause, next) =
+                fault.describe(&Site { node: &own.name, module: name, service: *service });
+            let since_ms = now.since(since).as_millis();
+            Some(v1::Condition { since_ms, ..farm_wire::condition(code, &name.0, cause, &next) })
+        };
+        self.services.iter().filter_map(condition).collect()
     }
 }
 

@@ -3,13 +3,14 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use farm_core::Fact;
+use farm_core::time::BootTime;
 use farm_proto::v1;
 
 /// The latest probe results of this server, shared with the API.
 #[derive(Debug, Default)]
 pub struct ProbeResults {
     probes: Mutex<ProbeReport>,
-    services: Mutex<v1::ServiceReport>,
+    services: Mutex<(v1::ServiceReport, BootTime)>,
 }
 
 /// Which servers this one reaches.
@@ -38,12 +39,13 @@ impl ProbeResults {
     /// Returns the latest check of this server's own services.
     #[must_use]
     pub fn services(&self) -> v1::ServiceReport {
-        self.services.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        let (report, at) = self.services.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        v1::ServiceReport { age_ms: farm_lease::now().since(at).as_millis(), ..report }
     }
 
-    /// Replaces that check.
-    pub fn put_services(&self, report: v1::ServiceReport) {
-        *self.services.lock().unwrap_or_else(PoisonError::into_inner) = report;
+    /// Replaces that check by one whose counters were read `at` that time.
+    pub fn put_services(&self, report: v1::ServiceReport, at: BootTime) {
+        *self.services.lock().unwrap_or_else(PoisonError::into_inner) = (report, at);
     }
 
     fn lock(&self) -> MutexGuard<'_, ProbeReport> {

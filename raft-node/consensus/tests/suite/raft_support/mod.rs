@@ -164,6 +164,14 @@ impl PeerHandler for JoinHandler {
         Err(Status::unimplemented("connections"))
     }
 
+    async fn try_service(
+        &self,
+        _: Caller,
+        _: v1::TryServiceRequest,
+    ) -> Result<v1::TryServiceResponse, Status> {
+        Err(Status::unimplemented("try_service"))
+    }
+
     async fn probe_draft(&self, _: Caller, _: v1::ProbeDraftRequest) -> Result<v1::ProbedServer, Status> {
         Err(Status::unimplemented("probe_draft"))
     }

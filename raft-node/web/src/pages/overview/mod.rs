@@ -29,6 +29,10 @@ const UNSERVED: [ConditionCode; 3] =
 const PARTLY_SERVED: &[ConditionCode] = &[
     ConditionCode::ServiceNetworkDown,
     ConditionCode::VipDuplicate,
+    ConditionCode::AcceptQueueFull,
+    ConditionCode::ArpBlocked,
+    ConditionCode::ConnectionsFailing,
+    ConditionCode::ForwardingBlocked,
     ConditionCode::NoListener,
     ConditionCode::NoRouteBack,
     ConditionCode::PortBlocked,

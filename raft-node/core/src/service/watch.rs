@@ -1,0 +1,164 @@
+//! Judges one service on one server from its counters, its local facts and the attempts of peers.
+
+use farm_common::tally::ServiceCounts;
+
+use super::{Obstacle, Site};
+use crate::code::ConditionCode;
+use crate::time::{BootTime, Span};
+use crate::{Fact, fact};
+
+/// SYNs that make a suspicion. One client sends that many within three seconds.
+const SYNS_MIN: u64 = 3;
+/// For how long no attempt must have completed. It outlasts a restart of a quick application.
+const STALL: Span = Span::seconds(3);
+/// SYNs are forgotten when none has followed for this long.
+const MEMORY: Span = Span::seconds(30);
+/// Attempts of peers that must fail in a row.
+const FAILED_PROBES: u32 = 3;
+
+/// Why clients of a service are not served.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fault {
+    /// A local fact explains it.
+    Obstacle(Obstacle),
+    /// No attempt completes, and neither does that of a peer.
+    Unanswered,
+    /// No attempt completes, and the accept queue is full.
+    Overloaded,
+}
+
+impl Fault {
+    /// The code, the cause and the next step of its condition.
+    #[must_use]
+    pub fn describe(self, site: &Site<'_>) -> (ConditionCode, Fact, String) {
+        let (node, module, service) = (site.node, site.module, site.label());
+        match self {
+            Self::Obstacle(obstacle) => obstacle.describe(site),
+            Self::Unanswered => {
+                let cause = fact!(
+                    "connections_failing",
+                    "no connection to {service} on {node} completes, not even from another server: check the \
+                     firewall there",
+                    service,
+                    node
+                );
+                (
+                    ConditionCode::ConnectionsFailing,
+                    cause,
+                    format!("farmctl firewall check --module {module}"),
+                )
+            }
+            Self::Overloaded => {
+                let cause = fact!(
+                    "accept_queue_full",
+                    "the accept queue of {service} on {node} is full, and no connection completes: the application \
+                     hangs or is overloaded",
+                    service,
+                    node
+                );
+                (ConditionCode::AcceptQueueFull, cause, format!("farmctl module show {module}"))
+            }
+        }
+    }
+}
+
+/// SYNs without a long pause between them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Series {
+    first: BootTime,
+    last: BootTime,
+    count: u64,
+}
+
+impl Series {
+    fn extend(&mut self, now: BootTime, count: u64) {
+        if self.count == 0 || now.since(self.last) >= MEMORY {
+            *self = Self { first: now, last: now, count: 0 };
+        }
+        if count > 0 {
+            (self.last, self.count) = (now, self.count.saturating_add(count));
+        }
+    }
+
+    fn lasts(&self, now: BootTime) -> bool {
+        self.count >= SYNS_MIN && now.since(self.first) >= STALL
+    }
+}
+
+/// What a server knows about one of its services.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ServiceWatch {
+    /// The local obstacle, and since when it exists.
+    obstacle: Option<(Obstacle, BootTime)>,
+    /// A connection has completed in spite of it, so something that Farm cannot see serves the clients.
+    refuted: bool,
+    /// The SYNs since the last completion.
+    stall: Series,
+    /// The repeated SYNs since the obstacle appeared.
+    repeats: Series,
+    failed_probes: u32,
+    full: bool,
+}
+
+impl ServiceWatch {
+    /// Takes the increase of the counters, and the local facts. `full` is about the accept queue.
+    pub fn observe(&mut self, now: BootTime, counts: ServiceCounts, obstacle: Option<Obstacle>, full: bool) {
+        if self.obstacle.map(|(known, _)| known) == obstacle {
+            self.refuted |= counts.completions > 0;
+            self.repeats.extend(now, counts.repeats);
+        } else {
+            // The counts may be from before the change, and earlier SYNs say nothing about the new state.
+            *self = Self { obstacle: obstacle.map(|obstacle| (obstacle, now)), ..Self::default() };
+        }
+        self.full = full;
+        self.stall.extend(now, counts.attempts.saturating_add(counts.repeats));
+        if counts.completions > 0 || self.stall.count == 0 {
+            self.forget_attempts();
+        }
+    }
+
+    /// Forgets the attempts that have not completed.
+    pub fn forget_attempts(&mut self) {
+        (self.stall, self.failed_probes) = (Series::default(), 0);
+    }
+
+    /// Whether a peer should try to connect.
+    #[must_use]
+    pub fn wants_probe(&self, now: BootTime) -> bool {
+        self.stall.lasts(now) && self.obstacle(now).is_none() && !self.full
+    }
+
+    /// Takes the result of a peer's attempt.
+    pub fn on_probe(&mut self, answered: bool) {
+        if answered {
+            self.forget_attempts();
+        } else {
+            self.failed_probes = self.failed_probes.saturating_add(1);
+        }
+    }
+
+    /// Why clients are not served, and since when.
+    #[must_use]
+    pub fn fault(&self, now: BootTime, has_application: bool) -> Option<(Fault, BootTime)> {
+        if let Some((obstacle, since)) = self.obstacle(now) {
+            let is_old = obstacle.grace(has_application).is_some_and(|grace| now.since(since) >= grace);
+            return (is_old || self.clients_fail(now)).then_some((Fault::Obstacle(obstacle), since));
+        }
+        let fault = if self.full { Fault::Overloaded } else { Fault::Unanswered };
+        let is_confirmed = self.full || self.failed_probes >= FAILED_PROBES;
+        (is_confirmed && self.stall.lasts(now)).then_some((fault, self.stall.first))
+    }
+
+    fn obstacle(&self, now: BootTime) -> Option<(Obstacle, BootTime)> {
+        self.obstacle.filter(|_| !self.refuted || self.distant_clients_fail(now))
+    }
+
+    /// Without a route, local clients complete while distant ones repeat their SYNs.
+    fn distant_clients_fail(&self, now: BootTime) -> bool {
+        matches!(self.obstacle, Some((Obstacle::NoRoute, _))) && self.repeats.lasts(now)
+    }
+
+    fn clients_fail(&self, now: BootTime) -> bool {
+        self.stall.lasts(now) || self.distant_clients_fail(now)
+    }
+}

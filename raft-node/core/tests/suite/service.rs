@@ -1,0 +1,83 @@
+//! Counters, local facts and the attempts of peers together say whether clients are served.
+
+use farm_common::tally::ServiceCounts;
+use farm_core::service::{Fault, Obstacle, ServiceWatch};
+use farm_core::time::{BootTime, Span};
+
+const IDLE: ServiceCounts = ServiceCounts { packets: 0, bytes: 0, attempts: 0, repeats: 0, completions: 0 };
+const SERVED: ServiceCounts = ServiceCounts { attempts: 9, completions: 9, ..IDLE };
+const FAILING: ServiceCounts = ServiceCounts { attempts: 1, repeats: 1, ..IDLE };
+
+/// A server with one service, sampled once a second.
+#[derive(Default)]
+struct Server {
+    watch: ServiceWatch,
+    now: BootTime,
+    obstacle: Option<Obstacle>,
+    full: bool,
+    /// Whether a peer gets an answer; `None` if no peer can try.
+    answers: Option<bool>,
+}
+
+impl Server {
+    /// Returns the first fault within `seconds`.
+    fn run(&mut self, seconds: u64, counts: ServiceCounts) -> Option<Fault> {
+        let mut first = None;
+        for _ in 0..seconds {
+            self.now = self.now + Span::seconds(1);
+            self.watch.observe(self.now, counts, self.obstacle, self.full);
+            if let Some(answered) = self.answers.filter(|_| self.watch.wants_probe(self.now)) {
+                self.watch.on_probe(answered);
+            }
+            first = first.or(self.watch.fault(self.now, false).map(|(fault, _)| fault));
+        }
+        first
+    }
+}
+
+#[test]
+fn clients_alone_cause_no_fault() {
+    let flood = ServiceCounts { attempts: 1_000_000, ..IDLE };
+    let datagrams = ServiceCounts { packets: 500, bytes: 50_000, ..IDLE };
+    for answers in [Some(true), None] {
+        for counts in [flood, FAILING, datagrams, IDLE, SERVED] {
+            assert_eq!(Server { answers, ..Server::default() }.run(120, counts), None, "{counts:?}");
+        }
+    }
+}
+
+#[test]
+fn a_failed_attempt_of_a_peer_counts_only_while_no_client_completes() {
+    let mut server = Server { answers: Some(false), ..Server::default() };
+    assert_eq!(server.run(60, ServiceCounts { completions: 1, ..FAILING }), None);
+    assert_eq!(server.run(60, IDLE), None);
+    assert_eq!(server.run(6, FAILING), Some(Fault::Unanswered));
+    assert_eq!(server.run(1, SERVED), None);
+}
+
+#[test]
+fn a_closed_port_counts_when_clients_call_unless_they_complete() {
+    let closed = || Server { obstacle: Some(Obstacle::NoListener), ..Server::default() };
+    let mut server = closed();
+    assert_eq!(server.run(60, IDLE), None);
+    assert_eq!(server.run(4, FAILING), Some(Fault::Obstacle(Obstacle::NoListener)));
+    let mut server = Server { answers: Some(true), ..closed() };
+    assert_eq!([server.run(2, SERVED), server.run(60, FAILING)], [None; 2]);
+}
+
+#[test]
+fn local_clients_do_not_hide_a_missing_route() {
+    let mut server = Server { obstacle: Some(Obstacle::NoRoute), ..Server::default() };
+    assert_eq!(server.run(60, SERVED), None);
+    assert_eq!(
+        server.run(4, ServiceCounts { repeats: 1, ..SERVED }),
+        Some(Fault::Obstacle(Obstacle::NoRoute))
+    );
+}
+
+#[test]
+fn a_full_accept_queue_counts_only_if_nothing_completes() {
+    let mut server = Server { full: true, answers: Some(false), ..Server::default() };
+    assert_eq!(server.run(60, ServiceCounts { repeats: 50, ..SERVED }), None);
+    assert_eq!(server.run(4, FAILING), Some(Fault::Overloaded));
+}
