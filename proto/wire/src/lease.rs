@@ -6,6 +6,7 @@ use farm_core::id::{Epoch, Generation, Incarnation, NodeId, Seq};
 use farm_core::lease::{Grant, Renewal};
 use farm_core::reach::Reach;
 use farm_core::run::{Extent, Mark, Run};
+use farm_core::service::Standings;
 use farm_core::time::Span;
 use farm_proto::v1;
 
@@ -72,6 +73,8 @@ impl Wire for Reach {
             lost: ids(&self.lost),
             never: ids(&self.never),
             down: self.down,
+            failing: self.standings.failing,
+            sound: self.standings.sound,
         }
     }
 
@@ -84,6 +87,7 @@ impl Wire for Reach {
             lost: nodes("Reach.lost", p.lost)?,
             never: nodes("Reach.never", p.never)?,
             down: p.down,
+            standings: Standings { failing: p.failing, sound: p.sound },
         })
     }
 }

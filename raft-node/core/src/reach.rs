@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::NodeId;
+use crate::service::Standings;
 
 /// Unanswered requests in a row after which a node is lost: as many as renewals.
 pub const PATIENCE: u32 = 3;
@@ -34,6 +35,8 @@ pub struct Reach {
     pub never: BTreeSet<NodeId>,
     /// This node's own service network is down: it can say nothing about others.
     pub down: bool,
+    /// Whether this node serves the clients that reach it.
+    pub standings: Standings,
 }
 
 /// Whether clients reach a node, as the others together see it.
@@ -181,7 +184,7 @@ mod tests {
     }
 
     fn says(reached: &[u64], lost: &[u64], never: &[u64]) -> Reach {
-        Reach { reached: nodes(reached), lost: nodes(lost), never: nodes(never), down: false }
+        Reach { reached: nodes(reached), lost: nodes(lost), never: nodes(never), ..Reach::default() }
     }
 
     fn judged(said: &[Reach]) -> Vec<Reachability> {

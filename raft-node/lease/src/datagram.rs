@@ -217,7 +217,8 @@ mod tests {
         let run = Run { number: u64::MAX, nonce: u64::MAX };
         // Ids are indices of the log; the busiest cluster takes years to come to this one.
         let others = (1..32).map(|id| NodeId(id + (1 << 28))).collect();
-        let reach = Some(Reach { reached: others, ..Reach::default() });
+        let standings = farm_core::service::Standings { failing: u32::MAX, sound: u32::MAX };
+        let reach = Some(Reach { reached: others, standings, ..Reach::default() });
         LeaseMessage::Renewal(
             renewal,
             RenewalExtras { mark: Some(Mark { run, began: most, holds: most }), reach },

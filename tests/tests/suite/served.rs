@@ -9,9 +9,11 @@ use farm_lab::topology::mac_text;
 use farm_lab::witness::{RunningSyns, SynStream};
 use farm_lab::{Condition, FIRST_VIP, Family, Mode, Network, Place, Status, WEB_MODULE, shell};
 use farm_tests::farm::{Farm, LIMIT, Service, WEB};
+use farm_tests::load::Load;
 
 const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
+const THREE: Place = Place::Node(3);
 
 fn find<'s>(status: &'s Status, code: &str) -> Option<&'s Condition> {
     status.conditions.iter().find(|condition| condition.code == code)
@@ -95,7 +97,9 @@ fn a_peer_confirms_that_no_connection_completes() -> Result<()> {
     let clients = call(&farm, Place::Client, 50)?;
     shut(&farm, TWO, "inet", "output", DROP_ANSWERS)?;
     await_red(&farm, "connections_failing", &["node2", "10.77.0.100:80"])?;
+    farm.await_owned_by(&[ONE, THREE])?;
     reopen(&farm, TWO, "inet")?;
+    farm.await_shared_by(&[ONE, TWO, THREE])?;
     await_green(&farm)?;
     clients.stop().map(drop)
 }
@@ -155,4 +159,34 @@ fn unanswered_syns_a_scan_and_a_mute_udp_service_raise_no_alarm() -> Result<()> 
         ensure!(farm.counter(node, "accept_owner")? > 500, "void: the flood missed {node}");
     }
     flood.stop().map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_server_that_blocks_the_port_gives_up_its_clients_until_it_is_open() -> Result<()> {
+    let farm = Farm::up("served-move", Mode::Directed)?;
+    let load = Load::start(&farm, Place::Client)?;
+    load.await_answers_of(&[ONE, TWO, THREE])?;
+    shut(&farm, TWO, "inet", "input", "tcp dport 80 drop")?;
+    farm.await_owned_by(&[ONE, THREE])?;
+    load.await_everybody()?;
+    await_red(&farm, "port_blocked", &["node2"])?;
+    reopen(&farm, TWO, "inet")?;
+    farm.await_shared_by(&[ONE, TWO, THREE])?;
+    load.await_everybody()?;
+    load.stop(ONE).map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
+fn servers_that_all_fail_alike_keep_their_clients() -> Result<()> {
+    let farm = Farm::up("served-alike", Mode::Directed)?;
+    let epoch = farm.await_shared_by(&[ONE, TWO, THREE])?.epoch;
+    farm.nodes().try_for_each(|node| shut(&farm, node, "inet", "output", DROP_ANSWERS))?;
+    let clients = call(&farm, Place::Client, 50)?;
+    await_red(&farm, "connections_failing", &["node1", "node2", "node3"])?;
+    ensure!(farm.status(ONE)?.epoch == epoch, "something moved");
+    farm.nodes().try_for_each(|node| reopen(&farm, node, "inet"))?;
+    await_green(&farm)?;
+    clients.stop().map(drop)
 }

@@ -7,6 +7,7 @@ use crate::id::{Epoch, NodeId};
 use crate::lease::{Timing, timing};
 use crate::model::Membership;
 use crate::reach::{self, Reach, Reachability};
+use crate::service::Standings;
 use crate::state::ClusterState;
 use crate::time::{BootTime, Span};
 
@@ -175,6 +176,11 @@ impl Presence {
     /// Whether clients reach `id`, as far as the nodes know.
     pub(super) fn reachability(&self, id: NodeId) -> Reachability {
         self.nodes.get(&id).map_or(Reachability::Unknown, |s| s.reach.0)
+    }
+
+    /// What `id` says about its own clients. A silent node and an older version say nothing.
+    pub(super) fn standings(&self, id: NodeId) -> Standings {
+        self.said.get(&id).map(|reach| reach.standings).unwrap_or_default()
     }
 
     /// Whether any node has reached `id` during this leadership.

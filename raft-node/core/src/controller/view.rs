@@ -113,7 +113,28 @@ impl<'a> View<'a> {
     fn servers(&self, module: &Module, there: impl Fn(NodeId) -> bool) -> BTreeMap<NodeId, Weight> {
         let may =
             |n: &&Node| self.state.may_serve(n, module) && there(n.id) && !self.is_cut_off(module, n.id);
-        self.state.nodes.values().filter(may).map(|n| (n.id, module.weight(n.id))).collect()
+        let mut servers: BTreeMap<NodeId, Weight> =
+            self.state.nodes.values().filter(may).map(|n| (n.id, module.weight(n.id))).collect();
+        if let Some(failing) = self.gives_up(module, &servers) {
+            servers.remove(&failing);
+        }
+        servers
+    }
+
+    /// The one of `servers` that gets no buckets because it fails its clients. It still counts as serving, so its buckets
+    /// move by a planned change. A move needs a sound peer. Afterwards a peer that does not fail is enough, because a
+    /// flood can keep a peer from being sound.
+    fn gives_up(&self, module: &Module, servers: &BTreeMap<NodeId, Weight>) -> Option<NodeId> {
+        let standings = |id: NodeId| self.controller.presence.standings(id);
+        let is_owner = |id: NodeId| module.assignment.iter().any(|bucket| bucket.current == Some(id));
+        let failing = servers.keys().copied().filter(|id| standings(*id).is_failing(module.slot));
+        // One that has given up already comes first, so that no second one follows.
+        let (has_clients, node) = failing.map(|id| (is_owner(id), id)).min()?;
+        let is_better = |id: NodeId| {
+            let said = standings(id);
+            self.serves(id) && !said.is_failing(module.slot) && (said.is_sound(module.slot) || !has_clients)
+        };
+        servers.keys().copied().any(is_better).then_some(node)
     }
 
     /// Whether `node` is healthy except for a tolerable lag: up to the timeout for request sockets, or for the duration

@@ -5,9 +5,11 @@
 mod forwarding;
 mod obstacle;
 mod source;
+mod standing;
 mod watch;
 
 pub use forwarding::{PeerWatch, is_lost};
 pub use obstacle::{Listener, LocalFacts, Obstacle, Site};
 pub use source::{ProbeSource, probe_source};
+pub use standing::{Standing, Standings};
 pub use watch::{Fault, ServiceWatch};

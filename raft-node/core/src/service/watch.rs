@@ -149,7 +149,19 @@ impl ServiceWatch {
         (is_confirmed && self.stall.lasts(now)).then_some((fault, self.stall.first))
     }
 
-    fn obstacle(&self, now: BootTime) -> Option<(Obstacle, BootTime)> {
+    /// Whether clients fail here, and a second source confirms it. Overload is no reason to move them: it would follow them.
+    #[must_use]
+    pub fn should_give_up(&self, now: BootTime) -> bool {
+        self.clients_fail(now) && self.fault(now, false).is_some_and(|(fault, _)| fault != Fault::Overloaded)
+    }
+
+    /// Whether nothing suggests that further clients would fail here.
+    #[must_use]
+    pub fn is_sound(&self, now: BootTime) -> bool {
+        self.obstacle(now).is_none() && self.stall.count < SYNS_MIN && !self.full
+    }
+
+    pub(super) fn obstacle(&self, now: BootTime) -> Option<(Obstacle, BootTime)> {
         self.obstacle.filter(|_| !self.refuted || self.distant_clients_fail(now))
     }
 

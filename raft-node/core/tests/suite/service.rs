@@ -1,8 +1,13 @@
 //! Counters, local facts and the attempts of peers together say whether clients are served.
 
+use std::collections::BTreeMap;
+
 use farm_common::tally::ServiceCounts;
-use farm_core::service::{Fault, Obstacle, ServiceWatch};
+use farm_core::id::NodeId;
+use farm_core::service::{Fault, Obstacle, ServiceWatch, Standing, Standings};
 use farm_core::time::{BootTime, Span};
+
+use crate::world::{World, service};
 
 const IDLE: ServiceCounts = ServiceCounts { packets: 0, bytes: 0, attempts: 0, repeats: 0, completions: 0 };
 const SERVED: ServiceCounts = ServiceCounts { attempts: 9, completions: 9, ..IDLE };
@@ -80,4 +85,53 @@ fn a_full_accept_queue_counts_only_if_nothing_completes() {
     let mut server = Server { full: true, answers: Some(false), ..Server::default() };
     assert_eq!(server.run(60, ServiceCounts { repeats: 50, ..SERVED }), None);
     assert_eq!(server.run(4, FAILING), Some(Fault::Overloaded));
+}
+
+/// For how many seconds `server` has its clients, and has none, in turn. Its clients fail whenever it has them.
+fn turns(mut server: Server, seconds: u64) -> Vec<usize> {
+    let (mut standing, mut history) = (Standing::default(), Vec::new());
+    for _ in 0..seconds {
+        let owns = standing.failure().is_none();
+        server.run(1, if owns { FAILING } else { IDLE });
+        if !owns {
+            server.watch.forget_attempts();
+        }
+        standing.update(server.now, &BTreeMap::from([(service(80).key(), &server.watch)]), owns);
+        history.push(owns);
+    }
+    history.chunk_by(|a, b| a == b).map(<[bool]>::len).collect()
+}
+
+#[test]
+fn a_failing_server_is_retried_after_growing_pauses_unless_the_obstacle_is_known() {
+    let unanswering = || Server { answers: Some(false), ..Server::default() };
+    assert_eq!(turns(unanswering(), 88), [6, 10, 6, 20, 6, 40]);
+    assert_eq!(turns(Server { obstacle: Some(Obstacle::PortBlocked), ..unanswering() }, 88), [4, 84]);
+    assert_eq!(turns(Server { full: true, ..unanswering() }, 88), [88], "overload moves nothing");
+}
+
+#[test]
+fn one_failing_server_gives_up_its_clients_if_a_peer_is_sound() {
+    let mut world = World::new(3, 12);
+    world.service_add();
+    world.run(3_000);
+    let (failing, sound) =
+        (Standings { failing: u32::MAX, sound: 0 }, Standings { failing: 0, sound: u32::MAX });
+    let unsure = Standings::default();
+    let steps = [
+        ([failing, failing, failing], vec![1, 2, 3]),
+        ([unsure, failing, unsure], vec![1, 2, 3]),
+        ([sound, failing, sound], vec![1, 3]),
+        ([failing, failing, sound], vec![1, 3]),
+        ([unsure, failing, unsure], vec![1, 3]),
+        ([sound, sound, sound], vec![1, 2, 3]),
+    ];
+    for (said, owners) in steps {
+        for (id, standings) in (1..).zip(said) {
+            world.servers.get_mut(&NodeId(id)).unwrap().standings = standings;
+        }
+        world.run(3_000);
+        let accepting: Vec<u64> = world.accepting().keys().map(|id| id.0).collect();
+        assert_eq!(accepting, owners, "{said:?}\n{}", world.tail());
+    }
 }

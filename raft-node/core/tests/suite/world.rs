@@ -19,6 +19,7 @@ use farm_core::model::{
 };
 use farm_core::reach::Reach;
 use farm_core::restart::{self, Inherited, RESTART_LEASE};
+use farm_core::service::Standings;
 use farm_core::state::ClusterState;
 use farm_core::time::{BootTime, Span, UnixTime};
 
@@ -55,6 +56,8 @@ pub struct Server {
     pub unaware: bool,
     /// Whether its service cable is out, though the cluster network is well.
     pub unplugged: bool,
+    /// What it says about its own clients.
+    pub standings: Standings,
     /// Whether its connections never end.
     pub busy: bool,
     /// Has connected UDP sockets in every second bucket.
@@ -168,6 +171,7 @@ impl Server {
             ungranted: false,
             unaware: false,
             unplugged: false,
+            standings: Standings::default(),
             busy: false,
             connected: false,
             log: Vec::new(),
@@ -727,7 +731,13 @@ impl World {
             let others = self.servers.values().filter(serves).filter(|s| s.id != asker.id);
             let (lost, reached): (Vec<_>, Vec<_>) = others.partition(|s| asker.unplugged || s.unplugged);
             let ids = |servers: Vec<&Server>| servers.into_iter().map(|s| s.id).collect();
-            Reach { reached: ids(reached), lost: ids(lost), down: asker.unplugged, ..Reach::default() }
+            Reach {
+                reached: ids(reached),
+                lost: ids(lost),
+                down: asker.unplugged,
+                standings: asker.standings,
+                ..Reach::default()
+            }
         };
         self.servers.values().filter(serves).map(|s| (s.id, of(s))).collect()
     }

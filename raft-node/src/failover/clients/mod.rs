@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use farm_consensus::{Cluster, Peers};
 use farm_core::id::NodeId;
-use farm_core::model::{Module, Node, Readiness, ServiceKey};
-use farm_core::service::{LocalFacts, PeerWatch, ServiceWatch, Site};
+use farm_core::model::{Module, ModuleName, Node, Readiness, ServiceKey};
+use farm_core::service::{LocalFacts, PeerWatch, ServiceWatch, Site, Standing, Standings};
 use farm_core::state::ClusterState;
 use farm_core::time::{BootTime, Span};
+use farm_core::{Fact, fact};
 use farm_host::handshake::may_be_crowded;
 use farm_proto::v1;
 use farm_traffic::{Alarm, Counts, HostView};
@@ -49,6 +50,7 @@ impl ClientCheck {
             context: self,
             reader: FactReader::new(alarms),
             services: BTreeMap::new(),
+            standings: BTreeMap::new(),
             peers: BTreeMap::new(),
             resolution: Resolution::default(),
             turn: 0,
@@ -67,6 +69,7 @@ struct Checker {
     context: ClientCheck,
     reader: FactReader,
     services: BTreeMap<ServiceKey, ServiceWatch>,
+    standings: BTreeMap<ModuleName, Standing>,
     peers: BTreeMap<NodeId, PeerWatch>,
     resolution: Resolution,
     /// Counts the probes, so that services take turns.
@@ -84,6 +87,7 @@ impl Checker {
         self.observe_services(now, &facts, &counts);
         let peers = self.observe_peers(now, &counts, &reach);
         self.probe(now, state).await;
+        self.update_standings(now, state, own.id);
         let mut faults = self.faults(now, state, own);
         faults
             .extend(self.resolution.check(&self.context.host, state, own.id, &reach.reached, &counts).await);
@@ -138,12 +142,51 @@ impl Checker {
         }
     }
 
+    /// Decides for each module whether this server offers to give up its clients.
+    fn update_standings(&mut self, now: BootTime, state: &ClusterState, me: NodeId) {
+        let mut before = std::mem::take(&mut self.standings);
+        let mut said = Standings::default();
+        for (name, module) in &state.modules {
+            let is_owner = owns(module, me);
+            if !is_owner {
+                // Attempts from before a move must not count against the next retry.
+                let watches = self.services.iter_mut().filter(|(key, _)| module.services.contains_key(*key));
+                watches.for_each(|(_, watch)| watch.forget_attempts());
+            }
+            let watches: BTreeMap<ServiceKey, &ServiceWatch> =
+                module.services.keys().filter_map(|key| Some((*key, self.services.get(key)?))).collect();
+            if watches.is_empty() {
+                continue;
+            }
+            let mut standing = before.remove(name).unwrap_or_default();
+            standing.update(now, &watches, is_owner);
+            said.insert(
+                module.slot,
+                standing.failure().is_some(),
+                watches.values().all(|watch| watch.is_sound(now)),
+            );
+            self.standings.insert(name.clone(), standing);
+        }
+        self.context.results.put_standings(said);
+    }
+
     fn faults(&self, now: BootTime, state: &ClusterState, own: &Node) -> Vec<v1::Condition> {
         let condition = |(service, watch): (&ServiceKey, &ServiceWatch)| {
             let (name, module) = state.module_of(service.0)?;
-            let (fault, since) = watch.fault(now, module.has_application())?;
-            let (code, cause, next) =
+            // A server without clients gets no new evidence, so the reason for which it gave them up stays.
+            let held = self.standings.get(name).and_then(Standing::failure).filter(|held| held.0 == *service);
+            let (fault, since) =
+                watch.fault(now, module.has_application()).or(held.map(|held| (held.1, held.2)))?;
+            let (code, mut cause, next) =
                 fault.describe(&Site { node: &own.name, module: name, service: *service });
+            if held.is_some() && !owns(module, own.id) {
+                let moved = fact!(
+                    "clients_given_up",
+                    "other servers have taken over the clients of {node}",
+                    node = own.name
+                );
+                cause = Fact::sequence([cause, moved]);
+            }
             let since_ms = now.since(since).as_millis();
             Some(v1::Condition { since_ms, ..farm_wire::condition(code, &name.0, cause, &next) })
         };

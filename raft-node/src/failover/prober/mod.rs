@@ -223,7 +223,8 @@ impl Prober {
     fn publish(&mut self) {
         let snapshot = self.context.cluster.snapshot();
         let down = link_faults(&snapshot.state, self.context.cluster.me(), &self.links);
-        let reach = self.asker.reach(!down.is_empty());
+        let reach =
+            Reach { standings: self.context.results.standings(), ..self.asker.reach(!down.is_empty()) };
         let mut missing: BTreeMap<(NodeId, Place), bool> = self.asker.missing().collect();
         let links: BTreeSet<(NodeId, usize)> = missing
             .keys()

@@ -3,6 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use farm_core::Fact;
+use farm_core::service::Standings;
 use farm_core::time::BootTime;
 use farm_proto::v1;
 
@@ -10,6 +11,7 @@ use farm_proto::v1;
 #[derive(Debug, Default)]
 pub struct ProbeResults {
     probes: Mutex<ProbeReport>,
+    standings: Mutex<Standings>,
     services: Mutex<(v1::ServiceReport, BootTime)>,
 }
 
@@ -46,6 +48,17 @@ impl ProbeResults {
     /// Replaces that check by one whose counters were read `at` that time.
     pub fn put_services(&self, report: v1::ServiceReport, at: BootTime) {
         *self.services.lock().unwrap_or_else(PoisonError::into_inner) = (report, at);
+    }
+
+    /// Returns what the renewals say about this server's own clients.
+    #[must_use]
+    pub fn standings(&self) -> Standings {
+        *self.standings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Replaces it.
+    pub fn put_standings(&self, standings: Standings) {
+        *self.standings.lock().unwrap_or_else(PoisonError::into_inner) = standings;
     }
 
     fn lock(&self) -> MutexGuard<'_, ProbeReport> {

@@ -1,0 +1,87 @@
+//! When a server offers to give up the clients of a module, and when it takes them again.
+
+use std::collections::BTreeMap;
+
+use super::{Fault, ServiceWatch};
+use crate::model::ServiceKey;
+use crate::time::{BootTime, Span};
+
+/// The first pause before a server that has given up its clients gets them again. Each further failure doubles it.
+const PAUSE: Span = Span::seconds(10);
+/// The longest pause is 2^5 = 32 times the first.
+const DOUBLINGS_MAX: u32 = 5;
+/// Failures are forgotten after this time without one.
+const FORGIVEN: Span = Span::seconds(600);
+
+/// What a server says about its modules with each renewal. Each bit stands for the module with that slot.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Standings {
+    /// It fails their clients, or pauses after that.
+    pub failing: u32,
+    /// It could take the clients of another server.
+    pub sound: u32,
+}
+
+impl Standings {
+    /// Adds the module with this slot.
+    pub fn insert(&mut self, slot: u8, failing: bool, sound: bool) {
+        self.failing |= bit(slot) * u32::from(failing);
+        self.sound |= bit(slot) * u32::from(sound && !failing);
+    }
+
+    /// Whether it fails the clients of the module with this slot.
+    #[must_use]
+    pub fn is_failing(self, slot: u8) -> bool {
+        self.failing & bit(slot) != 0
+    }
+
+    /// Whether it could take more of them.
+    #[must_use]
+    pub fn is_sound(self, slot: u8) -> bool {
+        self.sound & bit(slot) != 0
+    }
+}
+
+fn bit(slot: u8) -> u32 {
+    const _: () = assert!(farm_common::layout::MODULES <= u32::BITS as usize);
+    1_u32.checked_shl(slot.into()).unwrap_or(0)
+}
+
+/// One module on this server.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Standing {
+    /// The service that fails, why, and since when.
+    failure: Option<(ServiceKey, Fault, BootTime)>,
+    retry_at: BootTime,
+    failures: u32,
+    /// When it last had a failure.
+    last: BootTime,
+}
+
+impl Standing {
+    /// Takes the services of the module, and whether this server owns any of its buckets. A local obstacle outlasts the
+    /// pause, because a retry could only fail more clients.
+    pub fn update(&mut self, now: BootTime, services: &BTreeMap<ServiceKey, &ServiceWatch>, owns: bool) {
+        let mut confirmed = services.iter().filter(|(_, watch)| owns && watch.should_give_up(now));
+        let found = confirmed
+            .find_map(|(key, watch)| watch.fault(now, false).map(|(fault, since)| (*key, fault, since)));
+        if found.is_some() && self.failure.is_none() {
+            self.failures = if now.since(self.last) < FORGIVEN { self.failures } else { 0 };
+            self.retry_at = now + Span(PAUSE.0 << self.failures.min(DOUBLINGS_MAX));
+            self.failures = self.failures.saturating_add(1);
+        }
+        let is_obstructed =
+            |key: &ServiceKey| services.get(key).is_some_and(|watch| watch.obstacle(now).is_some());
+        let pauses = !owns && now < self.retry_at;
+        self.failure = found.or(self.failure.filter(|(key, ..)| pauses || is_obstructed(key)));
+        if self.failure.is_some() {
+            self.last = now;
+        }
+    }
+
+    /// Why this server offers to give up its clients, and since when.
+    #[must_use]
+    pub fn failure(&self) -> Option<(ServiceKey, Fault, BootTime)> {
+        self.failure
+    }
+}
