@@ -37,7 +37,7 @@ const FORMATTED: &[(&str, &str)] = &[
 ];
 
 /// Messages that are read from JSON like requests, because the event journal stores them.
-const READ_BACK: &[&str] = &["farm.v1.Authorship", "farm.v1.Fact"];
+const READ_BACK: &[&str] = &["farm.v1.Authorship", "farm.v1.Fact", "farm.v1.Observation"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=farm");

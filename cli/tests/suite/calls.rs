@@ -294,7 +294,7 @@ fn part(path: &str, missing: &str) -> v1::CollectedPart {
 fn incident() -> v1::WhyResponse {
     let lines = vec!["Cause: node3 does not renew its lease".into(), "Next: farmctl status".into()];
     let (silent, next) = (vec!["node3".into()], "farmctl status".into());
-    v1::WhyResponse { lines, next, events: vec![event("a")], silent, unknown: false }
+    v1::WhyResponse { lines, next, events: vec![event("a")], silent, unknown: false, incident: None }
 }
 
 fn losses() -> v1::ClusterCheckResponse {

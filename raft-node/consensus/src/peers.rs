@@ -390,9 +390,19 @@ impl Peers {
     /// # Errors
     /// `node_silent`.
     pub async fn tail(&self, node: NodeId, last: u64) -> Result<Vec<v1::Event>, Problem> {
-        let request = v1::TailRequest { last };
+        let request = v1::TailRequest { last, incidents: false };
         let answer = ask!(self, node, tail(request), Purpose::Logs, CALL_TIMEOUT);
         answer.map(|tail| tail.events.redacted())
+    }
+
+    /// The last entries of the record of incidents of `node`. An earlier version sends its last events instead.
+    ///
+    /// # Errors
+    /// `node_silent`.
+    pub async fn incidents(&self, node: NodeId, last: u64) -> Result<v1::TailResponse, Problem> {
+        let request = v1::TailRequest { last, incidents: true };
+        let answer = ask!(self, node, tail(request), Purpose::Logs, CALL_TIMEOUT);
+        answer.map(|tail| v1::TailResponse { events: tail.events.redacted(), incidents: tail.incidents })
     }
 
     /// Runs the doctor's checks on `node`.

@@ -52,6 +52,6 @@ macro_rules! codes {
 mod condition;
 mod event;
 
-pub use condition::{Colour, ConditionCode, ConditionRow};
+pub use condition::{Colour, ConditionCode, ConditionRow, Fails};
 pub(crate) use event::Part;
 pub use event::{EventCode, EventRow, Severity};

@@ -40,6 +40,7 @@ pub mod mirror;
 pub mod model;
 pub mod notice;
 mod obstacle;
+pub mod observation;
 pub mod outage;
 pub mod planner;
 #[cfg(feature = "planted")]

@@ -65,7 +65,8 @@ impl Change {
         }
     }
 
-    /// The sentence; `me` is the name of the node that notes it, `leased`: it has a lease, and so sees what others do.
+    /// The sentence; `me` is the name of the node that notes it, `leased`: it had a lease when the outage began,
+    /// and so saw what the other nodes did.
     #[must_use]
     pub fn text(&self, me: &str, leased: bool) -> Fact {
         let after = |event: Fact, length: &Option<Span>| match length {
@@ -112,8 +113,17 @@ impl Change {
                 name = me,
                 module
             ),
-            Self::ServiceResumed { module, after: length } => {
+            Self::ServiceResumed { module, after: length } if leased => {
                 after(fact!("service_resumed", "{module} is served again", module), length)
+            }
+            // Without a length, because other nodes may have served the module all the time.
+            Self::ServiceResumed { module, .. } => {
+                fact!(
+                    "service_resumed_here",
+                    "{name} reaches a node that serves {module} again",
+                    name = me,
+                    module
+                )
             }
         }
     }
@@ -222,7 +232,7 @@ impl ServiceWatch {
 }
 
 /// Whether new clients of the bucket are accepted, as `farm_common::decide` does it.
-fn is_served(module: &Module, bucket: &BucketState, serves: impl Fn(NodeId) -> bool) -> bool {
+pub(crate) fn is_served(module: &Module, bucket: &BucketState, serves: impl Fn(NodeId) -> bool) -> bool {
     // A draining node accepts clients until its buckets have moved.
     let accepts = |node: NodeId| module.readiness(node) != Readiness::Closed && serves(node);
     let (current, previous) = (bucket.current, bucket.previous);
@@ -289,6 +299,14 @@ mod tests {
         let mut watch = LeaseWatch::new(true);
         assert_eq!(watch.look(look(0, 100, 0)), [(at(0), Change::LeaseRegained { after: None })]);
         assert_eq!(watch.look(look(50, 150, 0)), []);
+    }
+
+    #[test]
+    fn an_isolated_node_does_not_claim_an_outage_of_the_farm() {
+        let resumed =
+            Change::ServiceResumed { module: ModuleName("shop".into()), after: Some(Span::seconds(18)) };
+        assert_eq!(resumed.text("node1", true), "shop is served again after 18s");
+        assert_eq!(resumed.text("node1", false), "node1 reaches a node that serves shop again");
     }
 
     /// Clients are served in every step, even while the previous owner is being stopped.

@@ -215,8 +215,9 @@ impl PeerHandler for PeerApi {
 
     async fn tail(&self, _: Caller, request: v1::TailRequest) -> Result<v1::TailResponse, Status> {
         let last = usize::try_from(request.last).unwrap_or(usize::MAX);
-        let events = self.collector.journal.tail(last).0.into_iter().map(Into::into).collect();
-        Ok(v1::TailResponse { events })
+        let (journal, incidents) = (&self.collector.journal, request.incidents);
+        let records = if incidents { journal.incidents(last) } else { journal.tail(last).0 };
+        Ok(v1::TailResponse { events: records.into_iter().map(Into::into).collect(), incidents })
     }
 
     async fn piece(&self, _: Caller, request: v1::PieceRequest) -> Result<v1::PieceResponse, Status> {

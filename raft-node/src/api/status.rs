@@ -27,14 +27,14 @@ impl SharedStatus {
     /// A status whose collection began at most `age_max` before this call.
     async fn get(&self, health: &Health, caller: &Caller, age_max: Duration) -> v1::StatusResponse {
         if *caller == Caller::Root {
-            return health.status().await;
+            return health.status_with_incident().await;
         }
         let asked = Instant::now();
         let mut last = self.0.lock().await;
         if let Some((_, status)) = last.as_ref().filter(|(began, _)| *began + age_max >= asked) {
             return status.clone();
         }
-        let (began, status) = (Instant::now(), health.status().await);
+        let (began, status) = (Instant::now(), health.status_with_incident().await);
         *last = Some((began, status.clone()));
         status
     }

@@ -30,7 +30,7 @@ use crate::failover::election::campaign_on_leader_loss;
 use crate::failover::fencing::Fencing;
 use crate::failover::prober::{ProbeResults, ProberContext};
 use crate::handles::Handles;
-use crate::health::{ConditionSource, Health, Outages, record_log_events};
+use crate::health::{ConditionSource, Health, Outages, record_log_events, record_observations};
 use crate::membership::admission::Admission;
 use crate::membership::keys::{self, SavedRoster};
 use crate::membership::presence::HAND_OVER_MAX;
@@ -194,6 +194,7 @@ impl Member {
         self.tasks.spawn(record_log_events(&self.raft, h.journal.clone()));
         self.tasks.spawn(h.health.clone().track_conditions());
         self.tasks.spawn(outages.run());
+        self.tasks.spawn(record_observations(h.health.clone(), h.journal.clone()));
     }
 
     fn start_traffic(&self, config: &Config, filter: FilterHost, announcements: mpsc::Receiver<()>) {
@@ -419,6 +420,7 @@ fn handles(
         sources: condition_sources(setup, told.clone()),
         configured_open: setup.config.https.open,
         history: Mutex::default(),
+        incident: Mutex::default(),
     });
     let notifier = Arc::new(Notifier {
         name: name.clone(),

@@ -4,6 +4,7 @@ mod applications;
 mod conditions;
 pub mod events;
 mod foresight;
+mod incidents;
 mod log_events;
 pub mod mirrors;
 #[cfg(test)]
@@ -22,6 +23,8 @@ use farm_consensus::{Cluster, Peers};
 use farm_lease::LeaseHandle;
 use farm_proto::v1;
 use farm_traffic::HostView;
+use incidents::ShownIncident;
+pub use incidents::record_observations;
 pub use log_events::record_log_events;
 pub use outage::Outages;
 
@@ -53,6 +56,8 @@ pub struct Health {
     pub configured_open: Option<bool>,
     /// When each condition began.
     pub history: Mutex<ConditionHistory>,
+    /// The incident that the status showed last.
+    pub incident: Mutex<ShownIncident>,
 }
 
 impl Health {
@@ -73,9 +78,16 @@ impl Health {
         status::of(self).await
     }
 
-    /// Explains an incident from the journals of all nodes.
+    /// The status with the current or last incident, for clients.
+    pub async fn status_with_incident(&self) -> v1::StatusResponse {
+        let status = self.status().await;
+        let incident = incidents::recent(self, &status).await;
+        v1::StatusResponse { incident, ..status }
+    }
+
+    /// Explains an incident from the records of all nodes.
     pub async fn why(&self, request: v1::WhyRequest) -> v1::WhyResponse {
-        events::why(self, request).await
+        incidents::why(self, request).await
     }
 
     /// Checks periodically, so that the age of a condition does not depend on when a client first asks.

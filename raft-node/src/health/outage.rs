@@ -47,7 +47,7 @@ pub struct Outages {
 impl Outages {
     /// Polls the lease and the modules until it is cancelled.
     pub async fn run(self) {
-        // The ids of the events that recorded the loss of the lease, and each unserved module.
+        // The ids of the events that recorded the loss of the lease, and each unserved module, with whether there was a lease.
         let (lost, mut noted) = unfinished_outages(&self.journal, self.cluster.me());
         let mut leases = LeaseWatch::new(lost.is_some());
         let mut services = ServiceWatch::new(noted.keys().cloned().collect());
@@ -71,14 +71,16 @@ impl Outages {
             for change in services.look(&snapshot.state, (now, since.at), serves) {
                 match &change {
                     Change::ServiceResumed { module, .. } => {
+                        // The node that recorded the start records the end, unless it has failed meanwhile.
                         let stopped = noted.remove(module);
                         if should_record || stopped.is_some() {
-                            self.record_change(now_ms(), &change, leased, &stopped.unwrap_or_default());
+                            let (event, leased) = stopped.unwrap_or((String::new(), leased));
+                            self.record_change(now_ms(), &change, leased, &event);
                         }
                     }
                     Change::ServiceStopped { module } if should_record => {
                         let event = self.record_change(since.time_unix_ms, &change, leased, &since.event);
-                        noted.insert(module.clone(), event);
+                        noted.insert(module.clone(), (event, leased));
                     }
                     _ => {}
                 }
@@ -124,7 +126,9 @@ impl Outages {
             node: self.cluster.me().0,
             kind: change.code().as_str().into(),
             resource,
-
+            isolated: !leased
+                && matches!(change, Change::ServiceStopped { .. } | Change::ServiceResumed { .. }),
+            inexact: matches!(change, Change::ServiceResumed { after: None, .. }),
             cause: cause.into(),
             also,
             late: !matches!(change, Change::LeaseRegained { .. } | Change::ServiceResumed { .. }),
@@ -134,13 +138,18 @@ impl Outages {
 }
 
 /// The event ids of the outages that an earlier run of the daemon recorded without an end: for the lease, and per module.
-fn unfinished_outages(journal: &Journal, me: NodeId) -> (Option<String>, BTreeMap<ModuleName, String>) {
+fn unfinished_outages(
+    journal: &Journal,
+    me: NodeId,
+) -> (Option<String>, BTreeMap<ModuleName, (String, bool)>) {
     let (mut lost, mut stopped) = (None, BTreeMap::new());
     for record in journal.tail(KEPT).0.into_iter().filter(|record| record.node == me.0) {
         match EventCode::parse(&record.kind) {
             Some(EventCode::QuorumLost | EventCode::LeaseLost) => lost = Some(record.id),
             Some(EventCode::LeaseRegained) => lost = None,
-            Some(EventCode::ServiceStopped) => drop(stopped.insert(ModuleName(record.resource), record.id)),
+            Some(EventCode::ServiceStopped) => {
+                stopped.insert(ModuleName(record.resource), (record.id, record.cause.is_empty()));
+            }
             Some(EventCode::ServiceResumed) => drop(stopped.remove(&ModuleName(record.resource))),
             _ => {}
         }

@@ -69,6 +69,7 @@ pub(super) async fn of(health: &Health) -> v1::StatusResponse {
         tie_break: state.tie_break.as_ref().map(Wire::to_wire),
         contest: health.tie_break.status.summary(),
         colour: v1::Colour::Unspecified.into(),
+        incident: None,
     };
     status.colour = farm_view::Open::colour(&status).into();
     status

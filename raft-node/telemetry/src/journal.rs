@@ -1,6 +1,9 @@
 //! The event journal: what happened, when by this node's clock, and what caused it. Events are kept in memory for
 //! `events`, appended to the rotated file `events.jsonl`, and sent to journald. A dedicated thread writes them, so
 //! recording an event never waits for the disk.
+//!
+//! The same thread writes the record of incidents, `incidents.jsonl`. It has the events that are part of an incident, and the
+//! node's observations. It is separate, so that audit events and messages of scripts cannot push an incident out.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -11,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use farm_core::code::EventCode;
+use farm_core::code::{EventCode, EventRow};
 use farm_core::id::NodeId;
 use farm_core::{Fact, Problem};
 use farm_proto::v1;
@@ -65,6 +68,15 @@ pub struct Record {
     /// The revision that an audited call stored, and who made the call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authorship: Option<v1::Authorship>,
+    /// This node had no lease, so this is only its view.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub isolated: bool,
+    /// This node did not see the change itself, so the time is only a bound.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub inexact: bool,
+    /// Set in an entry of the record of incidents that is not an event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observation: Option<v1::Observation>,
 }
 
 impl Record {
@@ -72,6 +84,10 @@ impl Record {
     #[must_use]
     pub fn saying(fact: Fact) -> Self {
         Self { coded_text: farm_wire::coded(&fact), text: fact.text, ..Self::default() }
+    }
+
+    fn is_of_incident(&self) -> bool {
+        self.observation.is_some() || EventRow::of(&self.kind).is_recorded()
     }
 
     /// Whether both describe the same log event. The index is not enough, because another cluster uses the same
@@ -105,6 +121,9 @@ impl From<Record> for v1::Event {
             late: r.late,
             coded_text: r.coded_text,
             authorship: r.authorship,
+            isolated: r.isolated,
+            inexact: r.inexact,
+            observation: r.observation,
         }
     }
 }
@@ -130,6 +149,7 @@ struct Shared {
 
 struct Inner {
     records: VecDeque<Record>,
+    incidents: VecDeque<Record>,
     counter: u64,
     run: u64,
 }
@@ -166,10 +186,14 @@ impl Journal {
     pub(crate) fn open_to(dir: &Path, name: &str, journald: Option<Journald>) -> Self {
         let has_journald = journald.is_some();
         let path = dir.join("events.jsonl");
-        let inner = Inner { records: read_back(&path), counter: 0, run: now_ms() };
+        let records = read_back(&path);
+        let (incident_file, incidents) = open_incidents(dir, &records);
+        let inner = Inner { records, incidents, counter: 0, run: now_ms() };
         let (disk, orders) = sync_channel(WAITING_MAX);
         let file = JournalFile { file: append_to(&path), path, has_room: None, journald };
-        let writer = std::thread::Builder::new().name("farm-journal".into()).spawn(move || file.run(&orders));
+        let writer = std::thread::Builder::new()
+            .name("farm-journal".into())
+            .spawn(move || file.run(incident_file, &orders));
         let writer = writer.map_err(|error| tracing::warn!(%error, "events are kept in memory only")).ok();
         let follow = broadcast::channel(FOLLOW_LAG).0;
         let shared = Shared { inner: Mutex::new(inner), follow, disk: Some(disk), writer, has_journald };
@@ -241,12 +265,26 @@ impl Journal {
         }
         self.enqueue(ToDisk::Write(Box::new(record.clone())));
         let mut inner = self.lock();
-        if inner.records.len() == KEPT {
-            inner.records.pop_front();
+        keep(&mut inner.records, record.clone());
+        if record.is_of_incident() {
+            keep(&mut inner.incidents, record.clone());
         }
-        inner.records.push_back(record.clone());
         // No follower is listening: nothing to do.
         let _ = self.shared.follow.send(record);
+    }
+
+    /// Adds an observation to the record of incidents. It is no event, so it does not enter the journal.
+    pub fn observe(&self, record: Record) {
+        let record = record.redacted();
+        self.enqueue(ToDisk::Write(Box::new(record.clone())));
+        keep(&mut self.lock().incidents, record);
+    }
+
+    /// The last `n` entries of the record of incidents, oldest first.
+    #[must_use]
+    pub fn incidents(&self, n: usize) -> Vec<Record> {
+        let inner = self.lock();
+        inner.incidents.iter().skip(inner.incidents.len().saturating_sub(n)).cloned().collect()
     }
 
     /// The last `n` records, oldest first, and a subscription to later ones.
@@ -271,15 +309,19 @@ struct JournalFile {
 }
 
 impl JournalFile {
-    fn run(mut self, orders: &Receiver<ToDisk>) {
+    fn run(mut self, mut incidents: Self, orders: &Receiver<ToDisk>) {
         while let Ok(order) = orders.recv() {
             match order {
                 ToDisk::Write(record) => {
-                    if let Some(journald) = &mut self.journald {
+                    let (is_event, has_room) = (record.observation.is_none(), self.has_room());
+                    if let Some(journald) = self.journald.as_mut().filter(|_| is_event) {
                         journald.send(&record);
                     }
-                    if self.has_room() {
+                    if has_room && is_event {
                         self.write(&record);
+                    }
+                    if has_room && record.is_of_incident() {
+                        incidents.write(&record);
                     }
                 }
                 ToDisk::SetSpaceCheck(has_room) => self.has_room = Some(has_room),
@@ -312,6 +354,31 @@ impl JournalFile {
             self.file = append_to(&self.path);
         }
     }
+}
+
+fn keep(records: &mut VecDeque<Record>, record: Record) {
+    if records.len() == KEPT {
+        records.pop_front();
+    }
+    records.push_back(record);
+}
+
+/// Opens the record of incidents, and adds the later `events`, which an earlier version of Farm has written.
+fn open_incidents(dir: &Path, events: &VecDeque<Record>) -> (JournalFile, VecDeque<Record>) {
+    let path = dir.join("incidents.jsonl");
+    let newer = read_back(&path);
+    let mut kept =
+        if newer.len() < KEPT { read_back(&path.with_extension("1.jsonl")) } else { VecDeque::new() };
+    for record in newer {
+        keep(&mut kept, record);
+    }
+    let mut file = JournalFile { file: append_to(&path), path, has_room: None, journald: None };
+    let last = kept.iter().map(|record| record.time_unix_ms).max();
+    for event in events.iter().filter(|event| event.is_of_incident() && Some(event.time_unix_ms) > last) {
+        file.write(event);
+        keep(&mut kept, event.clone());
+    }
+    (file, kept)
 }
 
 /// Opens the file for appending and starts a new line, because the previous run may have died in the middle of one.
@@ -357,6 +424,46 @@ mod tests {
         assert_eq!(records.len(), 2);
         assert_eq!(records[1].cause, cause);
         assert_ne!(records[0].id, records[1].id);
+    }
+
+    fn incident_kinds(dir: &Path) -> Vec<String> {
+        Journal::open(dir, "node1").incidents(KEPT).into_iter().map(|record| record.kind).collect()
+    }
+
+    #[test]
+    fn other_events_do_not_push_an_incident_out() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let journal = Journal::open(dir.path(), "node1");
+        journal.note_about(EventCode::NodeSilent, "node2", "node2 does not respond".into(), "");
+        let observation = Some(v1::Observation::default());
+        journal.observe(Record { kind: "disk_full".into(), observation, ..Record::default() });
+        assert_eq!(journal.tail(10).0.len(), 1, "an observation is no event");
+        for _ in 0..KEPT {
+            journal.note(EventCode::ScriptLog, "a line".into());
+        }
+        assert_eq!(journal.incidents(10).len(), 2);
+        drop(journal);
+        assert_eq!(incident_kinds(dir.path()), ["node_silent", "disk_full"]);
+    }
+
+    #[test]
+    fn a_record_of_the_first_version_opens() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let line = r#"{"id":"node1-5-0","time_unix_ms":5,"node":1,"kind":"clients_unserved","resource":"shop","text":"","cause":"","index":0,"epoch":0,"also":["node2"],"late":true,"isolated":true,"inexact":true,"observation":{"next":"","unserved_permille":333,"ended":false}}"#;
+        std::fs::write(dir.path().join("incidents.1.jsonl"), line).expect("written");
+        let record = Journal::open(dir.path(), "node1").incidents(1).remove(0);
+        assert!(record.isolated && record.inexact, "{record:?}");
+        assert_eq!(record.observation.map(|observation| observation.unserved_permille), Some(333));
+    }
+
+    #[test]
+    fn the_events_of_an_earlier_version_enter_the_record_once() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        Journal::open(dir.path(), "node1").note(EventCode::QuorumLost, "node1 lost quorum".into());
+        std::fs::remove_file(dir.path().join("incidents.jsonl")).expect("it was written");
+        for _ in 0..2 {
+            assert_eq!(incident_kinds(dir.path()), ["quorum_lost"]);
+        }
     }
 
     #[test]

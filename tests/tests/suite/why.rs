@@ -1,11 +1,12 @@
-//! `farmctl why` explains a failure from the events of all nodes, on any node.
+//! `farmctl why` explains a failure from the records of all nodes, on any node.
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
-use farm_lab::{Mode, Place, WEB_MODULE, shell};
-use farm_tests::farm::{Farm, LIMIT};
+use farm_lab::{Mode, Network, Place, WEB_MODULE, shell};
+use farm_tests::farm::{Farm, LIMIT, json_lines};
+use serde_json::Value;
 
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 101));
@@ -106,4 +107,69 @@ fn an_outage_is_told_while_it_lasts_and_with_its_length_afterwards() -> Result<(
     farm.await_owned_by(&ALL)?;
     let lines = await_story(&farm, dead[0], WEB_MODULE, &format!("Clients: {WEB_MODULE} not served for "))?;
     ensure_line(&lines, "Now: ", "resolved after ")
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_view_of_an_isolated_server_is_not_taken_for_an_outage() -> Result<()> {
+    let farm = Farm::up("why-alone", Mode::Directed)?;
+    let leader = farm.leader()?;
+    let cut = farm.others(leader)[0];
+    farm.await_owned_by(&ALL)?;
+    let known = farm.events(cut)?.len();
+    farm.cut(cut)?;
+    farm.await_event(cut, "service_stopped", known)?;
+    let alone: Value = farm.farmctl_json(cut, &["why", WEB_MODULE])?;
+    let views = alone["incident"]["interruptions"].as_array().context("interruptions")?;
+    let name = cut.to_string();
+    ensure!(!views.is_empty() && views.iter().all(|view| view["view_of"] == name), "{alone}");
+    farm.heal(cut)?;
+    farm.await_event(cut, "service_resumed", known)?;
+    farm.await_owned_by(&ALL)?;
+    let events: Vec<Value> = json_lines(&farm.farmctl(cut, &["--json", "events", "--last", "500"])?)?;
+    let resumed = events.iter().rfind(|event| event["kind"] == "service_resumed").context("its end")?;
+    ensure!(
+        resumed["isolated"] == true && resumed["coded_text"]["code"] == "service_resumed_here",
+        "{resumed}"
+    );
+    for node in [cut, leader] {
+        let told: Value = farm.farmctl_json(node, &["why", name.as_str()])?;
+        let gaps = told["incident"]["interruptions"].as_array().context("interruptions")?;
+        ensure!(gaps.iter().all(|gap| gap["view_of"] == "" && gap["unserved_permille"] != 1000), "{told}");
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_outage_without_an_event_is_recorded_and_outlasts_the_daemon() -> Result<()> {
+    let farm = Farm::of("why-switch", 3, |spec| spec.second_network().mode(Mode::Directed))?;
+    farm.await_status(ALL[0], "all is well", LIMIT, |s| s.at_rest() && s.colour == "green")?;
+    let leader = farm.leader()?;
+    let switch = |state: &str| -> Result<()> {
+        let args = ["link", "set", "dev", Network::Lan.bridge(), state];
+        shell::run(farm.command(Place::Switch, "ip")?.args(args)).map(drop)
+    };
+    let await_outage = |command: &[&str], has_ended: bool| {
+        shell::await_value("the outage is in the record", LIMIT, || {
+            let told: Value = farm.farmctl_json(ALL[0], command)?;
+            let is_outage =
+                |gap: &Value| gap["unserved_permille"] == 1000 && (gap["ended_ms"] != 0) == has_ended;
+            let gaps = told["incident"]["interruptions"].as_array();
+            Ok(gaps.is_some_and(|gaps| gaps.iter().any(is_outage)).then_some(()))
+        })
+    };
+    let file = farm.directory(leader)?.join("data/incidents.jsonl");
+    switch("down")?;
+    await_outage(&["why"], false)?;
+    await_outage(&["cluster", "status"], false)?;
+    shell::await_value("the leader has written it", LIMIT, || {
+        Ok(std::fs::read_to_string(&file)?.contains("service_network_down").then_some(()))
+    })?;
+    switch("up")?;
+    farm.await_status(ALL[0], "it is over", LIMIT, |s| s.at_rest() && s.colour == "green")?;
+    farm.terminate_farmd(leader)?;
+    farm.start_farmd(leader)?;
+    farm.await_owned_by(&ALL)?;
+    await_outage(&["why", "eth0"], true)
 }

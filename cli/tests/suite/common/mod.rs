@@ -73,6 +73,7 @@ pub fn green() -> v1::StatusResponse {
         contest: "together".into(),
         colour: v1::Colour::Green.into(),
         recommendations: Vec::new(),
+        incident: None,
     }
 }
 

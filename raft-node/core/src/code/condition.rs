@@ -11,6 +11,17 @@ pub enum Colour {
     Chosen,
 }
 
+/// Whose clients get no answer while a condition holds. If it names a module, only the clients of that module count.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fails {
+    /// It takes no clients away by itself.
+    Nobody,
+    /// The clients in the buckets of the server that it names first.
+    Server,
+    /// The clients of all servers.
+    All,
+}
+
 /// What the code of a condition means.
 #[derive(Clone, Copy, Debug)]
 pub struct ConditionRow {
@@ -22,10 +33,21 @@ pub struct ConditionRow {
     pub french: &'static str,
     /// It only follows from something else, so it never begins an incident.
     pub follows: bool,
+    /// It shows the effect of a fault, so it is the cause of an incident only if no fault is known.
+    pub symptom: bool,
+    /// The record of incidents takes the share of unserved clients from this.
+    pub fails: Fails,
 }
 
 const fn red(english: &'static str, french: &'static str) -> ConditionRow {
-    ConditionRow { colour: Colour::Red, english, french, follows: false }
+    ConditionRow {
+        colour: Colour::Red,
+        english,
+        french,
+        follows: false,
+        symptom: false,
+        fails: Fails::Nobody,
+    }
 }
 
 const fn yellow(english: &'static str, french: &'static str) -> ConditionRow {
@@ -40,28 +62,36 @@ impl ConditionRow {
     const fn follows(self) -> Self {
         Self { follows: true, ..self }
     }
+
+    const fn symptom(self) -> Self {
+        Self { symptom: true, ..self }
+    }
+
+    const fn fails(self, fails: Fails) -> Self {
+        Self { fails, ..self }
+    }
 }
 
 codes! {
     /// Something that is not green. `docs/operate/codes.md` explains each.
     ConditionCode: ConditionRow;
-    AcceptQueueFull = "accept_queue_full" => red("{name} accepts no connections", "{name} n’accepte aucune connexion");
+    AcceptQueueFull = "accept_queue_full" => red("{name} accepts no connections", "{name} n’accepte aucune connexion").fails(Fails::Server);
     ApplicationNotStarted = "application_not_started" => chosen("{name} has not been started everywhere", "{name} n’a pas été démarré partout");
     ApplicationStarting = "application_starting" => yellow("{name} is starting", "{name} démarre");
     ApplicationStopped = "application_stopped" => red("{name} has failed on a server", "{name} est en panne sur un serveur");
     ApplicationStopping = "application_stopping" => yellow("{name} is stopping", "{name} est en cours d’arrêt");
     ApplicationWaits = "application_waits" => red("{name} is waiting for a resource", "{name} attend une ressource");
-    ArpBlocked = "arp_blocked" => red("Clients cannot resolve {name}", "Les clients ne peuvent pas résoudre {name}");
+    ArpBlocked = "arp_blocked" => red("Clients cannot resolve {name}", "Les clients ne peuvent pas résoudre {name}").fails(Fails::All);
     CertificateExpiring = "certificate_expiring" => red("The certificate of {name} must be renewed", "Le certificat de {name} doit être renouvelé");
     ChangeOpen = "change_open" => yellow("Clients of {name} are being moved", "Des clients de {name} changent de serveur").follows();
     CheckOff = "check_off" => chosen("A health check of {name} is disabled", "Un contrôle de santé de {name} est désactivé");
     CheckUnknown = "check_unknown" => yellow("A health check of {name} cannot run", "Un contrôle de santé de {name} ne peut pas s’exécuter");
-    ConnectionsFailing = "connections_failing" => red("Connections to {name} fail", "Les connexions à {name} échouent");
+    ConnectionsFailing = "connections_failing" => red("Connections to {name} fail", "Les connexions à {name} échouent").fails(Fails::Server);
     CopyRefused = "copy_refused" => red("This machine is a copy of {name}", "Cette machine est une copie de {name}");
     DiskFull = "disk_full" => red("The disk of {name} is full", "Le disque de {name} est plein");
     DiskLow = "disk_low" => yellow("The disk of {name} is nearly full", "Le disque de {name} est presque plein");
     ElectorsChanging = "electors_changing" => yellow("The electors are being changed", "Un changement d’électeurs est en cours").follows();
-    FilterLost = "filter_lost" => red("This server has lost its filter", "Ce serveur a perdu son filtre");
+    FilterLost = "filter_lost" => red("This server has lost its filter", "Ce serveur a perdu son filtre").fails(Fails::Server);
     FlowsUnknown = "flows_unknown" => red("{name} cannot drain some connections", "{name} ne peut pas drainer certaines connexions");
     FormerMember = "former_member" => yellow("{name} is no longer a member of its farm", "{name} ne fait plus partie de sa ferme");
     ForwardingBlocked = "forwarding_blocked" => red("Packets that {name} forwards are lost", "Les paquets que {name} retransmet sont perdus");
@@ -76,33 +106,33 @@ codes! {
     MirrorResynchronizing = "mirror_resynchronizing" => yellow("{name} is being resynchronized", "{name} est en cours de resynchronisation");
     MirrorSpaceLow = "mirror_space_low" => yellow("The volume of {name} is nearly full", "Le volume de {name} est presque plein");
     NetworkLost = "network_lost" => yellow("The network {name} has a fault", "Le réseau {name} est perturbé");
-    NoFilter = "no_filter" => red("{name} has no filter", "{name} n’a pas de filtre");
-    NoLeader = "no_leader" => red("The farm has no leader", "La ferme n’a pas de leader");
-    NoLease = "no_lease" => red("{name} accepts no clients", "{name} n’accepte aucun client");
-    NoListener = "no_listener" => red("Nothing listens on a port of {name}", "Aucun processus n’écoute sur un port de {name}");
-    NoOwner = "no_owner" => red("Clients of {name} are not served", "Des clients de {name} ne sont pas servis");
-    NoRouteBack = "no_route_back" => red("A server cannot answer distant clients of {name}", "Un serveur ne peut pas répondre aux clients distants de {name}");
+    NoFilter = "no_filter" => red("{name} has no filter", "{name} n’a pas de filtre").fails(Fails::Server);
+    NoLeader = "no_leader" => red("The farm has no leader", "La ferme n’a pas de leader").symptom();
+    NoLease = "no_lease" => red("{name} accepts no clients", "{name} n’accepte aucun client").fails(Fails::Server);
+    NoListener = "no_listener" => red("Nothing listens on a port of {name}", "Aucun processus n’écoute sur un port de {name}").fails(Fails::Server);
+    NoOwner = "no_owner" => red("Clients of {name} are not served", "Des clients de {name} ne sont pas servis").symptom();
+    NoRouteBack = "no_route_back" => red("A server cannot answer distant clients of {name}", "Un serveur ne peut pas répondre aux clients distants de {name}").fails(Fails::Server);
     NodeAway = "node_away" => yellow("{name} is stopped", "{name} est arrêté");
-    NodeIdle = "node_idle" => red("{name} accepts no clients", "{name} n’accepte aucun client");
+    NodeIdle = "node_idle" => red("{name} accepts no clients", "{name} n’accepte aucun client").fails(Fails::Server);
     NodeLearner = "node_learner" => yellow("{name} does not vote yet", "{name} ne vote pas encore");
     NodeLeaving = "node_leaving" => yellow("{name} is leaving the farm", "{name} quitte la ferme");
     NodeMaintenance = "node_maintenance" => yellow("{name} is in maintenance", "{name} est en maintenance");
     NodeOverruled = "node_overruled" => red("The farm continues without {name}", "La ferme continue sans {name}");
     NodeRestarting = "node_restarting" => yellow("The daemon of {name} is restarting", "Le démon de {name} redémarre").follows();
-    NodeSilent = "node_silent" => red("{name} is unreachable", "{name} est injoignable");
+    NodeSilent = "node_silent" => red("{name} is unreachable", "{name} est injoignable").fails(Fails::Server);
     NodeUnproven = "node_unproven" => yellow("Clients may not reach {name}", "{name} est peut-être inaccessible aux clients");
-    NodeUnreached = "node_unreached" => red("Clients cannot reach {name}", "{name} est inaccessible aux clients");
-    NotHealthy = "not_healthy" => red("{name} fails a health check everywhere", "Un contrôle de santé de {name} échoue partout");
+    NodeUnreached = "node_unreached" => red("Clients cannot reach {name}", "{name} est inaccessible aux clients").fails(Fails::Server);
+    NotHealthy = "not_healthy" => red("{name} fails a health check everywhere", "Un contrôle de santé de {name} échoue partout").fails(Fails::All);
     NotRedundant = "not_redundant" => chosen("{name} runs on one server only", "{name} ne fonctionne que sur un serveur");
-    NotServed = "not_served" => red("{name} is unavailable", "{name} est indisponible");
+    NotServed = "not_served" => red("{name} is unavailable", "{name} est indisponible").symptom().fails(Fails::All);
     NotifyFailed = "notify_failed" => yellow("A notification was not delivered", "Une notification n’a pas été remise");
     PeerPortClosed = "peer_port_closed" => yellow("The peer port of {name} is unreachable", "Le port TCP de {name} est injoignable");
     PeersAtOdds = "peers_at_odds" => red("This node conflicts with another node", "Ce nœud est en conflit avec un autre");
-    PortBlocked = "port_blocked" => red("A firewall blocks a port of {name}", "Un pare-feu bloque un port de {name}");
+    PortBlocked = "port_blocked" => red("A firewall blocks a port of {name}", "Un pare-feu bloque un port de {name}").fails(Fails::Server);
     Rejoining = "rejoining" => yellow("{name} is rejoining the farm", "{name} réintègre la ferme");
     ResourceDown = "resource_down" => yellow("A health check of {name} is failing", "Un contrôle de santé de {name} échoue");
     RouterSilent = "router_silent" => red("The router {name} does not respond", "Le routeur {name} ne répond pas");
-    ServiceNetworkDown = "service_network_down" => red("The service network is down", "Le réseau de service est en panne");
+    ServiceNetworkDown = "service_network_down" => red("The service network is down", "Le réseau de service est en panne").fails(Fails::All);
     ServiceRetiring = "service_retiring" => yellow("The service {name} is being removed", "Le service {name} est en cours de suppression").follows();
     TieBreakDeaf = "tie_break_deaf" => red("{name} cannot use the tie-break", "{name} ne peut pas utiliser l’arbitrage");
     TieBreakIdle = "tie_break_idle" => red("The tie-break is disabled", "L’arbitrage est désactivé");

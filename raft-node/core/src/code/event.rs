@@ -20,7 +20,8 @@ pub enum Severity {
 /// The role of an event in an incident.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Part {
-    /// Something broke: it begins one. Of two that come together the one with the smaller number is the cause.
+    /// Something broke: it begins one. Of two that come together the one with the smaller number is the cause. A red
+    /// condition counts as 4, and a number from 6 on marks a symptom.
     Fault(u8),
     /// An operator's request. It starts an incident if nothing has failed.
     Asked,
@@ -73,6 +74,12 @@ impl EventRow {
             (_, Asked | Ends) => 5,
             _ => 6,
         }
+    }
+
+    /// Whether the record of incidents keeps the event.
+    #[must_use]
+    pub const fn is_recorded(self) -> bool {
+        !matches!(self.part, Part::Nothing)
     }
 
     const fn part(self, part: Part) -> Self {
@@ -185,7 +192,7 @@ codes! {
     NodeRemoved = "node_removed" => NORMAL;
     NodeShutOut = "node_shut_out" => NORMAL;
     NodeSilent = "node_silent" => PROBLEM.part(Fault(3)).ended_by(&[NodeHeard, NodeBack]).cuts();
-    NodeUnreached = "node_unreached" => PROBLEM.part(Fault(4)).ended_by(&[NodeReached, NodeBack]).cuts();
+    NodeUnreached = "node_unreached" => PROBLEM.part(Fault(5)).ended_by(&[NodeReached, NodeBack]).cuts();
     NodeUpdated = "node_updated" => NORMAL;
     NotifyFailed = "notify_failed" => PROBLEM;
     NotifySent = "notify_sent" => NORMAL;
@@ -212,7 +219,7 @@ codes! {
     ServiceAdded = "service_added" => NORMAL;
     ServiceRemoved = "service_removed" => NORMAL.part(Asked);
     ServiceResumed = "service_resumed" => NORMAL.part(Ends);
-    ServiceStopped = "service_stopped" => PROBLEM.part(Fault(5)).ended_by(&[ServiceResumed]);
+    ServiceStopped = "service_stopped" => PROBLEM.part(Fault(7)).ended_by(&[ServiceResumed]);
     SocketsElsewhere = "sockets_elsewhere" => ROUTINE;
     SocketsHere = "sockets_here" => ROUTINE;
     SocketsUnknown = "sockets_unknown" => PROBLEM;

@@ -1,17 +1,28 @@
 //! `farmctl why`: transcripts of incidents. Times are in ms; the question is asked after 60 s.
 
-use farm_core::code::{Colour, ConditionCode};
-use farm_core::incident::{Known, Open, Question, Story, Told, story};
+use std::net::IpAddr;
+
+use farm_core::id::{Epoch, NodeId};
+use farm_core::incident::{Entry, Known, Observation, Question, Story, story};
+use farm_core::model::{BucketState, Criterion, Module, ModuleKind, ModuleName, Phase, Protocol};
+use farm_core::observation::{Recorder, shares};
+use farm_core::state::ClusterState;
 use farm_core::time::UnixTime;
 
 use crate::transcript::{number, play};
+use crate::world::node;
 
 const START: u64 = 1_000_000_000_000;
 
 #[derive(Default)]
 struct Journals {
-    told: Vec<Told>,
-    open: Vec<Open>,
+    told: Vec<Entry>,
+    open: Vec<Entry>,
+    recorder: Recorder,
+    /// Whether there is a bucket map.
+    has_buckets: bool,
+    silent: Vec<String>,
+    unrecorded: Vec<String>,
 }
 
 fn words(text: &str) -> Vec<String> {
@@ -20,26 +31,63 @@ fn words(text: &str) -> Vec<String> {
 
 impl Journals {
     /// An event of the node's own.
-    fn note(&mut self, at: u64, [node, kind, resource]: [&str; 3], text: &str) -> &mut Told {
+    fn note(&mut self, at: u64, [node, kind, resource]: [&str; 3], text: &str) -> &mut Entry {
         let (id, names) = (format!("{node}-{at}-{kind}-{resource}"), words(text));
-        let [node, kind, resource, text] = [node, kind, resource, text].map(String::from);
+        let [node, kind, resource] = [node, kind, resource].map(String::from);
         let at = UnixTime(START + at);
-        self.told.push(Told { at, id, node, kind, resource, text, names, ..Told::default() });
+        self.told.push(Entry { at, id, node, kind, resource, text: text.into(), names, ..Entry::default() });
         self.told.last_mut().expect("it was just added")
     }
 
     /// An event of the log.
-    fn log(&mut self, at: u64, [kind, resource, also]: [&str; 3], text: &str) -> &mut Told {
+    fn log(&mut self, at: u64, [kind, resource, also]: [&str; 3], text: &str) -> &mut Entry {
         let told = self.note(at, ["node1", kind, resource], text);
         (told.id, told.also) = (format!("log-{at}.0"), words(also));
         told
     }
 
     fn open(&mut self, since: u64, [code, resource, place]: [&str; 3], cause: &str, next: &str) {
-        let red = ConditionCode::parse(code).expect("a condition").row().colour == Colour::Red;
-        let (since, names, place) = (UnixTime(START + since), words(cause), words(place).concat());
-        let [code, resource, cause, next] = [code, resource, cause, next].map(String::from);
-        self.open.push(Open { code, resource, place, since, red, cause, names, next });
+        self.open.push(Entry {
+            at: UnixTime(START + since),
+            id: format!("condition-{}", self.open.len()),
+            node: "node1".into(),
+            kind: code.into(),
+            resource: resource.into(),
+            text: cause.into(),
+            names: words(cause),
+            also: words(place),
+            observation: Some(Observation { next: next.into(), ..Observation::default() }),
+            ..Entry::default()
+        });
+    }
+
+    /// The open conditions, and the shares that follow from them. The three nodes own a third of `web` each.
+    fn observed(&self, now: u64) -> Vec<Entry> {
+        let bucket = |owner| BucketState {
+            current: Some(NodeId(owner)),
+            previous: None,
+            phase: Phase::Stable,
+            changed: Epoch(1),
+            pending: Vec::new(),
+        };
+        let service = (IpAddr::from([192, 0, 2, 1]).into(), Protocol::Tcp, 80);
+        let module = Module {
+            services: [(service, Criterion::SourceAddress.into())].into(),
+            assignment: (1..=3).map(bucket).collect(),
+            ..Module::new(ModuleKind::Farm, 0, 3)
+        };
+        let modules = self.has_buckets.then(|| (ModuleName("web".into()), module)).into_iter().collect();
+        let nodes = (1..=3_u8).map(|id| (NodeId(id.into()), node(id))).collect();
+        let state = ClusterState { modules, nodes, ..ClusterState::default() };
+        let isolated = self.open.iter().any(|entry| entry.isolated);
+        let observer =
+            Entry { at: UnixTime(START + now), node: "node1".into(), isolated, ..Entry::default() };
+        [self.open.clone(), shares(&state, &self.open, &observer)].concat()
+    }
+
+    fn observe(&mut self, now: u64) {
+        let found = self.observed(now);
+        self.told.extend(self.recorder.observe(UnixTime(START + now), Some(found)));
     }
 
     fn add(&mut self, command: &str, at: u64, rest: &[&str]) {
@@ -52,7 +100,7 @@ impl Journals {
             }
             ("repeated", &[node, kind]) => {
                 let first = self.told.iter().find(|told| told.kind == kind).expect("an event").clone();
-                self.told.insert(0, Told { at: UnixTime(START + at), node: node.into(), ..first });
+                self.told.insert(0, Entry { at: UnixTime(START + at), node: node.into(), ..first });
             }
             ("silent", &[node, "by", by]) => {
                 self.note(at, [by, "node_silent", node], &format!("{node} does not respond"));
@@ -105,16 +153,26 @@ impl Journals {
     }
 
     fn ask(&self, question: &Question, now: u64) -> Option<Story> {
-        story(
-            &Known { told: &self.told, open: &self.open, silent: &[], now: UnixTime(START + now) },
-            question,
-        )
+        let (record, live) = (self.told.as_slice(), self.observed(now));
+        let (silent, unrecorded) = (self.silent.as_slice(), self.unrecorded.as_slice());
+        story(&Known { record, live: &live, silent, unrecorded, now: UnixTime(START + now) }, question)
     }
 
     fn answer(&mut self, command: &[&str]) -> String {
         match command {
             ["reset"] => *self = Self::default(),
             ["green"] => self.open.clear(),
+            ["buckets"] => self.has_buckets = true,
+            ["leader", node] => self.open.iter_mut().for_each(|entry| entry.node = (*node).into()),
+            ["no-answer", nodes] => self.silent = words(nodes),
+            ["earlier-version", nodes] => self.unrecorded = words(nodes),
+            ["isolated"] => self.open.iter_mut().for_each(|entry| entry.isolated = true),
+            ["observe", times @ ..] => (0..times.len()).for_each(|i| self.observe(number(times, i))),
+            ["restart"] => {
+                let ends = Recorder::resume(&self.told);
+                self.told.extend(ends);
+                self.recorder = Recorder::default();
+            }
             ["why", about @ ..] => {
                 let question =
                     Question { about: about.iter().map(|name| (*name).into()).collect(), at: None };
@@ -126,7 +184,7 @@ impl Journals {
                 let question =
                     Question { at: Some(UnixTime(START + number(command, 1))), ..Question::default() };
                 let events = self.ask(&question, 300_000).expect("an incident").events;
-                return events.into_iter().map(|told| told.text + "\n").collect();
+                return events.into_iter().map(|told| format!("{}\n", told.text)).collect();
             }
             _ => self.add(command[0], number(command, 1), &command[2..]),
         }

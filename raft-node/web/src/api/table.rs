@@ -205,7 +205,7 @@ routes! {
     GET "/events" stream_events: events => streams::events;
     /// Streams the status of the farm, several times a second.
     GET "/live" stream_status: watch => streams::live;
-    /// Explains an incident from the events of all nodes.
+    /// Explains an incident from the records of all nodes.
     GET "/incidents/latest" explain_incident: why;
     /// Runs the checks of `farmctl doctor`. Takes a few seconds.
     POST "/examinations" examine: doctor;

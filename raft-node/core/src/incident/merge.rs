@@ -1,0 +1,319 @@
+//! Merges the records of all nodes into incidents, in one pass. A fault joins the lasting incident of its resource, or begins
+//! a new one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Entry;
+use crate::code::EventCode::{
+    BucketsMoved, KeeperFailed, LeaseLost, ModuleUnusable, NodeAway, NodeIdle, NodeLeaving, NodeSilent,
+    QuorumLost, ScriptFailed,
+};
+use crate::code::{EventRow, Part};
+use crate::time::UnixTime;
+
+/// An event this many ms after the last fault of an incident begins another one.
+pub(super) const QUIET: u64 = 30_000;
+/// Faults within this many ms have one cause, because clocks differ and a failure is noticed before its cause is.
+pub(super) const TOGETHER: u64 = 2_000;
+/// An hour: the longest time from a fault to its condition, for example after four starts that hang.
+pub(super) const REACH: u64 = 3_600_000;
+/// A request or a change is shown with a fault that follows within this many ms.
+const LEAD: u64 = 60_000;
+/// The number of recent incidents that an entry can join. It keeps the pass linear.
+const CANDIDATES: usize = 256;
+
+/// An entry with the one that ends it.
+#[derive(Clone, Copy)]
+pub(super) struct Period<'r> {
+    pub entry: &'r Entry,
+    pub end: Option<&'r Entry>,
+    /// It is observed now.
+    pub is_live: bool,
+}
+
+/// How the true length of an interruption compares with the recorded one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Bound {
+    /// Farm saw its start and its end.
+    Exact,
+    /// It had ended when the daemon started again.
+    AtMost,
+    /// It had begun before a node observed it, or the node stopped observing.
+    AtLeast,
+}
+
+/// A time in which clients of a module were not served.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Interruption {
+    /// The module.
+    pub module: String,
+    /// Its clients that were not served, in thousandths.
+    pub permille: u32,
+    /// The start.
+    pub from: UnixTime,
+    /// The end; `None` while it lasts.
+    pub to: Option<UnixTime>,
+    /// Whether these times are exact.
+    pub bound: Bound,
+    /// The isolated node whose view this is; empty if a node with a quorum saw it.
+    pub view_of: String,
+    /// The resources whose incidents share it.
+    pub(super) concerns: Vec<String>,
+}
+
+/// One incident.
+pub(super) struct Incident<'r> {
+    pub cause: &'r Entry,
+    /// The request or change just before it.
+    pub lead: Option<&'r Entry>,
+    /// Its faults or requests, in order.
+    pub faults: Vec<Period<'r>>,
+    /// Its events, with the actions that followed, in order.
+    pub events: Vec<&'r Entry>,
+    /// What failed, the nodes on which it did, and the modules whose clients it affected.
+    pub resources: BTreeSet<&'r str>,
+    pub places: BTreeSet<&'r str>,
+    pub modules: BTreeSet<&'r str>,
+    pub interruptions: Vec<Interruption>,
+    /// The time of its last fault, and the time until which it lasts.
+    pub last: u64,
+    pub until: u64,
+}
+
+/// The incidents in the order of their start. `live` is what the reading node observes now.
+pub(super) fn merge<'r>(record: &'r [Entry], live: &'r [Entry]) -> Vec<Incident<'r>> {
+    let periods = periods(record, live);
+    let mut incidents: Vec<Incident<'r>> = Vec::new();
+    for (position, period) in periods.iter().enumerate() {
+        let (entry, part) = (period.entry, period.entry.part());
+        let from = incidents.len().saturating_sub(CANDIDATES);
+        let (is_fault, is_request) = (matches!(part, Part::Fault(_)), part == Part::Asked);
+        let home =
+            (from..incidents.len()).rev().find(|i| (is_fault || is_request) && incidents[*i].admits(entry));
+        if !is_fault || entry.kind == QuorumLost {
+            for (i, incident) in incidents.iter_mut().enumerate().skip(from) {
+                if Some(i) != home && incident.leads_to(entry) {
+                    incident.events.push(entry);
+                    let moved = entry.also.iter().filter(|_| entry.kind == BucketsMoved);
+                    incident.modules.extend(moved.map(String::as_str));
+                }
+            }
+        }
+        if let Some(home) = home {
+            incidents[home].add(*period);
+        } else if is_fault || is_request {
+            incidents.push(Incident { lead: lead(&periods[..position], entry), ..Incident::new(*period) });
+        }
+    }
+    let with_quorum: Vec<&Period<'_>> =
+        periods.iter().filter(|p| p.entry.observation.is_some() && !p.entry.isolated).collect();
+    for incident in &mut incidents {
+        incident.cause = incident.likeliest_cause();
+        incident.interruptions = incident.unserved(&with_quorum);
+    }
+    incidents
+}
+
+/// Each entry once, in order, with its end: the entry that names it, or the next event that its row names.
+fn periods<'r>(record: &'r [Entry], live: &'r [Entry]) -> Vec<Period<'r>> {
+    let period = |entry: &'r Entry, is_live: bool| Period { entry, end: None, is_live };
+    let red = live.iter().filter(|entry| matches!(entry.part(), Part::Fault(_)));
+    let mut all: Vec<Period<'r>> =
+        record.iter().map(|entry| period(entry, false)).chain(red.map(|entry| period(entry, true))).collect();
+    all.sort_by_cached_key(|period| (period.entry.at, period.entry.is_symptom()));
+    // Every node has the events of the log.
+    let mut seen = BTreeSet::new();
+    all.retain(|period| period.is_live || seen.insert(period.entry.id.clone()));
+    // The ends of observations by the id of their start, and the next end by code, resource and place.
+    let mut by_id: BTreeMap<&'r str, &'r Entry> = BTreeMap::new();
+    let mut next: BTreeMap<(&'r str, &'r str), BTreeMap<&'r str, &'r Entry>> = BTreeMap::new();
+    let is_end = |entry: &Entry| entry.observation.as_ref().is_some_and(|observation| observation.ended);
+    by_id.extend(record.iter().filter(|entry| is_end(entry)).map(|end| (end.cause.as_str(), end)));
+    for period in all.iter_mut().rev() {
+        let entry: &'r Entry = period.entry;
+        let (kind, resource, place) = (entry.kind.as_str(), entry.resource.as_str(), entry.place());
+        if entry.part() == Part::Ends || (is_end(entry) && !entry.inexact) {
+            next.entry((kind, resource)).or_default().insert(place, entry);
+        } else if entry.observation.is_some() {
+            period.end = by_id.get(entry.id.as_str()).copied();
+        } else {
+            let end = |code: &'r str| -> Option<&'r Entry> {
+                let ends = next.get(&(code, resource))?.iter();
+                let here = ends.filter(|(node, _)| node.is_empty() || place.is_empty() || **node == place);
+                here.map(|(_, end)| *end).min_by_key(|end| end.at)
+            };
+            let events = EventRow::of(kind).ended_by.iter().filter_map(|code| end(code.as_str()));
+            // The event is missing if the leader has changed. The condition with the same code ends all the same.
+            period.end = events.min_by_key(|end| end.at).or_else(|| end(kind));
+        }
+    }
+    all.retain(|period| period.entry.part() != Part::Nothing);
+    all
+}
+
+fn lead<'r>(before: &[Period<'r>], first: &Entry) -> Option<&'r Entry> {
+    let mut recent = before.iter().rev().take_while(|period| period.entry.at.0 + LEAD >= first.at.0);
+    let found = recent.find(|period| {
+        let is_about =
+            |name: &str| period.entry.resource == name || period.entry.also.iter().any(|n| n == name);
+        matches!(period.entry.part(), Part::Asked | Part::Changed)
+            && period.end.is_none_or(|end| end.at >= first.at)
+            && first.subjects().any(is_about)
+    });
+    found.map(|period| period.entry)
+}
+
+impl<'r> Incident<'r> {
+    pub(super) fn new(first: Period<'r>) -> Self {
+        let mut incident = Self {
+            cause: first.entry,
+            lead: None,
+            faults: Vec::new(),
+            events: Vec::new(),
+            resources: first.entry.subjects().collect(),
+            places: BTreeSet::new(),
+            modules: BTreeSet::new(),
+            interruptions: Vec::new(),
+            last: first.entry.at.0,
+            until: 0,
+        };
+        incident.add(first);
+        incident
+    }
+
+    fn add(&mut self, fault: Period<'r>) {
+        let entry = fault.entry;
+        let unended = if entry.observation.is_some() { u64::MAX } else { entry.at.0 + QUIET };
+        self.until = self.until.max(fault.end.map_or(unended, |end| end.at.0));
+        if entry.is_symptom() {
+            self.modules.insert(&entry.resource);
+        } else {
+            self.places.extend(Some(entry.place()).filter(|place| !place.is_empty()));
+            self.last = entry.at.0;
+        }
+        self.events.extend(entry.observation.is_none().then_some(entry));
+        self.faults.push(fault);
+    }
+
+    pub(super) fn is_request(&self) -> bool {
+        self.cause.part() == Part::Asked
+    }
+
+    /// Only a condition that holds now keeps an incident open, because the node that would record an end may have died.
+    pub(super) fn is_open(&self) -> bool {
+        self.faults.iter().any(|fault| fault.is_live)
+    }
+
+    pub(super) fn end(&self) -> Option<UnixTime> {
+        self.faults.iter().filter_map(|fault| Some(fault.end?.at)).max().filter(|_| !self.is_open())
+    }
+
+    fn is_at(&self, place: &str) -> bool {
+        place.is_empty() || self.places.is_empty() || self.places.contains(place)
+    }
+
+    /// Whether a fault or a request belongs to this incident.
+    fn admits(&self, entry: &Entry) -> bool {
+        let (at, is_event) = (entry.at.0, entry.observation.is_none());
+        let (is_recent, is_together) = (at <= self.last + QUIET, at <= self.last + TOGETHER);
+        if is_event && !is_recent {
+            return false;
+        }
+        let has = |name: &str| self.resources.contains(name);
+        let (is_about, is_symptom) = (entry.subjects().any(has), entry.is_symptom());
+        // A new leader records again what the previous one has recorded.
+        let continues = |fault: &Period<'_>| {
+            let is_alike = fault.entry.kind == entry.kind || (is_symptom && fault.entry.is_symptom());
+            is_alike
+                && fault.entry.resource == entry.resource
+                && fault.end.is_none_or(|end| at <= end.at.0 + TOGETHER)
+        };
+        let lasts =
+            || at <= self.until.saturating_add(TOGETHER) && (is_recent || self.faults.iter().any(continues));
+        if is_symptom {
+            let follows = self.modules.contains(entry.resource.as_str()) || entry.also.iter().any(|n| has(n));
+            return (is_about || (follows && !entry.is_isolated())) && lasts();
+        }
+        if !is_about || self.cause.is_symptom() || !(is_together || self.is_at(entry.place())) {
+            return false;
+        }
+        if self.is_request() || entry.part() == Part::Asked {
+            let is_planned =
+                self.cause.is(&[NodeAway, NodeLeaving]) && entry.is(&[NodeSilent, NodeIdle, LeaseLost]);
+            return (is_planned && at <= self.until) || (self.cause.kind == entry.kind && is_together);
+        }
+        let awaits_end = |fault: &Period<'_>| {
+            let can_end = !EventRow::of(&fault.entry.kind).ended_by.is_empty();
+            can_end && fault.end.is_none() && fault.entry.observation.is_none()
+        };
+        lasts() || (!is_event && at <= self.last + REACH && self.faults.iter().all(awaits_end))
+    }
+
+    /// Whether an event is an action or a consequence of this incident.
+    fn leads_to(&self, entry: &Entry) -> bool {
+        let (at, has) = (entry.at.0, |name: &str| self.resources.contains(name));
+        let is_named = entry.also.iter().any(|name| has(name));
+        if !entry.cause.is_empty() && self.events.iter().rev().any(|event| event.id == entry.cause) {
+            true
+        } else if entry.kind == BucketsMoved {
+            let lost =
+                |node: &str| has(node) || (is_named && (self.is_request() || self.places.contains(node)));
+            at <= self.until.min(self.last + QUIET) && entry.subjects().any(lost)
+        } else if entry.kind == QuorumLost {
+            at <= self.until && is_named
+        } else {
+            at <= self.until.saturating_add(TOGETHER)
+                && entry.subjects().any(has)
+                && (self.is_at(entry.place()) || entry.also.iter().any(|node| self.is_at(node)))
+        }
+    }
+
+    /// The fault with the best rank among the first ones. While the incident is open, a fault that has ended is not its cause,
+    /// and a failed start is, whatever stopped the application before.
+    fn likeliest_cause(&self) -> &'r Entry {
+        let is_open = self.is_open();
+        let faults = || self.faults.iter().filter(|fault| !self.is_request() && !fault.entry.is_symptom());
+        let lasting = || faults().filter(|fault| is_open && fault.end.is_none()).map(|fault| fault.entry);
+        if let Some(last) = lasting().rfind(|entry| entry.is(&[ScriptFailed, KeeperFailed, ModuleUnusable])) {
+            return lasting().find(|entry| entry.text == last.text).unwrap_or(last);
+        }
+        let first = lasting().next().unwrap_or(self.cause);
+        let near = faults().filter(|fault| {
+            let counts = !is_open || fault.end.is_none() || fault.entry.kind == first.kind;
+            counts && fault.entry.at.0.abs_diff(first.at.0) <= TOGETHER
+        });
+        near.min_by_key(|fault| (fault.entry.part(), !fault.is_live)).map_or(self.cause, |fault| fault.entry)
+    }
+
+    /// The view of an isolated node does not count if other nodes had a quorum: they took its clients, or recorded its failure.
+    fn unserved(&self, with_quorum: &[&Period<'_>]) -> Vec<Interruption> {
+        let is_refuted = |view: &Entry| {
+            let is_taken =
+                |event: &&Entry| event.kind == BucketsMoved && event.subjects().any(|n| n == view.node);
+            let is_missed = |other: &&Period<'_>| {
+                let overlaps =
+                    other.entry.at.0 <= view.at.0 + TOGETHER && other.end.is_none_or(|e| e.at >= view.at);
+                other.entry.resource == view.node && other.entry.node != view.node && overlaps
+            };
+            view.is_isolated() && (self.events.iter().any(is_taken) || with_quorum.iter().any(is_missed))
+        };
+        let missing = self.faults.iter().filter(|f| f.entry.kind == QuorumLost).flat_map(|f| &f.entry.also);
+        let failed: Vec<String> =
+            missing.cloned().chain(self.resources.iter().map(|r| (*r).to_owned())).collect();
+        let interruption = |&Period { entry, end, .. }: &Period<'_>| Interruption {
+            module: entry.resource.clone(),
+            permille: entry.unserved_permille(),
+            from: entry.at,
+            to: end.map(|end| end.at),
+            bound: match (entry.inexact, end.filter(|end| end.inexact)) {
+                (false, None) => Bound::Exact,
+                (false, Some(end)) if end.observation.is_none() => Bound::AtMost,
+                _ => Bound::AtLeast,
+            },
+            view_of: if entry.is_isolated() { entry.node.clone() } else { String::new() },
+            concerns: failed.iter().chain(&entry.also).chain([&entry.resource]).cloned().collect(),
+        };
+        let shares = self.faults.iter().filter(|f| f.entry.unserved_permille() > 0 && !is_refuted(f.entry));
+        shares.map(interruption).collect()
+    }
+}

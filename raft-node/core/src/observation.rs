@@ -1,0 +1,170 @@
+//! Turns what a node observes into entries of its record: the start and the end of each red condition, and of each share of
+//! clients that is not served. No decision depends on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::code::{ConditionCode, Fails, Part};
+use crate::event::protocol_name;
+use crate::fact;
+use crate::id::NodeId;
+use crate::incident::{ALL_CLIENTS, Entry, Observation};
+use crate::model::{Module, ModuleName};
+use crate::outage::is_served;
+use crate::state::ClusterState;
+use crate::time::UnixTime;
+
+/// The kind of the entry of a share.
+const UNSERVED: &str = "clients_unserved";
+/// A state is recorded when it has lasted this many ms. The events of a failover give the length of a shorter one exactly.
+const LASTING: u64 = 400;
+/// The same without a lease. It is longer, because every daemon starts without one.
+const LASTING_ISOLATED: u64 = 3_000;
+
+/// The name of a module, its virtual IPs and its services.
+#[must_use]
+pub fn module_names(name: &ModuleName, module: &Module) -> BTreeSet<String> {
+    let vips = module.vips.keys().flat_map(|vip| [vip.to_string(), vip.ip.to_string()]);
+    let services = module.services.keys().flat_map(|(vip, protocol, port)| {
+        let at = vip.at(*port);
+        [format!("{at}/{}", protocol_name(*protocol)), at]
+    });
+    vips.chain(services).chain([name.0.clone()]).collect()
+}
+
+/// Rounds a share, but never to none or to all of the clients.
+pub(crate) fn percent(permille: u32) -> u32 {
+    if permille >= ALL_CLIENTS { 100 } else { ((permille + 5) / 10).clamp(1, 99) }
+}
+
+/// The share of each module that is not served, from the bucket map and from the rows of `conditions`. `observer` has the
+/// time and the fields that describe the observing node.
+#[must_use]
+pub fn shares(state: &ClusterState, conditions: &[Entry], observer: &Entry) -> Vec<Entry> {
+    let names: BTreeMap<&ModuleName, BTreeSet<String>> =
+        state.modules.iter().map(|(name, module)| (name, module_names(name, module))).collect();
+    let is_named = |condition: &Entry, names: &BTreeSet<String>| {
+        names.contains(&condition.resource) || condition.names.iter().any(|name| names.contains(name))
+    };
+    let mut found = Vec::new();
+    for (name, module) in state.modules.iter().filter(|(_, module)| module.has_clients()) {
+        // A condition that names no module concerns all of them.
+        let concerns =
+            |c: &&Entry| is_named(c, &names[name]) || !names.values().any(|other| is_named(c, other));
+        let conditions: Vec<&Entry> = conditions.iter().filter(concerns).collect();
+        found.extend(share(state, (name, module), &conditions, observer));
+    }
+    found
+}
+
+fn share(
+    state: &ClusterState,
+    (name, module): (&ModuleName, &Module),
+    conditions: &[&Entry],
+    observer: &Entry,
+) -> Option<Entry> {
+    let fails = |condition: &Entry, node: NodeId| {
+        match ConditionCode::parse(&condition.kind).map_or(Fails::Nobody, |code| code.row().fails) {
+            Fails::Nobody => false,
+            // The filter keeps serving while its daemon restarts.
+            Fails::Server => condition.place() == state.name_of(node) && state.restarting(node).is_none(),
+            Fails::All => true,
+        }
+    };
+    let mut failing: BTreeMap<NodeId, &Entry> = BTreeMap::new();
+    for node in state.nodes.keys().copied() {
+        let oldest = conditions.iter().copied().filter(|c| fails(c, node)).min_by_key(|c| c.at);
+        failing.extend(oldest.map(|condition| (node, condition)));
+    }
+    let (mut count, mut since, mut also) = (0_u32, UnixTime(0), BTreeSet::new());
+    for bucket in
+        module.assignment.iter().filter(|b| !is_served(module, b, |node| !failing.contains_key(&node)))
+    {
+        let cause =
+            [bucket.current, bucket.previous].into_iter().flatten().find_map(|node| failing.get(&node));
+        count += 1;
+        since = since.max(cause.map_or(observer.at, |condition| condition.at));
+        also.extend(cause.map(|condition| condition.resource.as_str()));
+    }
+    let buckets = u32::try_from(module.assignment.len()).ok().filter(|_| count > 0)?;
+    let unserved_permille = (count * ALL_CLIENTS / buckets).max(1);
+    Some(Entry {
+        at: since,
+        id: format!("{UNSERVED}-{name}"),
+        kind: UNSERVED.into(),
+        resource: name.0.clone(),
+        text: fact!(
+            "clients_unserved",
+            "{percent}% of the clients of {name} are not served",
+            percent = percent(unserved_permille),
+            name
+        ),
+        also: also.into_iter().map(String::from).collect(),
+        observation: Some(Observation { unserved_permille, ..Observation::default() }),
+        ..observer.clone()
+    })
+}
+
+/// What makes two observations the same: kind, resource, place, share, and whether the node was isolated.
+type Key = (String, String, String, u32, bool);
+
+/// Compares each observation with the previous one.
+#[derive(Debug, Default)]
+pub struct Recorder {
+    /// What was observed last, with the time at which it was first observed. That is `None` once it is recorded.
+    open: BTreeMap<Key, (Entry, Option<UnixTime>)>,
+    /// The time of the previous observation, if the node has observed without a pause.
+    last: Option<UnixTime>,
+}
+
+impl Recorder {
+    /// The ends of what an earlier run of the daemon left open in its `record`. It lasted at least until the last entry.
+    #[must_use]
+    pub fn resume(record: &[Entry]) -> Vec<Entry> {
+        let is_end = |entry: &Entry| entry.observation.as_ref().map(|observation| observation.ended);
+        let ended: BTreeSet<&String> =
+            record.iter().filter(|e| is_end(e) == Some(true)).map(|e| &e.cause).collect();
+        let last = record.iter().map(|entry| entry.at).max().unwrap_or_default();
+        let open = record.iter().filter(|entry| is_end(entry) == Some(false) && !ended.contains(&entry.id));
+        open.map(|entry| end(entry, last, true)).collect()
+    }
+
+    /// The entries to append. `found` is `None` while another node observes for the farm.
+    pub fn observe(&mut self, now: UnixTime, found: Option<Vec<Entry>>) -> Vec<Entry> {
+        let (mut before, observes) = (std::mem::take(&mut self.open), found.is_some());
+        let last = std::mem::replace(&mut self.last, observes.then_some(now));
+        let mut entries = Vec::new();
+        // An isolated node knows only its own conditions.
+        let is_known = |e: &Entry| !e.isolated || e.resource == e.node || e.unserved_permille() > 0;
+        for entry in found.into_iter().flatten().filter(|e| matches!(e.part(), Part::Fault(_)) && is_known(e))
+        {
+            let (kind, resource) = (entry.kind.clone(), entry.resource.clone());
+            let key = (kind, resource, entry.place().to_owned(), entry.unserved_permille(), entry.isolated);
+            if self.open.contains_key(&key) {
+                continue;
+            }
+            let (entry, mut seen) = before.remove(&key).unwrap_or_else(|| {
+                let id = format!("{}-{:x}-{}", entry.node, now.0, self.open.len());
+                (Entry { id, inexact: last.is_none(), ..entry }, Some(now))
+            });
+            let lasting = if entry.isolated { LASTING_ISOLATED } else { LASTING };
+            if seen.take_if(|seen| now.0.abs_diff(seen.0) >= lasting).is_some() {
+                entries.push(entry.clone());
+            }
+            self.open.insert(key, (entry, seen));
+        }
+        let recorded = before.values().filter(|(_, seen)| seen.is_none());
+        entries.extend(recorded.map(|(entry, _)| end(entry, last.unwrap_or(now), !observes)));
+        entries
+    }
+}
+
+fn end(start: &Entry, at: UnixTime, inexact: bool) -> Entry {
+    Entry {
+        at: at.max(start.at),
+        id: format!("{}-end", start.id),
+        cause: start.id.clone(),
+        observation: Some(Observation { ended: true, ..Observation::default() }),
+        inexact,
+        ..start.clone()
+    }
+}
