@@ -33,8 +33,11 @@ pub fn screen(status: &v1::StatusResponse, colour: bool) -> String {
     let nodes: Vec<Row> = status.nodes.iter().filter_map(|node| node_row(status, node)).collect();
     let modules: Vec<Row> = status.modules.iter().filter_map(|m| module_row(status, m, &names)).collect();
     let line = |r: &v1::Recommendation| format!("recommended: {} ({})\n", r.next, r.text);
-    let recommended: Vec<String> = status.recommendations.iter().take(RECOMMENDATIONS).map(line).collect();
-    let room = LINES - FIXED - recommended.len();
+    let recommended = status.recommendations.iter().take(RECOMMENDATIONS).map(line);
+    let felt = status.incident.iter().filter(|incident| !incident.interruptions.is_empty());
+    let incident = felt.map(|incident| format!("last incident: {} (farmctl why)\n", incident.clients));
+    let notes: Vec<String> = incident.chain(recommended).collect();
+    let room = LINES - FIXED - notes.len();
     let wanted = problems.len().min(PROBLEMS);
     let for_nodes = nodes.len().min((room - wanted).saturating_sub(modules.len()).max((room - wanted) / 2));
     let for_modules = modules.len().min(room - wanted - for_nodes);
@@ -43,7 +46,7 @@ pub fn screen(status: &v1::StatusResponse, colour: bool) -> String {
         head(status, &names, &problems, colour),
         table(&["NODE", "STATE", "RAFT", "APPLICATIONS"], nodes, for_nodes, colour),
         table(&["MODULE", "STATE", "SERVICES", "SHARES"], modules, for_modules, colour),
-        listed(&problems, for_problems, colour) + &recommended.concat(),
+        listed(&problems, for_problems, colour) + &notes.concat(),
     ];
     let mut steps = problems.iter().map(|p| &p.next).chain(status.recommendations.iter().map(|r| &r.next));
     let next = steps.next().map_or("nothing to do", String::as_str);

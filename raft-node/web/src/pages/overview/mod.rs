@@ -72,7 +72,7 @@ fn page(visit: &Visit, background: &Background) -> Page {
         section #modules .card data-live { h2 { (t.modules()) } (modules(visit)) }
         div.two {
             (events(visit, &background.events))
-            div #tasks .sections data-live { (tasks(visit)) (recommendations(visit)) }
+            div #tasks .sections data-live { (incident(visit)) (tasks(visit)) (recommendations(visit)) }
         }
     };
     Page::new(Section::Overview, t.title(), content)
@@ -195,6 +195,21 @@ fn events(visit: &Visit, events: &[v1::Event]) -> Markup {
     }
 }
 
+fn incident(visit: &Visit) -> Markup {
+    let t = Texts(visit.language);
+    html! {
+        @if let Some(incident) = &visit.status.incident {
+            section.card {
+                h2 { (t.incident()) }
+                ol.rows.journal {
+                    li { (ui::time(incident.began_ms)) span.lines { (facts::say(t.0, &incident.cause, incident.coded_cause.as_ref())) } }
+                    li { span { (t.clients()) } span.lines { (facts::say(t.0, &incident.clients, incident.coded_clients.as_ref())) } }
+                }
+            }
+        }
+    }
+}
+
 fn tasks(visit: &Visit) -> Markup {
     let t = Texts(visit.language);
     let mut tasks = vec![
@@ -276,6 +291,17 @@ mod tests {
                 "{html}"
             );
         }
+    }
+
+    #[test]
+    fn the_latest_incident_is_shown_with_what_clients_noticed() {
+        let mut visit = fake::visit(Language::English, UserRole::Monitor);
+        assert!(!render(&visit).contains("Latest incident"));
+        let clients = "new connections to node2 waited up to 0.140 s".into();
+        fake::status(&mut visit).incident =
+            Some(v1::Incident { cause: HOSTILE.into(), clients, ..Default::default() });
+        let html = render(&visit);
+        assert!(html.contains("Latest incident") && html.contains("waited up to 0.140 s"), "{html}");
     }
 
     #[test]

@@ -32,6 +32,7 @@ crate::language::texts! {
         "Un module exécute une application sur les serveurs, derrière une seule adresse.";
     events = "Latest events", "Derniers événements";
     all_events = "All events and logs", "Tous les événements et journaux";
+    incident = "Latest incident", "Dernier incident";
     recommendations = "Recommendations", "Recommandations";
     tasks = "Common tasks", "Tâches courantes";
     add_module = "Add a module", "Ajouter un module";
