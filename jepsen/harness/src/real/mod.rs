@@ -2,7 +2,7 @@
 
 pub mod clients;
 pub mod defect;
-mod faults;
+pub mod faults;
 pub mod history;
 pub mod plan;
 pub mod recovery;
@@ -155,6 +155,6 @@ fn inject(
     })
 }
 
-fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+pub fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

@@ -18,6 +18,8 @@ use crate::real::recovery::eventually;
 
 /// The thread that writes the log.
 const WRITER: &str = "store-writer";
+/// The file that fills the disk.
+const FILLER: &str = "filler";
 /// More than the disk of a node has.
 const TOO_MUCH: i64 = 1 << 30;
 
@@ -37,17 +39,26 @@ pub fn fail(lab: &Lab, node: Place, lasts: Span) -> Result<Impact> {
 }
 
 pub fn fill(lab: &Lab, node: Place, lasts: Span) -> Result<Impact> {
-    let filler = lab.data(node)?.join("filler");
-    // ext4 keeps the blocks that it has allocated when it runs out of space.
-    let filled = fallocate(File::create(&filler)?, FallocateFlags::empty(), 0, TOO_MUCH);
-    ensure!(filled == Err(Errno::ENOSPC), "the disk of {node} is not full: {filled:?}");
+    fill_up(lab, node)?;
     wait(lasts);
-    fs::remove_file(filler)?;
+    free(lab, node)?;
     // A daemon ends if the disk fills up while it opens its store. systemd would start it again.
     if lab.farmd(node)?.is_none() {
         lab.start_farmd(node)?;
     }
     Ok(Impact::on(node))
+}
+
+/// Fills the disk of `node` until [`free`] is called.
+pub fn fill_up(lab: &Lab, node: Place) -> Result<()> {
+    // ext4 keeps the blocks that it has allocated when it runs out of space.
+    let filled = fallocate(File::create(lab.data(node)?.join(FILLER))?, FallocateFlags::empty(), 0, TOO_MUCH);
+    ensure!(filled == Err(Errno::ENOSPC), "the disk of {node} is not full: {filled:?}");
+    Ok(())
+}
+
+pub fn free(lab: &Lab, node: Place) -> Result<()> {
+    Ok(fs::remove_file(lab.data(node)?.join(FILLER))?)
 }
 
 fn daemon(lab: &Lab, node: Place) -> Result<Process> {

@@ -1,10 +1,10 @@
 //! Injects the faults of [`farm_chaos::nemesis`] into a real farm. Each function returns when its fault has ended.
 
 pub mod clock;
-mod daemon;
-mod disk;
+pub mod daemon;
+pub mod disk;
 pub mod filter;
-mod network;
+pub mod network;
 mod operator;
 
 use anyhow::{Context, Result, bail};
