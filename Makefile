@@ -19,15 +19,16 @@ SHARE = $(DESTDIR)$(PREFIX)/share
 PROFILE ?= release
 # Where `make bench` writes.
 BENCH_OUT ?= bench.json
-# Length of `make soak` and of `make sim`. SEED is the first seed of these and of `make chaos`.
+# Length of `make soak`, `make truth` and `make sim`. SEED is the first seed of these and of `make chaos`.
 HOURS ?= 2
+EPISODES ?= 100
 SEEDS ?= 500
 CHAOS = target/debug/farm-chaos
 FIRST_SEED = $(if $(SEED),--seed $(SEED))
 # Scripts from before `make verify` ran shellcheck.
 UNLINTED = $(patsubst %,scripts/%.sh,debian filter guest-disk on-kernel packages planted test-mirrors)
 
-.PHONY: help build install packages release build-lab build-chaos filter test test-all test-kernel test-mirrors mirror-campaign mirror-bench chaos soak sim planted leaks fuzz bench crash splits verify advisories fix demo figures pages lab-up lab-down lab-status
+.PHONY: help build install packages release build-lab build-chaos filter test test-all test-kernel test-mirrors mirror-campaign mirror-bench chaos soak truth sim planted leaks fuzz bench crash splits verify advisories fix demo figures pages lab-up lab-down lab-status
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -102,6 +103,9 @@ chaos: build-chaos ## random faults on real farms for 15 minutes; reports in tar
 
 soak: build-chaos ## the same for HOURS hours, which is 2
 	$(CHAOS) run --minutes $$((60 * $(HOURS))) $(FIRST_SEED)
+
+truth: build-chaos ## whether the status is true in EPISODES generated incidents, which is 100
+	$(CHAOS) truth --episodes $(EPISODES) $(FIRST_SEED)
 
 sim: setup-build ## SEEDS random schedules in the simulation, which is 500
 	$(CARGO) run --locked -p farm-harness -- sim --seeds $(SEEDS) $(FIRST_SEED)

@@ -11,12 +11,13 @@ mod shrink;
 mod sim;
 #[cfg(test)]
 mod tests;
+mod truth;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, Parser, Subcommand};
 
 use judge::Verdict;
@@ -62,6 +63,18 @@ enum Command {
     Repeat(Selection),
     /// Look for the fewest faults with which the real farm of a seed fails
     Shrink(Selection),
+    /// Check in generated episodes that the status and the record of an incident are true; needs root
+    Truth {
+        /// The first seed [default: from the time]
+        #[arg(long)]
+        seed: Option<u64>,
+        /// The number of seeds, each with one episode; 1 repeats the episode of --seed
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
+        episodes: u64,
+        /// The number of farms that run side by side
+        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+        farms: u32,
+    },
     /// Plant each bug in turn, and measure how long it takes to catch it
     Planted,
     /// Restart a daemon many times, and look for leaks
@@ -111,6 +124,11 @@ fn run(Arguments { command, out, released }: Arguments) -> Result<Verdict> {
         }
         Command::Repeat(selection) => Ok(campaign::repeat(&selection.plan(of_seed), &folder)),
         Command::Shrink(selection) => Ok(campaign::shorten(&selection.plan(of_seed), &folder)),
+        Command::Truth { seed, episodes, farms } => {
+            ensure!(released.is_none(), "truth runs one version: set FARM_BIN_DIR instead of --released");
+            let first = seed.unwrap_or(now);
+            truth::run(&(first..first.saturating_add(episodes)), farms, &folder)
+        }
         Command::Planted => Ok(planted::run(&folder)),
         Command::Leaks { restarts } => leaks::run(restarts),
     }
