@@ -61,6 +61,7 @@ pub const CONSEQUENCES: &[&str] = &[
     "buckets_activated",
     "buckets_moved",
     "change_open",
+    "clients_unserved",
     "electors_changed",
     "electors_changing",
     "lease_lost",
@@ -88,7 +89,7 @@ const SILENT: &[&str] = &["node_silent", "no_leader", "quorum_lost"];
 const NO_LEASE: &[&str] = &["node_idle", "no_lease", "lease_lost"];
 const UNREACHED: &[&str] = &["node_unreached", "service_network_down", "link_changed"];
 const NO_LISTENER: &[&str] = &["no_listener"];
-const CLIENTS_FAIL: &[&str] = &["clients_failing"];
+const CLIENTS_FAIL: &[&str] = &["connections_failing", "port_blocked"];
 
 const ANY: &[Scope] = &[One, Others, Each];
 const SOME: &[Scope] = &[One, Others];
@@ -303,7 +304,7 @@ pub const HOST: &[Trouble] = &[
         "the switch checks addresses",
         Failure,
         &[Each],
-        &[CLIENTS_FAIL, UNREACHED],
+        &[&["forwarding_blocked", "arp_blocked"], UNREACHED],
         At(
             Place::Switch,
             "nft 'add table bridge ports; add chain bridge ports shut { type filter hook forward priority 0; }'
@@ -341,7 +342,7 @@ pub const HOST: &[Trouble] = &[
         "the default route is lost",
         Failure,
         ANY,
-        &[CLIENTS_FAIL],
+        &[&["no_route_back"]],
         Server("ip route del default", "ip route replace default via $ROUTER"),
     ),
     row(
