@@ -18,6 +18,7 @@ const OMITTED: &[&str] = &[
     "CollectedPart.content",
     "Module.assignment",
     "Module.mirror",
+    "Module.standby",
     "ModuleFile.content",
     "ModuleImportRequest.archive",
     "Revision.content",

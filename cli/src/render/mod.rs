@@ -15,6 +15,7 @@ mod module;
 mod preview;
 mod reach;
 mod screen;
+mod standby;
 mod state;
 mod status;
 mod table;

@@ -4,8 +4,8 @@ use farm_proto::v1::{
     self, ChangeEffect, LifeStatus, ModuleAction, ModuleApplyResponse, Place, ResourceState,
 };
 
-use super::mirror;
 use super::words::{Names, service, time};
+use super::{mirror, standby};
 use crate::view::mirror::MirrorView;
 
 /// The result of applying a definition.
@@ -100,7 +100,8 @@ fn lines(status: &v1::ModuleStatus, names: &Names) -> String {
     let services: Vec<String> = module.services.iter().map(service).collect();
     let kind = crate::view::kind(module.kind);
     let mut text = format!("{} ({kind}): {}\n", module.name, services.join(", "));
-    if !application {
+    text.extend(status.standby.as_ref().map(standby::servers));
+    if !application && status.standby.is_none() && module.priorities.is_empty() {
         text.push_str("  no scripts: Farm starts no application, and every node serves clients\n");
     }
     for shown in &status.lives {
@@ -116,6 +117,7 @@ pub fn module(status: &v1::ModuleStatus, of: &v1::StatusResponse) -> String {
     let names = Names::of(of);
     let mut text = lines(status, &names);
     text.extend(MirrorView::of(of, status).as_ref().map(mirror::details));
+    text.push_str(&standby::details(status, &names));
     for life in &status.lives {
         let node = names.name(life.node);
         if life.loops > 0 {

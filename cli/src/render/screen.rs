@@ -6,8 +6,9 @@ use super::module::place;
 use super::status::{raft, title};
 use super::table::{Paint, Table, Text};
 use super::words::{Names, percent, service};
-use super::{mirror, state};
-use crate::view::mirror::{MirrorView, in_transition, runs_application};
+use super::{mirror, standby, state};
+use crate::view::mirror::{MirrorView, in_transition};
+use crate::view::standby::accepts_clients;
 use crate::view::{BUCKETS, Level, Open, State};
 
 /// Lines of the smallest common terminal (DEC VT100). The output never has more.
@@ -135,7 +136,7 @@ pub(super) fn open_shares<'a>(
         let of_node = |n: &&v1::NodeStatus| n.node.as_ref().is_some_and(|node| node.id == id);
         cluster.nodes.iter().find(of_node).is_some_and(|node| node.filter_ok == Some(false))
     };
-    let is_down = |id: u64| status.lives.iter().any(|life| life.node == id && !runs_application(life));
+    let is_down = |id: u64| status.lives.iter().any(|life| life.node == id && !accepts_clients(status, life));
     status.shares.iter().filter(move |share| !closed(share.node) && !is_down(share.node))
 }
 
@@ -160,6 +161,9 @@ pub(super) fn module_state(
         (true, true) if status.mirror.is_some() => {
             let summary = MirrorView::of(cluster, status).as_ref().and_then(mirror::summary);
             summary.unwrap_or_else(|| (worst.max(Level::Yellow), "not up".into()))
+        }
+        (_, true) if status.standby.as_ref().is_some_and(|standby| !standby.active.is_empty()) => {
+            (worst, status.standby.as_ref().map(standby::summary).unwrap_or_default())
         }
         (true, true) if up < status.lives.len() => (worst, format!("up on {up} of {nodes}")),
         (true, true) => (worst, "up".into()),

@@ -6,7 +6,7 @@ use std::fmt;
 use farm_proto::v1;
 
 use crate::mirror::{MirrorView, ends_a_start, has_all_clients, in_transition};
-use crate::{Level, Open, State};
+use crate::{Level, Open, State, standby};
 
 /// Conditions that do not delay the end of a drill: they may be left by single connections or by earlier events.
 const HARMLESS: [&str; 3] = ["change_open", "unsteady", "node_unproven"];
@@ -107,7 +107,7 @@ pub enum LongAction {
     Stop,
     /// Restarts it.
     Restart,
-    /// Makes a server the primary of a mirror.
+    /// Makes a server the primary of a mirror, or the active server of a standby module.
     Primary,
     /// The mark is the time of the previous result.
     Verify,
@@ -253,8 +253,12 @@ impl Goal {
     #[must_use]
     pub fn steps<'a>(&'a self, status: &'a v1::StatusResponse, now_ms: u64) -> Vec<Step<'a>> {
         let mut steps: Vec<_> = self.nodes.iter().map(|name| self.step(status, name, now_ms)).collect();
+        let awaits_active = standby::named(status, &self.module).is_some_and(|(module, standby)| {
+            (!standby.active.is_empty() || !standby.ready.is_empty()) && !standby::is_served(status, module)
+        });
         let needs_primary = matches!(self.action, LongAction::Start | LongAction::Restart | LongAction::Kill)
-            && MirrorView::named(status, &self.module).is_some_and(|mirror| mirror.active().is_none());
+            && (awaits_active
+                || MirrorView::named(status, &self.module).is_some_and(|mirror| mirror.active().is_none()));
         // After a failure, no primary is going to come.
         if needs_primary && steps.iter().all(|step| step.progress != Progress::Failed) {
             for step in steps.iter_mut().filter(|step| step.progress == Progress::Done) {
@@ -325,6 +329,18 @@ impl Goal {
         name: &str,
         life: Option<&'a v1::ModuleLife>,
     ) -> Step<'a> {
+        if let Some((module, standby)) = standby::named(status, &self.module) {
+            return match life {
+                _ if standby.active == name && standby::is_served(status, module) => {
+                    done(life.map_or(Reason::Node(State::Ready), Reason::Application))
+                }
+                _ if standby.requested == name => running(Reason::TakingOver),
+                Some(life) if !standby.ready.iter().any(|ready| ready == name) => {
+                    failed(Reason::Application(life))
+                }
+                _ => failed(Reason::OtherPrimary(&standby.active)),
+            };
+        }
         let Some(mirror) = MirrorView::named(status, &self.module) else {
             return failed(Reason::NotMirror(&self.module));
         };
@@ -384,10 +400,13 @@ fn settled(life: &v1::ModuleLife, is_there: bool) -> Step<'_> {
     if in_transition(life) { running(reason) } else { ended(is_there, reason) }
 }
 
-/// The buckets that `node` owns. Mirrors do not count, because they stay on the server that took over.
+/// The buckets that `node` owns. Mirrors and standby modules do not count, because they stay on the server that took over.
 fn buckets(status: &v1::StatusResponse, node: &v1::NodeStatus) -> u32 {
-    let shares =
-        status.modules.iter().filter(|module| module.mirror.is_none()).flat_map(|module| &module.shares);
+    let shares = status
+        .modules
+        .iter()
+        .filter(|module| module.mirror.is_none() && module.standby.is_none())
+        .flat_map(|module| &module.shares);
     shares.filter(|share| share.node == id_of(node)).map(|share| share.buckets).sum()
 }
 

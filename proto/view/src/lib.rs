@@ -10,6 +10,7 @@ pub mod firewall;
 pub mod goal;
 mod live;
 pub mod mirror;
+pub mod standby;
 mod state;
 
 use farm_proto::{json, v1};

@@ -15,7 +15,7 @@ use v1::command::Body as Proto;
 
 use super::model::{maintenance_to_wire, parse_maintenance};
 
-use super::{Wire, WireError, all_to_wire, module, parse_all, required, text};
+use super::{Wire, WireError, all_to_wire, module, parse_all, required, standby, text};
 
 impl Wire for Command {
     type Proto = v1::Command;
@@ -132,9 +132,8 @@ fn body_to_wire(body: &Body) -> Proto {
         Body::WeightSet { module, node, weight } => weight_to_wire(module, *node, *weight),
         Body::WeightsSet { module, weights } => weights_to_wire(module, weights),
         Body::Mirror { module, proposal } => mirror_to_wire(module, proposal),
-        Body::DrainSet { module, limit } => {
-            Proto::DrainSet(v1::DrainSet { module: module.0.clone(), drain_ms: limit.as_millis() })
-        }
+        Body::Standby { module, entry } => Proto::Standby(standby::entry_to_wire(module, *entry)),
+        Body::DrainSet { module, limit } => drain_to_wire(module, *limit),
         Body::MaintenanceOn { node, maintenance } => Proto::MaintenanceOn(v1::MaintenanceOn {
             maintenance: Some(maintenance_to_wire(*node, maintenance)),
         }),
@@ -197,6 +196,7 @@ fn parse_body(body: Proto) -> Result<Body, WireError> {
         Proto::WeightSet(p) => parse_weight(p)?,
         Proto::WeightsSet(p) => parse_weights(p)?,
         Proto::Mirror(p) => parse_mirror(p)?,
+        Proto::Standby(p) => standby::parse_entry(p)?,
         Proto::DrainSet(p) => Body::DrainSet {
             module: text::module("DrainSet.module", p.module)?,
             limit: Span::millis(p.drain_ms.min(Span::MAX_MILLIS)),
@@ -246,6 +246,10 @@ fn module_apply_to_wire(module: &ModuleName, outline: &Outline, content: &[u8]) 
 
 fn weight_to_wire(module: &ModuleName, node: NodeId, weight: Weight) -> Proto {
     Proto::WeightSet(v1::WeightSet { module: module.0.clone(), node: node.0, weight: weight.0.into() })
+}
+
+fn drain_to_wire(module: &ModuleName, limit: Span) -> Proto {
+    Proto::DrainSet(v1::DrainSet { module: module.0.clone(), drain_ms: limit.as_millis() })
 }
 
 fn weights_to_wire(name: &ModuleName, weights: &BTreeMap<NodeId, Weight>) -> Proto {

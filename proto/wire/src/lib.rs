@@ -35,6 +35,7 @@ mod mirror;
 mod model;
 mod module;
 mod problem;
+mod standby;
 mod state;
 pub mod text;
 mod tiebreak;

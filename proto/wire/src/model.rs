@@ -15,7 +15,7 @@ use super::{Wire, WireError, all_to_wire, parse_all, text};
 
 wire_enum!(Role = NodeRole, "Node.role", { Server, Witness });
 wire_enum!(Membership = NodePhase, "Node.phase", { Member, Leaving, Away, Overruled });
-wire_enum!(ModuleKind = ModuleKind, "Module.kind", { Farm, Light, Mirror });
+wire_enum!(ModuleKind = ModuleKind, "Module.kind", { Farm, Light, Mirror, Standby });
 wire_enum!(Protocol = Protocol, "Service.protocol", { Tcp, Udp });
 wire_enum!(Criterion = Criterion, "Service.criterion", { SourceAddress, SourcePort, SourceNetwork });
 wire_enum!(Mode = Mode, "VirtualIp.mode", { Directed, Flood });

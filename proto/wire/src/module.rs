@@ -10,7 +10,7 @@ use farm_core::model::{
 use farm_core::time::Span;
 use farm_proto::v1;
 
-use super::{Wire, WireError, all_to_wire, parse_all, required, text};
+use super::{Wire, WireError, all_to_wire, parse_all, required, standby, text};
 
 /// The message for a module.
 #[must_use]
@@ -35,6 +35,8 @@ pub fn module_to_wire(name: &ModuleName, module: &Module) -> v1::Module {
         drain_ms: module.drain.map(Span::as_millis),
         definition: module.definition.as_ref().map(definition_to_wire),
         mirror: module.mirror.as_ref().map(Wire::to_wire),
+        priorities: standby::priorities_to_wire(&module.priorities),
+        standby: module.standby.as_ref().map(Wire::to_wire),
     }
 }
 
@@ -80,6 +82,8 @@ impl Wire for Outline {
             drain_ms: self.drain.map(Span::as_millis),
             application: self.application,
             pair: self.pair.as_ref().map(Wire::to_wire),
+            priorities: standby::priorities_to_wire(&self.priorities),
+            standby: self.standby.as_ref().map(Wire::to_wire),
             content: Default::default(),
         }
     }
@@ -95,6 +99,8 @@ impl Wire for Outline {
             drain: p.drain_ms.map(|ms| Span::millis(ms.min(Span::MAX_MILLIS))),
             application: p.application,
             pair: p.pair.map(Wire::from_wire).transpose()?,
+            priorities: standby::parse_priorities(p.priorities)?,
+            standby: p.standby.map(Wire::from_wire).transpose()?,
         })
     }
 }
@@ -117,6 +123,8 @@ pub(super) fn parse_module(p: v1::Module) -> Result<(ModuleName, Module), WireEr
         drain: p.drain_ms.map(|ms| Span::millis(ms.min(Span::MAX_MILLIS))),
         definition: p.definition.map(parse_definition).transpose()?,
         mirror: p.mirror.map(Wire::from_wire).transpose()?,
+        priorities: standby::parse_priorities(p.priorities)?,
+        standby: p.standby.map(Wire::from_wire).transpose()?,
         assignment: parse_groups(assignment.groups)?,
     };
     Ok((name, module))

@@ -21,6 +21,7 @@ use farm_core::model::{
     Role, Service, ServiceKey, ServiceSettings, VirtualIp, Vlan, Weight,
 };
 use farm_core::restart::Restart;
+use farm_core::standby::{Lock, Priority, Standby, StandbyEntry, StandbySettings};
 use farm_core::state::{ClusterState, Retired};
 use farm_core::tiebreak::decide::Kind;
 use farm_core::tiebreak::{SelfTest, TieBreak};
@@ -262,6 +263,7 @@ fn configuration() -> impl Strategy<Value = Body> {
         (module(), btree_map(node_id(), any::<u16>().prop_map(Weight), 0..4))
             .prop_map(|(module, weights)| Body::WeightsSet { module, weights }),
         (module(), proposal()).prop_map(|(module, proposal)| Body::Mirror { module, proposal }),
+        (module(), standby_entry()).prop_map(|(module, entry)| Body::Standby { module, entry }),
         profile().prop_map(Body::ProfileSet),
         name().prop_map(Body::ClusterRename),
         any::<u32>().prop_map(|level| Body::FinalizeLevel(FeatureLevel(level))),
@@ -492,19 +494,50 @@ fn mirror() -> BoxedStrategy<Mirror> {
     (pair(), ledger).prop_map(|(pair, ledger)| Mirror { pair, ledger }).boxed()
 }
 
+fn standby_entry() -> impl Strategy<Value = StandbyEntry> {
+    prop_oneof![
+        node_id().prop_map(StandbyEntry::Request),
+        Just(StandbyEntry::Withdraw),
+        (node_id(), any::<bool>()).prop_map(|(node, ready)| StandbyEntry::Ready(node, ready)),
+        node_id().prop_map(StandbyEntry::Choose),
+        (node_id(), any::<u64>()).prop_map(|(node, token)| StandbyEntry::Claim(node, token)),
+        any::<u64>().prop_map(StandbyEntry::Release),
+        node_id().prop_map(StandbyEntry::Fence),
+        Just(StandbyEntry::Reinstate),
+        (node_id(), entry()).prop_map(|(node, entry)| StandbyEntry::Evict(Evidence::Expired { node, entry })),
+    ]
+}
+
+fn standby() -> BoxedStrategy<(BTreeMap<NodeId, Priority>, Option<Standby>)> {
+    let span = || (0..Span::MAX_MILLIS).prop_map(Span::millis);
+    let settings = (any::<bool>(), option::of(span()), any::<bool>())
+        .prop_map(|(failback, stop_after, scripts)| StandbySettings { failback, stop_after, scripts });
+    let lock = (node_id(), any::<u64>(), span(), option::of(pending()))
+        .prop_map(|(node, token, stop_after, fence)| Lock { node, token, stop_after, fence });
+    let standby =
+        (settings, option::of(node_id()), nodes(), option::of(node_id()), option::of(lock)).prop_map(
+            |(settings, requested, ready, chosen, lock)| Standby { settings, requested, ready, chosen, lock },
+        );
+    (btree_map(node_id(), any::<u16>().prop_map(Priority), 0..4), option::of(standby)).boxed()
+}
+
 fn outline() -> impl Strategy<Value = Outline> {
-    let kind = select(vec![ModuleKind::Farm, ModuleKind::Light, ModuleKind::Mirror]);
+    let kind = select(vec![ModuleKind::Farm, ModuleKind::Light, ModuleKind::Mirror, ModuleKind::Standby]);
     let weights = btree_map(node_id(), any::<u16>().prop_map(Weight), 0..4);
     let drain = option::of((0..Span::MAX_MILLIS).prop_map(Span::millis));
     let parts = (kind, vec((service(), mode()), 0..4), weights, drain, any::<bool>(), option::of(pair()));
-    parts.prop_map(|(kind, services, weights, drain, application, pair)| Outline {
-        kind,
-        services,
-        weights,
-        drain,
-        application,
-        pair,
-    })
+    (parts, standby()).prop_map(
+        |((kind, services, weights, drain, application, pair), (priorities, standby))| Outline {
+            priorities,
+            standby: standby.map(|standby| standby.settings),
+            kind,
+            services,
+            weights,
+            drain,
+            application,
+            pair,
+        },
+    )
 }
 
 fn definition() -> impl Strategy<Value = Definition> {
@@ -523,11 +556,23 @@ fn a_module() -> impl Strategy<Value = Module> {
     let services = vec(service(), 0..4);
     let weights = btree_map(node_id(), any::<u16>().prop_map(Weight), 0..4);
     let parts = (kind, any::<u8>(), btree_map(vip(), mode(), 0..3), services, weights, assignment());
-    (parts, option::of(definition()), option::of(mirror())).prop_map(
-        |((kind, slot, vips, services, weights, assignment), definition, mirror)| {
+    (parts, option::of(definition()), option::of(mirror()), standby()).prop_map(
+        |((kind, slot, vips, services, weights, assignment), definition, mirror, (priorities, standby))| {
             let services = services.into_iter().map(|s| (s.key(), s.settings)).collect();
             let drain = (slot % 2 == 0).then_some(Span::millis(slot.into()));
-            Module { kind, slot, vips, services, weights, drain, definition, mirror, assignment }
+            Module {
+                kind,
+                slot,
+                vips,
+                services,
+                weights,
+                drain,
+                definition,
+                mirror,
+                priorities,
+                standby,
+                assignment,
+            }
         },
     )
 }

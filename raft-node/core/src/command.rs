@@ -12,6 +12,7 @@ use crate::model::{
     BucketSet, HashKey, Maintenance, Mode, ModuleKind, ModuleName, Node, Outline, Profile, Readiness, Role,
     Service, Weight,
 };
+use crate::standby::StandbyEntry;
 use crate::tiebreak::{SelfTest, TieBreak};
 use crate::time::{Span, UnixTime};
 
@@ -143,6 +144,13 @@ pub enum Body {
         module: ModuleName,
         /// The entry.
         proposal: Proposal,
+    },
+    /// An entry for a standby module.
+    Standby {
+        /// The module.
+        module: ModuleName,
+        /// The entry.
+        entry: StandbyEntry,
     },
     /// Removes a module and its services (*epoch*).
     ModuleRemove(ModuleName),
@@ -298,7 +306,7 @@ pub enum Trait {
 
 impl Body {
     /// The table of commands: the first feature level that knows each (docs/formats.md lists them), and what holds for it.
-    const fn traits(&self) -> (u32, &'static [Trait]) {
+    fn traits(&self) -> (u32, &'static [Trait]) {
         use Trait::{Asked, CanWait, Electors, Epoch, Leases, Repeatable, Step};
         match self {
             Self::Found { .. } => (1, &[Epoch, Leases]),
@@ -326,6 +334,11 @@ impl Body {
             Self::NodeUpdate(_) | Self::NodeRemove(_) => (1, &[Epoch]),
             Self::NodeAway(_) | Self::NodeBack(_) | Self::NodeLeave(_) | Self::NodeOverrule(_) => (1, &[]),
             Self::TakeOver { .. } => (1, &[Epoch, Electors]),
+            Self::Standby { entry, .. } => (5, standby_traits(*entry)),
+            Self::ModulePut { kind: ModuleKind::Standby, .. } => (5, &[Asked, Epoch, CanWait]),
+            Self::ModuleApply { outline, .. } if outline.has_reserves() => {
+                (5, &[Asked, Epoch, Repeatable, CanWait])
+            }
             Self::ModulePut { kind: ModuleKind::Mirror, .. }
             | Self::ModuleApply { outline: Outline { kind: ModuleKind::Mirror, .. }, .. } => {
                 (4, &[Asked, Epoch, Repeatable, CanWait])
@@ -372,6 +385,18 @@ impl Body {
     }
 }
 
+const fn standby_traits(entry: StandbyEntry) -> &'static [Trait] {
+    match entry {
+        StandbyEntry::Request(_) => &[Trait::Asked, Trait::Epoch, Trait::Repeatable],
+        StandbyEntry::Ready(..) | StandbyEntry::Claim(..) => &[Trait::Repeatable],
+        StandbyEntry::Release(_) => &[Trait::Epoch, Trait::Repeatable],
+        StandbyEntry::Withdraw | StandbyEntry::Choose(_) => &[Trait::Step],
+        StandbyEntry::Fence(_) | StandbyEntry::Reinstate | StandbyEntry::Evict(_) => {
+            &[Trait::Epoch, Trait::Step]
+        }
+    }
+}
+
 impl Command {
     /// A command that makes an epoch, if the epoch is still `base` when it applies.
     #[must_use]
@@ -413,6 +438,9 @@ impl Command {
         match (&self.body, self.base) {
             (Body::Move { losers, .. }, Some(base)) => losers.iter().map(|n| (*n, base.next())).collect(),
             (Body::ElectorsSeal { joint, nodes }, Some(_)) => nodes.iter().map(|n| (*n, *joint)).collect(),
+            (Body::Standby { entry: StandbyEntry::Fence(node), .. }, Some(base)) => {
+                vec![(*node, base.next())]
+            }
             _ => Vec::new(),
         }
     }

@@ -92,12 +92,12 @@ pub fn unserved(
         return None;
     }
     let is_total = is_down || buckets == module.assignment.len();
-    let why = if obstacles.block_all() {
-        obstacles.cause()
-    } else {
-        fact!("not_assigned", "they are not assigned to a server yet")
-    };
-    let cause = if is_total && obstacles.block_all() {
+    let takeover = state.takeover_progress(module).filter(|_| is_down && !obstacles.block_all());
+    let next = if takeover.is_some() { format!("farmctl module show {name}") } else { obstacles.next() };
+    let known = takeover.or_else(|| obstacles.block_all().then(|| obstacles.cause()));
+    let is_explained = known.is_some();
+    let why = known.unwrap_or_else(|| fact!("not_assigned", "they are not assigned to a server yet"));
+    let cause = if is_total && is_explained {
         fact!("not_served", "no node serves {name}: {why}", name, why)
     } else {
         fact!(
@@ -109,7 +109,7 @@ pub fn unserved(
         )
     };
     let code = if is_total && !has_orphans { ConditionCode::NotServed } else { ConditionCode::NoOwner };
-    Some(Condition { code, resource: name.0.clone(), since: Since::Unknown, cause, next: obstacles.next() })
+    Some(Condition { code, resource: name.0.clone(), since: Since::Unknown, cause, next })
 }
 
 /// A node that people took out, and that has nothing left to serve, may be as silent as it likes; so may the former self

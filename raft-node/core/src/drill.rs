@@ -80,8 +80,8 @@ fn without_application(name: &ModuleName, node: NodeId, view: &View<'_>, found: 
     }
     let others =
         view.state.nodes.values().filter(|other| other.id != node && view.present.contains(&other.id));
-    let is_shared =
-        module.kind.runs_everywhere() && others.into_iter().any(|other| view.state.may_serve(other, module));
+    let is_shared = module.kind.runs_everywhere()
+        && others.into_iter().any(|other| view.state.may_take_over(other, module));
     if !is_shared
         && !survival::mirror_successor(view.state, module).is_some_and(|id| view.present.contains(&id))
     {

@@ -94,6 +94,14 @@ kinds! {
     ModuleRemoved { module: ModuleName } => EventCode::ModuleRemoved, &module.0,
         fact!("module_removed", "module {module} and its services were removed", module);
     Mirror(event: MirrorEvent) => event.code(), &event.module.0, event.text();
+    StandbyRequested { module: ModuleName, name: String } => EventCode::StandbyChosen, &module.0,
+        fact!("standby_requested", "an operator asked for {name} as the active server of {module}", name, module);
+    StandbyChosen { module: ModuleName, name: String } => EventCode::StandbyChosen, &module.0,
+        fact!("standby_chosen", "{name} was chosen to run {module}", name, module);
+    StandbyActive { module: ModuleName, name: String } => EventCode::StandbyActive, &module.0,
+        fact!("standby_active", "{name} is the active server of {module}", name, module);
+    StandbyEvicted { module: ModuleName, name: String } => EventCode::StandbyEvicted, &module.0,
+        fact!("standby_evicted", "{name} was lost and has had the time to stop {module}: another server may start it", name, module);
     ServiceAdded { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: u16, mode: Mode }
         => EventCode::ServiceAdded, &module.0,
         fact!("service_added", "{module} serves {vip} {protocol} port {port} ({mode} mode)",
@@ -157,6 +165,10 @@ impl Kind {
             Self::ModuleOpened { name, .. }
             | Self::ModuleClosing { name, .. }
             | Self::ModuleClosed { name, .. }
+            | Self::StandbyRequested { name, .. }
+            | Self::StandbyChosen { name, .. }
+            | Self::StandbyActive { name, .. }
+            | Self::StandbyEvicted { name, .. }
             | Self::WeightSet { name, .. } => vec![name.clone()],
             Self::Mirror(event) => vec![event.primary.clone(), event.secondary.clone()],
             Self::Moved { modules, .. } => modules.clone(),

@@ -44,6 +44,8 @@ impl FeatureLevel {
     pub const KEYS: Self = Self(3);
     /// Mirror modules.
     pub const MIRRORS: Self = Self(4);
+    /// Standby modules and priorities.
+    pub const STANDBY: Self = Self(5);
 }
 
 impl Epoch {

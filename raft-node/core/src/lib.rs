@@ -39,8 +39,8 @@ pub mod limits;
 pub mod mirror;
 pub mod model;
 pub mod notice;
-mod obstacle;
 pub mod observation;
+mod obstacle;
 pub mod outage;
 pub mod planner;
 #[cfg(feature = "planted")]
@@ -53,6 +53,7 @@ pub mod restart;
 pub mod rule;
 pub mod run;
 pub mod service;
+pub mod standby;
 pub mod state;
 pub mod survival;
 pub mod table;

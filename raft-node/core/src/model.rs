@@ -13,6 +13,8 @@ pub use farm_common::vlan::{NoVlan, Vlan};
 use crate::id::{EntryId, Epoch, NodeId};
 use crate::limits;
 use crate::mirror::{Mirror, Pair};
+pub use crate::standby::Priority;
+use crate::standby::{Standby, StandbySettings};
 use crate::time::{Span, UnixTime};
 
 /// Buckets of a module.
@@ -260,6 +262,8 @@ pub enum ModuleKind {
     Light,
     /// Active on one of two servers, whose data is replicated to the other.
     Mirror,
+    /// Active on one server; the others are ready to take over. No data is replicated.
+    Standby,
 }
 
 impl ModuleKind {
@@ -267,16 +271,16 @@ impl ModuleKind {
     #[must_use]
     pub const fn has_traffic(self) -> bool {
         match self {
-            Self::Farm | Self::Mirror => true,
+            Self::Farm | Self::Mirror | Self::Standby => true,
             Self::Light => false,
         }
     }
 
-    /// Whether its application runs on all servers, so that another one can take over at once.
+    /// Whether it is started on all servers, so that any other one can take over.
     #[must_use]
     pub const fn runs_everywhere(self) -> bool {
         match self {
-            Self::Farm => true,
+            Self::Farm | Self::Standby => true,
             Self::Light | Self::Mirror => false,
         }
     }
@@ -456,6 +460,10 @@ pub struct Module {
     pub definition: Option<Definition>,
     /// Its servers and their record, if it is a mirror.
     pub mirror: Option<Mirror>,
+    /// Priorities that were set; others have [`Priority::DEFAULT`].
+    pub priorities: BTreeMap<NodeId, Priority>,
+    /// Set for a standby module.
+    pub standby: Option<Standby>,
     /// One state per bucket.
     pub assignment: Vec<BucketState>,
 }
@@ -473,6 +481,8 @@ impl Module {
             drain: None,
             definition: None,
             mirror: None,
+            priorities: BTreeMap::new(),
+            standby: None,
             assignment: vec![BucketState::UNOWNED; buckets],
         }
     }
@@ -561,4 +571,8 @@ pub struct Outline {
     pub application: bool,
     /// The servers of a mirror.
     pub pair: Option<Pair>,
+    /// Priorities; others have [`Priority::DEFAULT`].
+    pub priorities: BTreeMap<NodeId, Priority>,
+    /// Set for a standby module.
+    pub standby: Option<StandbySettings>,
 }

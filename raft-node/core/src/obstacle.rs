@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::id::NodeId;
-use crate::model::{Membership, Module, ModuleName, Node, Readiness, Role, Weight};
+use crate::model::{Membership, Module, ModuleName, Node, Role, Weight};
 use crate::state::ClusterState;
 use crate::time::BootTime;
 use crate::{Fact, fact};
@@ -60,7 +60,7 @@ impl<'a> Obstacles<'a> {
             node.role == Role::Server && is_named && !state.has_returned(node)
         };
         let obstacles = |node: &'a Node| {
-            let is_down = module.readiness(node.id) != Readiness::Open;
+            let is_down = !module.is_available(node.id);
             let (is_wanted, absence) = (applications.wanted.contains(&node.id), absent.get(&node.id));
             let is_member = node.membership == Membership::Member;
             let all = [
@@ -87,6 +87,12 @@ impl<'a> Obstacles<'a> {
             (all.last().copied().filter(|last| *last > Obstacle::Weight), all.len(), all.clone())
         });
         Self { name, applications, servers }
+    }
+
+    /// Leaves out the servers that are not meant.
+    pub(crate) fn among(mut self, is_meant: impl Fn(NodeId) -> bool) -> Self {
+        self.servers.retain(|(node, _)| is_meant(node.id));
+        self
     }
 
     /// Whether no server can take the clients.
@@ -145,6 +151,7 @@ impl<'a> Obstacles<'a> {
                 format!("farmctl module weight {name} {node} {}", Weight::DEFAULT.0)
             }
             (Some((_, Obstacle::Application)), Some((_, next))) => next.clone(),
+            (Some((_, Obstacle::Application)), None) => format!("farmctl module show {name}"),
             (Some((node, Obstacle::NoLease | Obstacle::Network)), _) => {
                 format!("farmctl doctor --node {node}")
             }

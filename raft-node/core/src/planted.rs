@@ -114,6 +114,18 @@ pub enum Bug {
     TrustRepaired,
     /// A secondary confirms a write that is only in the cache of its disk. Planted by the shell.
     CachedOnSecondary,
+    /// The servers of a standby module share its clients (S1).
+    StandbyShares,
+    /// The chosen server may claim a lock that is held (S2).
+    ClaimOfHeldLock,
+    /// The chosen server runs `start_prim` before it has the lock (S2).
+    StartsUnclaimed,
+    /// The holder ignores `stop_after` (S3).
+    RunsWithoutLease,
+    /// A fenced holder continues for as long as it has a lease (S3).
+    FenceIgnored,
+    /// The leader evicts a holder as soon as its lease has expired (S4).
+    EvictAtOnce,
 }
 
 impl Bug {
@@ -167,6 +179,16 @@ impl Bug {
         Self::NoMark,
         Self::TrustRepaired,
         Self::CachedOnSecondary,
+    ];
+
+    /// The bugs of [`crate::standby`].
+    pub const STANDBY: [Self; 6] = [
+        Self::StandbyShares,
+        Self::ClaimOfHeldLock,
+        Self::StartsUnclaimed,
+        Self::RunsWithoutLease,
+        Self::FenceIgnored,
+        Self::EvictAtOnce,
     ];
 
     /// The takeover bugs, which the model of two voters with a log detects.

@@ -100,11 +100,12 @@ impl PlannedAction {
             let heirs = later
                 .nodes
                 .values()
-                .filter(|node| healthy.contains(&node.id) && later.may_serve(node, module));
-            let mut after =
-                shares(&heirs.map(|node| (node.id, module.weight(node.id))).collect(), later.buckets);
-            let drain =
-                if self.drains() && !after.is_empty() { module.drain.unwrap_or(DRAIN) } else { Span::ZERO };
+                .filter(|node| healthy.contains(&node.id) && later.may_take_over(node, module))
+                .filter(|node| !self.stops(node.id));
+            let heirs = module.select(heirs.map(|node| (node.id, module.weight(node.id))).collect());
+            let mut after = shares(&heirs, later.buckets);
+            let drains = self.drains() && !after.is_empty() && module.exclusive().is_none();
+            let drain = if drains { module.drain.unwrap_or(DRAIN) } else { Span::ZERO };
             let is_available = |id: &NodeId| healthy.contains(id) && !self.stops(*id);
             if let Some(successor) =
                 mirror_successor(&later, module).filter(|id| after.is_empty() && is_available(id))

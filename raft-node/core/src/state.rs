@@ -12,6 +12,7 @@ use crate::model::{
     ServiceKey, VirtualIp,
 };
 use crate::restart::{self, Restart, Restarts};
+use crate::standby::Lock;
 use crate::tiebreak::TieBreak;
 use crate::time::Span;
 
@@ -163,9 +164,20 @@ impl ClusterState {
     /// Whether clients of `module` may be sent to `node`, regardless of the node's health.
     #[must_use]
     pub fn may_serve(&self, node: &Node, module: &Module) -> bool {
+        self.is_eligible(node, module) && module.readiness(node.id) == Readiness::Open
+    }
+
+    /// Like [`Self::may_serve`], but also true of a standby server that would first have to run `start_prim`.
+    #[must_use]
+    pub fn may_take_over(&self, node: &Node, module: &Module) -> bool {
+        self.is_eligible(node, module) && module.is_available(node.id)
+    }
+
+    /// Whether clients of `module` may be sent to `node` once its application runs there.
+    #[must_use]
+    pub fn is_eligible(&self, node: &Node, module: &Module) -> bool {
         node.role == Role::Server
             && self.takes_part(node)
-            && module.readiness(node.id) == Readiness::Open
             && module.weight(node.id).0 > 0
             && module.vips.keys().all(|vip| node.reaches(*vip))
     }
@@ -182,12 +194,18 @@ impl ClusterState {
         self.restarts.get(&node).filter(|r| r.over.is_none())
     }
 
-    /// Every Move or Seal that waits for evidence, with the node it is against and the epoch that would release it.
+    /// Every Move, Seal or Fence that waits for evidence, with the node it is against and the epoch that would release it.
     #[must_use]
     pub fn pending(&self) -> BTreeSet<Pending> {
         let buckets = self.modules.values().flat_map(|m| &m.assignment).flat_map(|b| &b.pending);
         let retired = self.retired.values().flat_map(|r| &r.pending);
-        buckets.chain(retired).copied().chain(self.sealed()).collect()
+        let holders = self.locks().filter_map(|lock| lock.fence);
+        buckets.chain(retired).copied().chain(self.sealed()).chain(holders).collect()
+    }
+
+    /// The locks of standby modules that are held.
+    pub fn locks(&self) -> impl Iterator<Item = Lock> {
+        self.modules.values().filter_map(|module| module.standby.as_ref()?.lock)
     }
 
     /// The nodes that own a bucket of any module.

@@ -132,7 +132,7 @@ impl View<'_> {
                 ));
             } else if owns
                 && module.mirror.is_none()
-                && !others.any(|other| self.state.may_serve(other, module))
+                && !others.any(|other| self.state.may_take_over(other, module))
             {
                 found.push(fact!("loss_of_module", "no other node could serve the clients of {name}", name));
             }

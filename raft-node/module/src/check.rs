@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use farm_core::model::{ModuleName, is_name};
+use farm_core::model::{ModuleKind, ModuleName, is_name};
 use farm_core::resource::Damping;
 use farm_core::{Fact, fact};
 use http::Uri;
@@ -18,6 +18,7 @@ use crate::files::Files;
 use crate::finding::{given_keys, named_twice, write_as, wrong_value};
 use crate::process::{check_name, last_line};
 use crate::reader::{At, Reader, Table};
+use crate::standby::{On, read_on};
 use crate::tree::BIN;
 
 /// Checks of a module: each is a task, and some a process, every second.
@@ -203,6 +204,8 @@ pub struct Check {
     pub action: Action,
     /// The grace period after `start_both`: failures are ignored until the check has passed once.
     pub start_within: Duration,
+    /// Where a standby module makes it, if that is [`When::Up`].
+    pub on: On,
 }
 
 impl Check {
@@ -214,12 +217,12 @@ impl Check {
 }
 
 /// All `[[check]]`, with the lines where they begin.
-pub(crate) fn read<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>) -> Vec<(Check, u32)> {
+pub(crate) fn read<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, kind: ModuleKind) -> Vec<(Check, u32)> {
     let tables = reader.tables(root, "check", CHECKS);
     let (mut names, mut checks) = (BTreeSet::new(), Vec::new());
     for table in tables {
         let line = table.line;
-        let (check, name) = read_one(reader, table);
+        let (check, name) = read_one(reader, table, kind);
         if let Some(name) = name.filter(|name| !names.insert(name.value.clone())) {
             let fact = named_twice("[[check]]", &name.value);
             reader.found.line(name.line, fact, fact!("rename_one", "give one of them another name"));
@@ -328,7 +331,11 @@ pub(crate) fn text(check: &Check) -> Fact {
     )
 }
 
-fn read_one<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> (Option<Check>, Option<At<String>>) {
+fn read_one<'t>(
+    reader: &mut Reader<'t>,
+    mut table: Table<'t>,
+    kind: ModuleKind,
+) -> (Option<Check>, Option<At<String>>) {
     reader.need(&table, "name", "\"web\"");
     let name = reader.text(&mut table, "name").filter(|name| check_name(reader, "[[check]]", name));
     let probe = read_probe(reader, &mut table);
@@ -354,6 +361,7 @@ fn read_one<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> (Option<Check>
     let when = when.unwrap_or(if waits || !own { When::Always } else { When::Up });
     let start = Duration::from_secs(30);
     let start_within = reader.duration(&mut table, "start_within", START, "30s").unwrap_or(start);
+    let on = read_on(reader, &mut table, kind);
     reader.finish(table);
     let damping = Damping { rise, fall };
     let check = name.clone().zip(probe).map(|(name, probe)| Check {
@@ -365,6 +373,7 @@ fn read_one<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> (Option<Check>
         when,
         action,
         start_within,
+        on,
     });
     (check, name)
 }

@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use farm_core::id::FeatureLevel;
-use farm_core::model::{Mode, ModuleKind, ModuleName, Service, Weight, is_name};
+use farm_core::model::{Mode, ModuleKind, ModuleName, Priority, Service, Weight, is_name};
 use farm_core::resource::Health;
 use farm_core::rule::{self, Condition};
 use farm_core::time::Span;
@@ -110,6 +110,14 @@ pub struct Definition {
     pub services: Vec<(Service, Mode)>,
     /// Weights by node; others have [`Weight::DEFAULT`].
     pub weights: BTreeMap<String, Weight>,
+    /// Priorities by node; others have [`Priority::DEFAULT`].
+    pub priorities: BTreeMap<String, Priority>,
+    /// `[priorities]` is there. Older versions refuse it also if it is empty.
+    pub has_priorities: bool,
+    /// The clients of a standby module return to a server of a higher priority.
+    pub failback: bool,
+    /// How long `start_prim` of a standby module may run without a lease; `None` without that script.
+    pub stop_after: Option<Span>,
     /// Processes that are watched.
     pub processes: Vec<Process>,
     /// Health checks.
@@ -153,6 +161,10 @@ impl Definition {
             scripts: Scripts::default(),
             services: Vec::new(),
             weights: BTreeMap::new(),
+            priorities: BTreeMap::new(),
+            has_priorities: false,
+            failback: false,
+            stop_after: None,
             processes: Vec::new(),
             checks: Vec::new(),
             rules: Vec::new(),
@@ -175,6 +187,7 @@ impl Definition {
             );
             return Err(Problem::new("level_not_final", fact, "farmctl cluster finalize"));
         }
+        self.ensure_standby_supported(level)?;
         let needed = Visibility::LEVEL;
         if self.visibility.is_none() || level >= needed {
             return Ok(());
@@ -215,9 +228,12 @@ impl Definition {
         units.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Whether it starts and stops something; otherwise it is traffic only.
+    /// Whether it starts, stops or watches something; otherwise it is traffic only.
     #[must_use]
     pub fn has_application(&self) -> bool {
+        if self.only_watches() {
+            return !self.processes.is_empty() || !self.checks.is_empty();
+        }
         self.files.0.keys().any(|path| path.starts_with(BIN))
     }
 

@@ -14,6 +14,7 @@ use crate::finding::SETTINGS;
 use crate::process::{Process, Scope, What};
 use crate::replicate::Replicate;
 use crate::rule::Rule;
+use crate::standby::On;
 use crate::units::size_text;
 
 /// When a change takes effect.
@@ -56,15 +57,19 @@ pub fn diff(old: Option<&Definition>, new: &Definition) -> Vec<Change> {
     }
     changes.scripts_go(before, new);
     changes.plain(before, new);
+    changes.choice(before, new);
     changes.replicate(before.replicate.as_ref(), new.replicate.as_ref());
     changes.traffic(before, new);
-    let processes = |d: &Definition| d.processes.iter().map(|p| (p.name.clone(), process_text(p))).collect();
+    let processes = |d: &Definition| {
+        d.processes.iter().map(|p| (p.name.clone(), placed(process_text(p), p.on))).collect()
+    };
     changes.watched(
         |name| fact!("diff_process", "process {name}", name),
         &processes(before),
         &processes(new),
     );
-    let checks = |d: &Definition| d.checks.iter().map(|c| (c.resource(), check::text(c))).collect();
+    let checks =
+        |d: &Definition| d.checks.iter().map(|c| (c.resource(), placed(check::text(c), c.on))).collect();
     changes.watched(|name| fact!("diff_check", "check {name}", name), &checks(before), &checks(new));
     let rules = |d: &Definition| d.rules.iter().map(|r| (r.name.clone(), rule_text(r))).collect();
     changes.watched(|name| fact!("diff_rule", "rule {name}", name), &rules(before), &rules(new));
@@ -116,7 +121,7 @@ impl Changes {
     }
 
     fn scripts_go(&mut self, old: &Definition, new: &Definition) {
-        if old.has_application() && !new.has_application() {
+        if old.has_scripts() && !new.has_scripts() {
             self.add(
                 Effect::Stopped,
                 fact!("diff_scripts_removed", "bin/ is removed: nothing would stop the application any more"),
@@ -133,6 +138,20 @@ impl Changes {
             if *span == Span::ZERO { fact!("diff_no_limit", "no limit") } else { verbatim(span) }
         });
         self.value(now, "drain", (&old.drain, &new.drain), |drain| or_nothing(drain.as_ref()));
+    }
+
+    fn choice(&mut self, old: &Definition, new: &Definition) {
+        self.value(Effect::AtOnce, "failback", (&old.failback, &new.failback), verbatim);
+        let is_new_kind = old.stop_after.is_some() != new.stop_after.is_some() && old.has_scripts();
+        let effect = if is_new_kind { Effect::Stopped } else { Effect::AtOnce };
+        self.value(effect, "stop_after", (&old.stop_after, &new.stop_after), |span| {
+            or_nothing(span.as_ref())
+        });
+        for node in union(&old.priorities, &new.priorities) {
+            let of = |definition: &Definition| definition.priorities.get(node).map(|priority| priority.0);
+            let what = fact!("diff_priority", "priority of {node}", node);
+            self.value(Effect::AtOnce, what, (&of(old), &of(new)), |p| or_nothing(p.as_ref()));
+        }
     }
 
     fn replicate(&mut self, old: Option<&Replicate>, new: Option<&Replicate>) {
@@ -315,6 +334,13 @@ fn process_text(process: &Process) -> Fact {
     }
 }
 
+fn placed(settings: Fact, on: On) -> Fact {
+    match on {
+        On::Active => settings,
+        On::All => fact!("diff_on_all", "{settings}, on all servers", settings),
+    }
+}
+
 fn rule_text(rule: &Rule) -> Fact {
     fact!("rule_settings", "if {condition} then {action}", condition = rule.text, action = rule.action.name())
 }
@@ -324,6 +350,7 @@ const fn kind_name(kind: ModuleKind) -> &'static str {
         ModuleKind::Farm => "farm",
         ModuleKind::Light => "light",
         ModuleKind::Mirror => "mirror",
+        ModuleKind::Standby => "standby",
     }
 }
 

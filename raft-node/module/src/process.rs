@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use farm_core::fact;
+use farm_core::model::ModuleKind;
 use regex::RegexBuilder;
 
 use crate::action::Action;
 use crate::finding::{given_keys, named_twice, wrong_value};
 use crate::reader::{At, Reader, Table};
+use crate::standby::{On, read_on};
 
 /// Watched processes of a module: Farm looks for each of them in the process table.
 pub const PROCESSES: usize = 64;
@@ -53,6 +55,8 @@ pub struct Process {
     pub at_most: Option<u32>,
     /// What happens if the number is out of range.
     pub action: Action,
+    /// Where a standby module watches it.
+    pub on: On,
 }
 
 impl Process {
@@ -64,11 +68,11 @@ impl Process {
 }
 
 /// All `[[process]]`.
-pub(crate) fn read<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>) -> Vec<Process> {
+pub(crate) fn read<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, kind: ModuleKind) -> Vec<Process> {
     let tables = reader.tables(root, "process", PROCESSES);
     let (mut names, mut processes) = (BTreeSet::new(), Vec::new());
     for table in tables {
-        let (process, name) = read_one(reader, table);
+        let (process, name) = read_one(reader, table, kind);
         if let Some(name) = name.filter(|name| !names.insert(name.value.clone())) {
             let fact = named_twice("[[process]]", &name.value);
             reader.found.line(name.line, fact, fact!("rename_one", "give one of them another name"));
@@ -78,7 +82,11 @@ pub(crate) fn read<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>) -> Vec<Pro
     processes
 }
 
-fn read_one<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> (Option<Process>, Option<At<String>>) {
+fn read_one<'t>(
+    reader: &mut Reader<'t>,
+    mut table: Table<'t>,
+    kind: ModuleKind,
+) -> (Option<Process>, Option<At<String>>) {
     reader.need(&table, "name", "\"server\"");
     let name = reader.text(&mut table, "name").filter(|name| check_name(reader, "[[process]]", name));
     let what = read_what(reader, &mut table);
@@ -94,6 +102,7 @@ fn read_one<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> (Option<Proces
         reader.found.line(*line, fact, fact!("fix_process_bounds", "raise at_most, or lower at_least"));
     }
     let action = reader.choice(&mut table, "action", &Action::OF_APPLICATION).unwrap_or_default();
+    let on = read_on(reader, &mut table, kind);
     reader.finish(table);
     let at_most = at_most.map(|most| most.value);
     let process = name.clone().zip(what).map(|(name, what)| Process {
@@ -102,6 +111,7 @@ fn read_one<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> (Option<Proces
         at_least,
         at_most,
         action,
+        on,
     });
     (process, name)
 }

@@ -16,6 +16,7 @@ use crate::process::{self, Process};
 use crate::reader::{Reader, Table};
 use crate::replicate;
 use crate::rule;
+use crate::standby;
 use crate::traffic;
 
 /// Macros, and variables, of a module: few enough for a person to review. More belong in a file.
@@ -42,7 +43,12 @@ pub(crate) fn read(
     let (mut reader, root) = Reader::open(text, found);
     let mut root = root?;
     read_macros(&mut reader, &mut root);
-    let kinds = [("farm", ModuleKind::Farm), ("light", ModuleKind::Light), ("mirror", ModuleKind::Mirror)];
+    let kinds = [
+        ("farm", ModuleKind::Farm),
+        ("light", ModuleKind::Light),
+        ("mirror", ModuleKind::Mirror),
+        ("standby", ModuleKind::Standby),
+    ];
     reader.need(&root, "kind", "\"farm\"");
     let kind = reader.choice(&mut root, "kind", &kinds);
     definition.kind = kind.unwrap_or(ModuleKind::Farm);
@@ -51,9 +57,11 @@ pub(crate) fn read(
     read_scripts(&mut reader, &mut root, &mut definition.scripts);
     definition.services = traffic::read(&mut reader, &mut root, kind);
     read_weights(&mut reader, &mut root, definition);
+    standby::read(&mut reader, &mut root, definition, files);
     let watches = ["process", "check"].into_iter().find(|key| root.contains(key));
-    definition.processes = process::read(&mut reader, &mut root);
+    definition.processes = process::read(&mut reader, &mut root, definition.kind);
     read_checks(&mut reader, &mut root, definition, files);
+    standby::wait_without_scripts(definition, files);
     definition.replicate = replicate::read(&mut reader, &mut root, kind);
     reader.finish(root);
     watches
@@ -65,7 +73,7 @@ fn read_checks<'t>(
     definition: &mut Definition,
     files: &Files,
 ) {
-    let checks = check::read(reader, root);
+    let checks = check::read(reader, root, definition.kind);
     for (check, line) in &checks {
         check::fit(reader, check, *line, definition, files);
     }
@@ -110,7 +118,7 @@ fn read_plain<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition: &mu
 }
 
 /// Never cut off: a year of nanoseconds fits.
-fn span(duration: Duration) -> Span {
+pub(crate) fn span(duration: Duration) -> Span {
     Span(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX))
 }
 

@@ -107,7 +107,7 @@ pub(crate) fn check_scripts(files: &Files, kind: ModuleKind, watches: Option<&st
         files.0.iter().filter_map(|(path, file)| Some((path.strip_prefix(BIN)?, file))).collect();
     let is_mirror = kind == ModuleKind::Mirror;
     let duty = if is_mirror { Duty::Prim } else { Duty::Both };
-    for name in duty.scripts().map(Script::name) {
+    for name in duty.scripts().map(Script::name).into_iter().filter(|_| kind != ModuleKind::Standby) {
         if (is_mirror || watches.is_some() || !scripts.is_empty()) && !scripts.contains_key(name) {
             let fact = match watches {
                 _ if is_mirror => {
@@ -133,12 +133,28 @@ pub(crate) fn check_scripts(files: &Files, kind: ModuleKind, watches: Option<&st
             found.file(&format!("{BIN}{name}"), fact, remedy);
         }
     }
+    if kind == ModuleKind::Standby {
+        check_optional(&scripts, found);
+    }
     for (name, file) in scripts {
         check_script(name, file, is_called(kind, name), found);
         if is_called(ModuleKind::Farm, name) && !is_called(kind, name) {
             let fact = fact!("script_not_of_mirror", "a mirror does not call this script");
             let remedy = fact!("use_prim_scripts", "move its commands to bin/start_prim or bin/stop_prim");
             found.file(&format!("{BIN}{name}"), fact, remedy);
+        }
+    }
+}
+
+/// Every script of a standby module is optional, so one with a wrong name would silently not run.
+fn check_optional(scripts: &BTreeMap<&str, &File>, found: &mut Findings) {
+    let absent = Script::of(ModuleKind::Standby).iter().map(|script| script.name());
+    for name in absent.filter(|name| !scripts.contains_key(name)) {
+        let begins = |script: &&&str| script.split('.').next().is_some_and(|n| n.eq_ignore_ascii_case(name));
+        if let Some(similar) = scripts.keys().find(begins) {
+            let fact =
+                fact!("script_misnamed", "Farm calls a script only if its name is exactly {name}", name);
+            found.file(&format!("{BIN}{similar}"), fact, format!("mv bin/{similar} bin/{name}").into());
         }
     }
 }

@@ -27,6 +27,7 @@ mod preview;
 mod refuse;
 pub mod socket;
 pub mod standard;
+mod standby;
 mod status;
 mod survival;
 mod tiebreak;

@@ -22,7 +22,7 @@ use tonic::{Code, Status};
 
 use super::changes::{catch_up, check_vip_available, done, named_or_all, propose_current, submit};
 use super::refuse::{self, invalid, status};
-use super::{files, mirrors};
+use super::{files, mirrors, standby};
 use crate::handles::Handles;
 use crate::health::events::merge_journals;
 
@@ -231,7 +231,13 @@ fn outline(
         fact: fact!("weight_of_stranger", "[weights] names {name}, which is not a member", name),
         remedy: fact!("see_node_list", "see farmctl node list"),
     });
-    let unknown: Vec<Finding> = unknown.collect();
+    let strangers = definition.priorities.keys().filter(|name| id(name).is_none()).map(|name| Finding {
+        file: "module.toml".into(),
+        line: None,
+        fact: fact!("priority_of_stranger", "[priorities] names {name}, which is not a member", name),
+        remedy: fact!("see_node_list", "see farmctl node list"),
+    });
+    let unknown: Vec<Finding> = unknown.chain(strangers).collect();
     if !unknown.is_empty() {
         return Err(unknown);
     }
@@ -243,6 +249,8 @@ fn outline(
         drain: definition.drain,
         application: definition.has_application(),
         pair,
+        priorities: definition.priorities.iter().filter_map(|(name, p)| Some((id(name)?, *p))).collect(),
+        standby: definition.standby(),
     })
 }
 
@@ -406,6 +414,7 @@ pub(super) async fn remove(handles: &Handles, request: v1::ModuleRemoveRequest) 
             done(submit(handles, Command::any(body)).await?)?;
         }
     }
+    standby::forget_absent(handles, &snapshot.state, &name).await?;
     done(submit(handles, Command::any(Body::ModuleRemove(name))).await?)
 }
 
@@ -437,13 +446,20 @@ pub(super) async fn control(
         resource: request.resource,
         until_ms: request.until_ms,
     };
-    let asked = nodes.into_iter().map(|node| {
+    let ask = |node| {
         let control = control.clone();
         async move { (node, handles.peers.control(node, control).await) }
-    });
+    };
+    // The active server of a standby module is asked last, so that a stop on all servers causes no failover.
+    let active = snapshot.state.modules.get(&name).and_then(Module::incumbent);
+    let (last, first): (Vec<NodeId>, Vec<NodeId>) = nodes.into_iter().partition(|node| Some(*node) == active);
     // The order matters for a mirror, so its servers are asked one after the other.
     let at_once = if snapshot.state.mirror(&name).is_ok() { 1 } else { snapshot.state.nodes.len() };
-    let answers: Vec<_> = stream::iter(asked).buffered(at_once).collect().await;
+    let mut answers: Vec<_> = stream::iter(first).map(ask).buffered(at_once).collect().await;
+    for node in last {
+        let at = answers.partition_point(|(other, _)| *other < node);
+        answers.insert(at, ask(node).await);
+    }
     let answers = answers.into_iter().map(|(node, done)| v1::ModuleControlled {
         node: node.0,
         name: snapshot.state.nodes.get(&node).map(|n| n.name.clone()).unwrap_or_default(),

@@ -42,8 +42,10 @@ fn parse(
         PreviewAction::Stop | PreviewAction::Restart => {
             // The secondary does not take over while the primary restarts, so clients notice the same as if both stopped.
             let primary = state.mirror(&module).ok().and_then(Mirror::primary);
+            let holder = state.modules.get(&module).and_then(|module| module.exclusive()?.holder());
             let restarts_primary = request.action() == PreviewAction::Restart
-                && primary.is_some_and(|primary| primary.eq_ignore_ascii_case(&request.node));
+                && (primary.is_some_and(|primary| primary.eq_ignore_ascii_case(&request.node))
+                    || holder.is_some_and(|holder| state.node_named(&request.node) == Some(holder)));
             let node = if restarts_primary { "" } else { &request.node };
             PlannedAction::Stop {
                 nodes: modules::controlled_nodes(handles, &module, node, v1::ModuleAction::Stop)?,

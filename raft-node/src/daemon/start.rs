@@ -371,7 +371,9 @@ impl Member {
         let deadline = Instant::now() + HAND_OVER_MAX;
         self.presence().hand_over().await;
         if timeout_at(deadline, mirrors_handed_over(&self.handles.cluster)).await.is_err() {
-            tracing::warn!("stopping, although this server is still the primary of a mirror");
+            tracing::warn!(
+                "stopping, although this server is still the primary of a mirror, or the active server of a standby module"
+            );
         }
     }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use farm_core::code::ConditionCode;
 use farm_core::condition::{Absence, Applications, Condition, unserved};
 use farm_core::id::NodeId;
-use farm_core::model::{Module, ModuleName, Readiness};
+use farm_core::model::{Module, ModuleName};
 use farm_core::state::ClusterState;
 use farm_core::{Fact, fact};
 use farm_proto::v1::{self, LifeStatus, Place, ResourceState};
@@ -38,10 +38,10 @@ fn lives<'l>(state: &ClusterState, reports: &'l NodeReports, name: &ModuleName) 
     reports.iter().filter_map(of).collect()
 }
 
-/// The servers on which the module accepts clients.
+/// The servers on which the module accepts clients, or is ready to take over.
 fn open(state: &ClusterState, module: &Module) -> BTreeSet<NodeId> {
     let servers = state.nodes.values().filter(|node| state.takes_part(node));
-    servers.map(|node| node.id).filter(|id| module.readiness(*id) == Readiness::Open).collect()
+    servers.map(|node| node.id).filter(|id| module.is_available(*id)).collect()
 }
 
 /// Adds the nodes' reports to the conditions of unserved modules, which were computed without them.
@@ -59,7 +59,7 @@ pub(super) fn explain(
         let mut lives = lives(state, reports, name);
         // A deliberate stop blocks nothing, not even a drill.
         found.chosen = !lives.is_empty() && lives.iter().all(|(_, life)| is_stopped(life));
-        lives.retain(|(_, life)| module.readiness(NodeId(life.node)) != Readiness::Open);
+        lives.retain(|(_, life)| !module.is_available(NodeId(life.node)));
         let wanted =
             lives.iter().filter(|(_, life)| life.wanted || life.failed).map(|(_, life)| NodeId(life.node));
         let applications = Applications { wanted: wanted.collect(), reason: reason(name, &lives) };

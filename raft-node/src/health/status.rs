@@ -7,7 +7,7 @@ use farm_core::code::ConditionCode;
 use farm_core::condition::Absence;
 use farm_core::id::NodeId;
 use farm_core::lease::Timing;
-use farm_core::model::{Membership, Module, ModuleName, Node, Phase, Role, Weight};
+use farm_core::model::{BucketState, Membership, Module, ModuleName, Node, Phase, Readiness, Role, Weight};
 use farm_core::reach::Reachability;
 use farm_core::state::ClusterState;
 use farm_core::time::Span;
@@ -149,7 +149,7 @@ fn module(
     };
     let mut shown = farm_wire::module_to_wire(name, module);
     // The bucket assignment and the ledger are internal to the cluster; clients do not need them.
-    (shown.assignment, shown.mirror) = (None, None);
+    (shown.assignment, shown.mirror, shown.standby) = (None, None, None);
     for revision in shown.definition.iter_mut().flat_map(|d| &mut d.revisions) {
         revision.content.clear();
     }
@@ -161,7 +161,28 @@ fn module(
         sockets_draining: sockets_draining(name, module, reports),
         lives: lives.cloned().collect(),
         mirror: module.mirror.as_ref().map(mirrors::agreed),
+        standby: standby(state, module, reports),
     }
+}
+
+fn standby(state: &ClusterState, module: &Module, reports: &NodeReports) -> Option<v1::StandbyStatus> {
+    let standby = module.standby.as_ref()?;
+    let is_up = |id: &NodeId| module.readiness(*id) != Readiness::Closed;
+    let owner = module.assignment.first().and_then(BucketState::loser).filter(is_up);
+    let active = if standby.is_exclusive() { standby.holder() } else { owner };
+    let coming = if standby.is_exclusive() { standby.chosen } else { module.active().filter(is_up) };
+    let name = |id: Option<NodeId>| id.map(|id| state.name_of(id)).unwrap_or_default();
+    let is_ready = |node: &&Node| {
+        Some(node.id) != active && state.may_take_over(node, module) && reports.contains_key(&node.id)
+    };
+    Some(v1::StandbyStatus {
+        active: name(active),
+        ready: state.nodes.values().filter(is_ready).map(|node| node.name.clone()).collect(),
+        next: name(standby.requested.or(coming).filter(|id| Some(*id) != active)),
+        requested: name(standby.requested),
+        failback: standby.settings.failback,
+        stop_after_ms: standby.settings.stop_after.map(Span::as_millis),
+    })
 }
 
 /// Merges the `local` conditions with those that the nodes `reported`. Drops `node_idle` if that node's `no_filter` explains

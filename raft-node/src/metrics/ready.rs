@@ -71,6 +71,11 @@ fn judge(module: Option<&Module>, me: NodeId, host: Host) -> Result<(), NotReady
     if unfiltered {
         // A primary in maintenance serves until its secondary takes over.
         let eligible = module.mirror.is_some() || (host.takes_part && module.weight(me).0 > 0);
+        // An external balancer must follow the choice among the servers, which only the buckets show.
+        let is_reserve = module.has_reserves() && module.assignment.iter().all(|b| b.loser() != Some(me));
+        if eligible && is_reserve {
+            return Err(NotReady::NoShare);
+        }
         return if eligible { Ok(()) } else { Err(NotReady::Excluded) };
     }
     if host.refused {

@@ -176,6 +176,7 @@ fn needs_lease(life: &v1::ModuleLife) -> bool {
     };
     // A stopping module enters WAIT before its last process is killed.
     match life.place() {
+        _ if life.needs_lease => true,
         // No result yet.
         v1::Place::Unspecified => true,
         // A frozen primary cannot stop until it has rejoined and knows the record.

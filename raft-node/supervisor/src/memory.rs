@@ -28,9 +28,12 @@ pub struct Memory {
     pub busy: bool,
     /// The module was in WAIT, with no process running.
     pub waits: bool,
-    /// The place of a mirror whose scripts may have started processes: PRIM, ALONE or SECOND.
+    /// The place of a mirror or standby module whose scripts may have started processes: PRIM, ALONE or SECOND.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duty: Option<String>,
+    /// The token of the lock under which a standby module has run `start_prim`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token: Option<u64>,
     /// The revision that the application was started from.
     pub revision: u64,
     /// Index of the log entry that created the module. It distinguishes modules that reuse a name.
@@ -79,7 +82,7 @@ impl Memory {
         self.failed.as_ref().map(|text| farm_wire::fact_from_wire(text, self.coded_failed.as_ref()))
     }
 
-    /// The duty of a mirror.
+    /// The duty of a mirror, or the role in a standby module.
     pub fn duty(&self) -> Option<Duty> {
         [Duty::Prim, Duty::Alone, Duty::Second]
             .into_iter()

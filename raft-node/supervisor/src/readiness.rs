@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::Context;
+use crate::keeper::standby::has_successor;
 use crate::mirror::peer_can_serve;
 
 /// How long a step waits for its readiness to take effect. Continuing is safe: without a quorum this node has no lease, and
@@ -119,7 +120,7 @@ impl Gate {
         }
         let takes_part =
             state.nodes.get(&self.context.cluster.me()).is_some_and(|node| state.takes_part(node));
-        takes_part && state.modules.get(&self.name).is_some_and(|module| self.is_last(state, module))
+        takes_part && !has_successor(&self.context.cluster, state, &self.name)
     }
 
     async fn until(&self, limit: Duration, holds: impl Fn(&ClusterState, &Module) -> bool) {

@@ -77,6 +77,8 @@ pub struct ScriptRunner {
     pub log: PathBuf,
     /// The cgroup of the scripts and of all processes that they start.
     pub cgroup: PathBuf,
+    /// The cgroup of the whole module: `cgroup`, or the one above it.
+    pub module_cgroup: PathBuf,
     /// The cgroup of the log writers, which must outlive a forced stop and the daemon.
     pub log_cgroup: PathBuf,
     /// The socket through which `farmctl script` calls this daemon.
@@ -98,7 +100,7 @@ impl ScriptRunner {
             return Ok(());
         }
         let starts = run.script.starts_application();
-        let taken = if starts { taken_port(definition, self.cgroup.clone()).await } else { None };
+        let taken = if starts { taken_port(definition, self.module_cgroup.clone()).await } else { None };
         if let Some(holder) = &taken {
             self.log_line(LABEL, &format!("before {name}: {holder}"), definition);
         }

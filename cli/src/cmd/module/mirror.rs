@@ -14,11 +14,12 @@ use crate::render::mirror::{progress, verified};
 use crate::values::{module_name, name};
 use crate::view::goal::{Goal, LongAction, Progress, Reason};
 use crate::view::mirror::{MirrorView, percent_done};
+use crate::view::standby;
 
 /// The arguments of all three commands.
 #[derive(Debug, Args)]
 pub struct MirrorArgs {
-    /// The mirror module
+    /// The module
     #[arg(value_parser = module_name)]
     module: String,
     /// Wait until it is done or has failed
@@ -99,14 +100,15 @@ async fn report(
     out: &mut Output<'_>,
 ) -> Result<Exit, Error> {
     let (module, to) = (&args.module, &change.to);
+    let role = if change.standby { "the active server" } else { "the primary" };
     let said = if args.dry_run {
-        format!("{to} would be the primary of {module}\ndry run: nothing was changed\n")
+        format!("{to} would be {role} of {module}\ndry run: nothing was changed\n")
     } else if args.wait {
         let goal = Goal::on(LongAction::Primary, module, to);
         wait_for(daemon, global.timeout.or(Some(WAIT)), |status| Ok(takeover(&goal, status)?)).await?;
-        format!("{to} is the primary of {module}\n")
+        format!("{to} is {role} of {module}\n")
     } else {
-        format!("requested {to} as the primary of {module}\n")
+        format!("requested {to} as {role} of {module}\n")
     };
     out.show(change, || said)?;
     Ok(Exit::Done)
@@ -115,13 +117,16 @@ async fn report(
 /// `None` while the takeover is in progress.
 fn takeover(goal: &Goal, status: &v1::StatusResponse) -> Result<Option<()>, Problem> {
     let (step, module) = (goal.check(status), &goal.module);
-    let primary = &find(status, module)?.agreed.primary;
+    let (role, primary) = match standby::named(status, module) {
+        Some((_, standby)) => ("the active server", &standby.active),
+        None => ("the primary", &find(status, module)?.agreed.primary),
+    };
     match (step.progress, step.reason) {
         (Progress::Running, _) => Ok(None),
         (Progress::Done, _) => Ok(Some(())),
         (Progress::Failed, Reason::Application(life)) => Err(elsewhere(module, life, status)),
         (Progress::Failed, _) => {
-            let fact = format!("{} did not take over: the primary of {module} is {primary}", goal.nodes[0]);
+            let fact = format!("{} did not take over: {role} of {module} is {primary}", goal.nodes[0]);
             Err(Problem::new(Exit::Refused, "module_failed", fact, format!("farmctl module log {module}")))
         }
     }

@@ -121,9 +121,11 @@ pub enum Module {
     Restart(control::Stopped),
     /// Stop the whole module and start it again
     Stopstart(control::Stopped),
-    /// Move the application of a mirror to its secondary. Open connections are cut
+    /// Move a mirror to its secondary, or a standby module to the best other server
+    ///
+    /// Open connections are cut, except those of a standby module without start_prim.
     Swap(mirror::MirrorArgs),
-    /// Make a server the primary of a mirror
+    /// Make a server the primary of a mirror, or the active server of a standby module
     ///
     /// A new mirror starts there, with the files of that server. Later, the module must be started there.
     /// Without --force, no acknowledged write is lost.

@@ -45,7 +45,8 @@ impl ClusterState {
         let modules = modules.into_iter().map(|name| name.0.clone()).collect();
         let lost = Kind::Moved { losers: names, modules, buckets: moved, epoch: at.epoch };
         let lost = (moved > 0).then_some(lost);
-        Ok((assigned.chain(lost).map(|kind| Event { kind, cause: None }).collect(), None))
+        let events = assigned.chain(lost).map(|kind| Event { kind, cause: None });
+        Ok((events.chain(self.made_active(transfers)).collect(), None))
     }
 
     pub(super) fn activate(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::modules::unknown_module;
-use super::{Done, ensure, happened};
+use super::{Done, ensure, happened, standby};
 use crate::event::{Event, Kind, mode_name};
 use crate::id::{EntryId, NodeId};
 use crate::limits;
@@ -37,6 +37,7 @@ impl ClusterState {
         next.change_services(name, outline, &mut events)?;
         let number = entry.index;
         let module = next.modules.get_mut(name).ok_or_else(|| unknown_module(name))?;
+        standby::define(name, module, outline, runs_on(module).is_some())?;
         module.weights.clone_from(&outline.weights);
         module.drain = outline.drain;
         // A client that did not get the answer may retry.
@@ -71,8 +72,9 @@ impl ClusterState {
 
     /// A running application needs its scripts, because only they can stop it.
     fn check_scripts_stay(&self, name: &ModuleName, outline: &Outline) -> Result<(), Problem> {
-        let runs = self.modules.get(name).is_some_and(runs);
-        ensure(outline.application || !runs, || {
+        let runs = self.modules.get(name).and_then(runs_on).is_some();
+        let has_scripts = outline.standby.map_or(outline.application, |settings| settings.scripts);
+        ensure(has_scripts || !runs, || {
             let fact = fact!(
                 "scripts_in_use",
                 "{name} is running: its scripts cannot be removed until it has been stopped",
@@ -123,6 +125,7 @@ impl ClusterState {
         let node = self.member(id)?.name.clone();
         if to != Readiness::Closed {
             self.ensure_primary(name, &node)?;
+            self.ensure_holder(name, id)?;
         }
         let module = self.modules.get_mut(name).ok_or_else(|| unknown_module(name))?;
         let application = module.application_mut().ok_or_else(|| {
@@ -158,9 +161,14 @@ fn define(module: &mut Module, outline: &Outline, revision: Revision) {
     module.definition = Some(Definition { revisions, born, application });
 }
 
-fn runs(module: &Module) -> bool {
-    let application = module.definition.as_ref().and_then(|d| d.application.as_ref());
-    application.is_some_and(|on| on.values().any(|readiness| *readiness != Readiness::Closed))
+/// A server on which the scripts of `module` have started its application.
+pub(super) fn runs_on(module: &Module) -> Option<NodeId> {
+    let standby = module.standby.as_ref();
+    let application = module.definition.as_ref()?.application.as_ref()?;
+    let open =
+        application.iter().filter(|(_, readiness)| **readiness != Readiness::Closed).map(|(id, _)| *id);
+    let ready = standby.into_iter().flat_map(|standby| standby.ready.iter().copied());
+    open.chain(ready).next().filter(|_| standby.is_none_or(|standby| standby.settings.scripts))
 }
 
 /// The kind cannot change, because nodes run each kind in a different way.

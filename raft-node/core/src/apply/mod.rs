@@ -12,6 +12,7 @@ mod modules;
 mod nodes;
 mod restart;
 mod restore;
+mod standby;
 mod survivor;
 mod tiebreak;
 
@@ -221,6 +222,7 @@ impl ClusterState {
                 self.module_readiness(module, *node, *readiness)
             }
             Body::Mirror { module, proposal } => self.mirror_change(module, *proposal, entry),
+            Body::Standby { module, entry: change } => self.standby_change(module, *change, entry),
             Body::ModuleRemove(name) => self.module_remove(name),
             Body::ServiceAdd { module, service, mode } => self.service_add(module, service, *mode),
             Body::ServiceRemove { module, service } => self.service_remove(module, service),

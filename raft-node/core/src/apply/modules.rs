@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::definition::kind_conflict;
+use super::definition::{kind_conflict, runs_on};
 use super::nodes::{check_name, own_addresses};
-use super::{Done, ensure, happened, mirror};
+use super::{Done, ensure, happened, mirror, standby};
 use crate::event::{Event, Kind, mode_name, protocol_name};
 use crate::id::NodeId;
 use crate::limits;
 use crate::model::{
-    BucketState, Mode, Module, ModuleKind, ModuleName, Node, Readiness, Role, Service, ServiceKey, VirtualIp,
-    Weight, is_unicast,
+    BucketState, Mode, Module, ModuleKind, ModuleName, Node, Role, Service, ServiceKey, VirtualIp, Weight,
+    is_unicast,
 };
 use crate::state::{ClusterState, Retired};
 use crate::time::Span;
@@ -19,6 +19,7 @@ use crate::{Problem, fact};
 impl ClusterState {
     pub(super) fn module_put(&mut self, name: &ModuleName, kind: ModuleKind) -> Done {
         ensure(kind != ModuleKind::Mirror, || mirror::undefined(name))?;
+        ensure(kind != ModuleKind::Standby, || standby::undefined(name))?;
         match self.modules.get(name) {
             Some(module) => {
                 ensure(module.kind == kind, || kind_conflict(name))?;
@@ -34,16 +35,9 @@ impl ClusterState {
 
     pub(super) fn module_remove(&mut self, name: &ModuleName) -> Done {
         let module = self.modules.get(name).ok_or_else(|| unknown_module(name))?;
-        let application = module.definition.as_ref().and_then(|d| d.application.as_ref());
-        let runs =
-            application.and_then(|on| on.iter().find(|(_, readiness)| **readiness != Readiness::Closed));
-        if let Some((node, _)) = runs {
-            let fact = fact!(
-                "module_runs",
-                "{name} runs on {node}: stop it first",
-                name,
-                node = self.name_of(*node)
-            );
+        if let Some(node) = runs_on(module) {
+            let fact =
+                fact!("module_runs", "{name} runs on {node}: stop it first", name, node = self.name_of(node));
             return Err(Problem::new("module_runs", fact, format!("farmctl module stop {name} --wait")));
         }
         let module = self.modules.remove(name).ok_or_else(|| unknown_module(name))?;

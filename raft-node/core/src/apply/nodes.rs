@@ -139,6 +139,8 @@ impl ClusterState {
         self.maintenance.remove(&id);
         for module in self.modules.values_mut() {
             module.weights.remove(&id);
+            module.priorities.remove(&id);
+            module.standby.iter_mut().for_each(|standby| standby.forget(id));
             if let Some(application) = module.application_mut() {
                 application.remove(&id);
             }
@@ -164,14 +166,14 @@ impl ClusterState {
         })
     }
 
-    /// Whether a bucket or a removed service still names the node.
+    /// Whether a bucket, a removed service or a lock still names the node.
     #[must_use]
     pub fn is_party(&self, id: NodeId) -> bool {
         let in_bucket =
             self.modules.values().flat_map(|m| &m.assignment).any(|b| b.parties().any(|n| n == id));
         let in_retired =
             self.retired.values().any(|r| r.unfenced.contains(&id) || r.pending.iter().any(|p| p.node == id));
-        in_bucket || in_retired
+        in_bucket || in_retired || self.locks().any(|lock| lock.node == id)
     }
 
     /// Whether clients of a bucket may still be with the node: one whose application does not run there has none.

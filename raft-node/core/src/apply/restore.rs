@@ -8,6 +8,7 @@ use crate::id::{ClusterId, Generation};
 use crate::keyring::Keyring;
 use crate::model::{BucketState, Membership, Node, Role};
 use crate::restart::Restarts;
+use crate::standby::Standby;
 use crate::state::ClusterState;
 use crate::{Problem, fact};
 
@@ -69,6 +70,9 @@ impl ClusterState {
         }
         for module in state.modules.values_mut() {
             module.assignment.fill(BucketState::UNOWNED);
+            if let Some(standby) = &mut module.standby {
+                *standby = Standby { settings: standby.settings, ..Standby::default() };
+            }
             if let Some(application) = module.application_mut() {
                 application.clear();
             }

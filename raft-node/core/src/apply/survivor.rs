@@ -100,6 +100,10 @@ impl ClusterState {
             if let Some(weight) = module.weights.remove(&former) {
                 module.weights.insert(id, weight);
             }
+            if let Some(priority) = module.priorities.remove(&former) {
+                module.priorities.insert(id, priority);
+            }
+            module.standby.iter_mut().for_each(|standby| standby.forget(former));
             if let Some(application) = module.application_mut() {
                 application.remove(&former);
             }

@@ -223,6 +223,10 @@ codes! {
     SocketsElsewhere = "sockets_elsewhere" => ROUTINE;
     SocketsHere = "sockets_here" => ROUTINE;
     SocketsUnknown = "sockets_unknown" => PROBLEM;
+    StandbyActive = "standby_active" => NORMAL.part(Follows);
+    StandbyChosen = "standby_chosen" => NORMAL.part(Follows);
+    StandbyEvicted = "standby_evicted" => PROBLEM.part(Follows);
+    StandbyExpired = "standby_expired" => PROBLEM.part(Follows);
     TakeOverRefused = "take_over_refused" => PROBLEM;
     TakenOver = "taken_over" => PROBLEM.part(Follows);
     TieBreakRehearsed = "tie_break_rehearsed" => NORMAL;

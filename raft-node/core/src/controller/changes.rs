@@ -176,9 +176,18 @@ impl View<'_> {
     /// New owners for buckets that their owner cannot serve, and for buckets that never had one.
     fn rescue(&self, name: &ModuleName, module: &Module, groups: &[Group]) -> Vec<Transfer> {
         if !groups.iter().any(|g| self.needs_rescue(module, g)) {
-            return Vec::new();
+            let back = self.returns_to(module, groups).into_iter();
+            return transfers_of(
+                name,
+                module,
+                back.flat_map(|to| (0..module.assignment.len()).map(move |b| (b, to))),
+            );
         }
         let weights = self.rescuers(module, groups);
+        if module.exclusive().is_none() && weights.keys().any(|best| self.awaits_better(name, module, *best))
+        {
+            return Vec::new();
+        }
         let mut claims = vec![Claim::Free; module.assignment.len()];
         let mut moves = BTreeMap::new();
         let mut free = BTreeSet::new();
@@ -249,6 +258,11 @@ impl View<'_> {
             let claim =
                 if known { claim(group) } else { group.state.current.map_or(Claim::Free, Claim::Held) };
             group.buckets.iter().for_each(|b| claims[b] = claim);
+        }
+        // The buckets of a standby module move together, so that two servers never accept its new clients.
+        let is_split = module.standby.is_some() && claims.iter().any(|claim| matches!(claim, Claim::Held(_)));
+        if is_split {
+            return (BTreeMap::new(), waits);
         }
         let live =
             |b: &usize| module.assignment[*b].current.is_some_and(|owner| self.serves_module(module, owner));

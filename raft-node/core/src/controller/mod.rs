@@ -9,6 +9,7 @@ mod members;
 mod mirrors;
 mod presence;
 mod restarts;
+mod standby;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -270,6 +271,7 @@ pub struct Controller {
     ordinary_since: BTreeMap<EntryId, BootTime>,
     digest: Digest,
     mirrors: mirrors::Needs,
+    standbys: BTreeMap<ModuleName, standby::Timers>,
     /// When buckets of a change were last settled while others were still draining.
     settled_part: BootTime,
     /// When buckets of a change were activated while others still waited.
@@ -308,6 +310,7 @@ impl Controller {
             ordinary_since: BTreeMap::new(),
             digest: Digest::default(),
             mirrors: mirrors::Needs::new(),
+            standbys: BTreeMap::new(),
             settled_part: now,
             activated_part: now,
             at_rest: None,
@@ -365,6 +368,7 @@ impl Controller {
         let deaf = !View::new(self, now, state, observed, &timing).hears_majority();
         self.deaf_since = deaf.then(|| self.deaf_since.unwrap_or(now));
         self.mirrors = View::new(self, now, state, observed, &timing).mirror_needs();
+        self.standbys = View::new(self, now, state, observed, &timing).standby_timers();
         let mut effects: Vec<Effect> = notices.into_iter().map(Effect::Notice).collect();
         effects.extend(self.ask(now, state, observed, &timing));
         effects.extend(self.change_raft(now, state, observed, &timing));
@@ -443,6 +447,7 @@ impl Controller {
             .or_else(|| view.activate())
             .or_else(|| view.cancel().map(whole))
             .or_else(|| view.move_prepared().map(whole))
+            .or_else(|| view.change_standby().map(whole))
             .or_else(|| view.change_electors().map(whole))
             .or_else(|| view.remove_node().map(whole))
             .or_else(|| view.end_restart().map(whole))

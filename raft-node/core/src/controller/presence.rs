@@ -223,6 +223,11 @@ impl Presence {
         self.is_current(id) && self.nodes.get(&id).is_some_and(|s| now >= s.eligible_at)
     }
 
+    /// Whether `id` is up to date, and has not failed recently.
+    pub(super) fn is_steady(&self, id: NodeId) -> bool {
+        self.is_current(id) && self.nodes.get(&id).is_some_and(|s| s.flaps == 0)
+    }
+
     /// The next time at which the status of a node changes if no renewal arrives.
     pub(super) fn next(&self, now: BootTime, observed: &Observed, timing: &Timing) -> Option<BootTime> {
         let there = self.nodes.iter().filter(|(_, s)| s.silent_since.is_none());

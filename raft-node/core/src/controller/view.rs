@@ -61,9 +61,8 @@ impl<'a> View<'a> {
         let presence = &self.controller.presence;
         let better = |n: &Node| {
             n.id != node
-                && self.state.may_serve(n, module)
+                && self.state.may_take_over(n, module)
                 && presence.serves(n.id)
-                && module.readiness(n.id) == Readiness::Open
                 && presence.is_better(n.id, node, self.now, self.timing)
         };
         presence.reachability(node) == Reachability::Unreached && self.state.nodes.values().any(better)
@@ -85,6 +84,17 @@ impl<'a> View<'a> {
         self.controller.presence.is_eligible(node, self.now) && !self.is_doubtful(node)
     }
 
+    /// Whether `node` may have its first clients of `module`. The choice for a standby module is not corrected later, so
+    /// damping must not hide a server that is merely new to this leader, or one that an operator has asked for.
+    pub(super) fn admits(&self, module: &Module, node: NodeId) -> bool {
+        let presence = &self.controller.presence;
+        self.is_let_in(node)
+            || module.standby.as_ref().is_some_and(|standby| {
+                (presence.is_steady(node) && !self.is_doubtful(node))
+                    || (standby.requested == Some(node) && presence.is_current(node))
+            })
+    }
+
     pub(super) fn hears_majority(&self) -> bool {
         self.state.electors.majority(|e| !self.is_silent(e))
     }
@@ -94,7 +104,7 @@ impl<'a> View<'a> {
     pub(super) fn weights(&self, module: &Module, groups: &[Group]) -> BTreeMap<NodeId, Weight> {
         let presence = &self.controller.presence;
         self.servers(module, |id| {
-            self.is_let_in(id) || (owns(groups, id) && (presence.is_current(id) || self.only_lags(id)))
+            self.admits(module, id) || (owns(groups, id) && (presence.is_current(id) || self.only_lags(id)))
         })
     }
 
@@ -102,7 +112,7 @@ impl<'a> View<'a> {
     /// If there are none, damping is ignored, and then lag too, because any server is better than none.
     pub(super) fn rescuers(&self, module: &Module, groups: &[Group]) -> BTreeMap<NodeId, Weight> {
         let presence = &self.controller.presence;
-        let first = |id| self.is_let_in(id) || (presence.is_current(id) && owns(groups, id));
+        let first = |id| self.admits(module, id) || (presence.is_current(id) && owns(groups, id));
         let second = |id| presence.is_current(id) && !self.is_doubtful(id);
         let last = |id| self.serves_module(module, id);
         let choices: [&dyn Fn(NodeId) -> bool; 3] = [&first, &second, &last];
@@ -118,7 +128,7 @@ impl<'a> View<'a> {
         if let Some(failing) = self.gives_up(module, &servers) {
             servers.remove(&failing);
         }
-        servers
+        module.select(servers)
     }
 
     /// The one of `servers` that gets no buckets because it fails its clients. It still counts as serving, so its buckets

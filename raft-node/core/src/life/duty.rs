@@ -1,4 +1,4 @@
-//! What a node does while its module is up. Only the servers of a mirror differ in that.
+//! What a node does while its module is up. The servers of a mirror differ in that, and the roles of a standby module use the same names.
 
 use super::{Place, Run, Script, Step};
 
@@ -58,7 +58,7 @@ impl Duty {
             Step::Check | Step::Open => (self != Self::Second).then_some(step),
             // No other server can serve until a primary has stopped, so a drain would only prolong the outage.
             Step::Close { drain } => Some(Step::Close { drain: drain && self == Self::Both }),
-            Step::Kill | Step::Pause | Step::Gate | Step::Enter(_) => Some(step),
+            Step::Kill | Step::KillRole | Step::Pause | Step::Gate | Step::Enter(_) => Some(step),
         }
     }
 }

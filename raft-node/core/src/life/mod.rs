@@ -28,9 +28,12 @@
 //!
 //! A mirror also waits in WAIT until its replica assigns a [`Duty`], which selects the scripts and the name of UP. It
 //! returns to WAIT when the duty ends. PRIM ↔ ALONE runs only `transition`.
+//!
+//! A standby module runs `start_both` like a farm module, and the scripts of its role, PRIM or SECOND, on top of that.
 
 mod duty;
 mod loops;
+mod role;
 mod steps;
 
 use std::collections::VecDeque;
@@ -39,6 +42,7 @@ use crate::model::ModuleKind;
 use crate::time::{Span, UnixTime};
 pub use duty::Duty;
 pub use loops::{Limit, Loops};
+use role::Roles;
 pub use steps::{Action, Place, Run, Script, Step};
 
 /// How a place is meant.
@@ -120,6 +124,8 @@ pub enum Input {
     Gate(Gate),
     /// What the replica of a mirror allows this node to do.
     Assign(Option<Duty>),
+    /// The role of this server in a standby module; `None` while the active server is being chosen.
+    Role(Option<Duty>),
     /// No other node serves what was given up here, and [`Life::retries_after`] is over.
     Alone,
 }
@@ -149,7 +155,7 @@ pub enum Cause {
     Failed(Script),
     /// Something of it cannot be ended.
     Left,
-    /// This server of a mirror has another duty now.
+    /// This server has another duty or role now.
     Reassigned,
 }
 
@@ -170,6 +176,8 @@ pub struct Life {
     /// Processes of that run may exist.
     on_duty: bool,
     assigned: Option<Duty>,
+    /// Set for a standby module.
+    roles: Option<Roles>,
     /// A start waits a moment first: it would be the next of many.
     pauses: bool,
     loops: Loops,
@@ -228,6 +236,7 @@ impl Life {
             duty: Duty::Both,
             on_duty: false,
             assigned: Some(Duty::Both),
+            roles: None,
             pauses: false,
             loops,
             limit,
@@ -241,6 +250,7 @@ impl Life {
         match kind {
             ModuleKind::Farm | ModuleKind::Light => Self::new(limit, loops),
             ModuleKind::Mirror => Self { duty: Duty::Second, assigned: None, ..Self::new(limit, loops) },
+            ModuleKind::Standby => Self { roles: Some(Roles::NONE), ..Self::new(limit, loops) },
         }
     }
 
@@ -265,7 +275,7 @@ impl Life {
     /// Where it is, with UP named after the duty.
     #[must_use]
     pub fn place(&self) -> Place {
-        self.duty.rename(self.state.place)
+        self.role().unwrap_or(self.duty).rename(self.state.place)
     }
 
     /// The duty, from its first script until its last process was killed.
@@ -295,7 +305,7 @@ impl Life {
     /// Whether a request arrived during the current step, so that a pause or a wait for checks should end.
     #[must_use]
     pub fn is_asked(&self) -> bool {
-        self.pending.is_some() || self.is_reassigned()
+        self.pending.is_some() || self.is_reassigned() || self.has_wrong_role()
     }
 
     /// Whether a request skips the drain.
@@ -366,6 +376,7 @@ impl Life {
             Input::Done(ended) => self.done(ended, now),
             Input::Gate(gate) => self.gate = gate,
             Input::Assign(duty) => self.assigned = duty,
+            Input::Role(role) => self.roles.iter_mut().for_each(|roles| roles.assigned = role),
             Input::Alone if self.retries_after().is_some() => {
                 self.cause = Some(Cause::Alone);
                 self.go(Heading::Up, steps::start(Action::Start, false));
@@ -416,16 +427,18 @@ impl Life {
         if step == Step::Kill && self.state.place != Place::Up {
             self.on_duty = false;
         }
+        self.follow_role(step, ended == Ended::Well);
         match step {
             Step::Open => self.open = true,
             Step::Run(Run { script, .. }) if ended == Ended::Badly => self.failed(script, now),
-            Step::Kill if ended == Ended::Badly => {
+            Step::Kill | Step::KillRole if ended == Ended::Badly => {
                 self.pending =
                     Some(Pending { request: Request::Stop, by: By::Automatism, cause: Cause::Left });
             }
             Step::Run(_)
             | Step::Close { .. }
             | Step::Kill
+            | Step::KillRole
             | Step::Check
             | Step::Pause
             | Step::Enter(_)
@@ -458,6 +471,12 @@ impl Life {
                 self.cause = Some(Cause::Reassigned);
                 self.go(Heading::Up, steps::wait());
             }
+            if self.has_wrong_role() {
+                self.change_role();
+            }
+            if !self.insert_role() {
+                return;
+            }
             match self.way.pop_front() {
                 Some(Step::Enter(state)) => self.state = state,
                 Some(Step::Gate) => match (self.gate, self.assigned) {
@@ -472,7 +491,14 @@ impl Life {
                 Some(step @ Step::Close { .. }) => {
                     self.step = self.duty.adapt(step).filter(|_| std::mem::take(&mut self.open));
                 }
-                Some(step @ (Step::Run(_) | Step::Open | Step::Kill | Step::Check | Step::Pause)) => {
+                Some(
+                    step @ (Step::Run(_)
+                    | Step::Open
+                    | Step::Kill
+                    | Step::KillRole
+                    | Step::Check
+                    | Step::Pause),
+                ) => {
                     self.step = self.duty.adapt(step);
                 }
                 None if self.heading == Heading::Back => {

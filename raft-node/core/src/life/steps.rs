@@ -14,11 +14,11 @@ pub enum Place {
     Wait,
     /// Its application runs, starts or stops.
     Up,
-    /// UP on the primary of a mirror, with an up-to-date secondary.
+    /// UP on the primary of a mirror, with an up-to-date secondary; or on the active server of a standby module.
     Prim,
     /// UP on the primary of a mirror, without one.
     Alone,
-    /// UP on the secondary of a mirror.
+    /// UP on the secondary of a mirror, or on a standby server.
     Second,
 }
 
@@ -77,6 +77,17 @@ impl Script {
                 Self::StopSecond,
                 Self::Poststop,
             ],
+            ModuleKind::Standby => &[
+                Self::Transition,
+                Self::Prestart,
+                Self::StartBoth,
+                Self::StopBoth,
+                Self::StartPrim,
+                Self::StopPrim,
+                Self::StartSecond,
+                Self::StopSecond,
+                Self::Poststop,
+            ],
         }
     }
 
@@ -90,6 +101,12 @@ impl Script {
     #[must_use]
     pub const fn is_stop(self) -> bool {
         matches!(self, Self::StopBoth | Self::StopPrim | Self::StopSecond)
+    }
+
+    /// Whether it runs on only some servers of a mirror or of a standby module.
+    #[must_use]
+    pub const fn is_of_role(self) -> bool {
+        matches!(self, Self::StartPrim | Self::StopPrim | Self::StartSecond | Self::StopSecond)
     }
 
     /// Its file in `bin/`.
@@ -177,6 +194,8 @@ pub enum Step {
     },
     /// End all that the module's scripts left running.
     Kill,
+    /// End what `start_prim` or `start_second` of a standby module left running.
+    KillRole,
     /// Wait a moment: what fails at once must not cost a processor.
     Pause,
     /// Wait until nothing blocks the start.
@@ -190,7 +209,7 @@ impl Step {
     pub(super) const fn stops(&self) -> bool {
         match self {
             Self::Run(run) => run.script.is_stop() || matches!(run.script, Script::Poststop),
-            Self::Close { .. } | Self::Kill => true,
+            Self::Close { .. } | Self::Kill | Self::KillRole => true,
             Self::Check | Self::Open | Self::Pause | Self::Gate | Self::Enter(_) => false,
         }
     }

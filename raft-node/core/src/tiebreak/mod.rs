@@ -125,7 +125,7 @@ impl ClusterState {
     }
 
     /// Whether `me` or `peer` should win a tie-break: the one with the only fresh volume of more mirrors, or else the primary of
-    /// more mirrors, which saves a failover.
+    /// more mirrors, or else the active server of more standby modules, which saves a failover.
     #[must_use]
     pub fn rank(&self, me: NodeId, peer: NodeId) -> Ordering {
         let stake = |node| {
@@ -133,7 +133,8 @@ impl ClusterState {
             let is_needed =
                 |m: &Mirror| m.pair.side_of(&name).is_some_and(|side| m.ledger.is_only_fresh(side));
             let needed = self.mirrors().filter(|(_, mirror)| is_needed(mirror)).count();
-            (needed, self.mirrors().filter(|(_, mirror)| mirror.primary() == Some(&name)).count())
+            let active = self.modules.values().filter(|module| module.active() == Some(node)).count();
+            (needed, self.mirrors().filter(|(_, mirror)| mirror.primary() == Some(&name)).count(), active)
         };
         stake(me).cmp(&stake(peer))
     }

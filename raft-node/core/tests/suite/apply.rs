@@ -344,6 +344,8 @@ fn outline(services: &[Service]) -> Outline {
         drain: Some(Span::seconds(30)),
         application: true,
         pair: None,
+        priorities: [].into(),
+        standby: None,
     }
 }
 

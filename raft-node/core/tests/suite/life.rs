@@ -144,6 +144,7 @@ fn ran(life: &mut Life, input: Input) -> Vec<String> {
             Step::Close { drain: true } => "close, drain".into(),
             Step::Close { drain: false } => "close".into(),
             Step::Kill => "kill".into(),
+            Step::KillRole => "kill role".into(),
             Step::Check => "check".into(),
             Step::Pause => "pause".into(),
             Step::Gate | Step::Enter(_) => panic!("{step:?} is nobody's to do"),

@@ -51,6 +51,8 @@ fn outline(state: &ClusterState, servers: [&str; 2], prefer: Option<&str>) -> Ou
         drain: None,
         application: true,
         pair: Some(state.pair(&web(), &servers.map(String::from), prefer).unwrap()),
+        priorities: BTreeMap::new(),
+        standby: None,
     }
 }
 

@@ -364,6 +364,8 @@ impl World {
             drain: None,
             application: true,
             pair: None,
+            priorities: BTreeMap::new(),
+            standby: None,
         };
         self.propose(Body::ModuleApply { module: module(), outline, content: [1, 2, 3].into() });
     }

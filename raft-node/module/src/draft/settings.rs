@@ -226,12 +226,12 @@ fn table_mut(document: &mut DocumentMut, path: TablePath) -> Option<&mut dyn Tab
 }
 
 fn value(key: &Key, text: &str) -> Value {
-    if let ("private_network", Ok(flag)) = (key.name.as_str(), text.parse::<bool>()) {
+    if let ("private_network" | "failback", Ok(flag)) = (key.name.as_str(), text.parse::<bool>()) {
         return flag.into();
     }
     let is_number = match key.table {
         TablePath::Named("replicate") => key.name == "port",
-        TablePath::Named(table) => table == "weights",
+        TablePath::Named(table) => table == "weights" || table == "priorities",
         TablePath::Root | TablePath::Listed(..) => NUMBERS.contains(&key.name.as_str()),
     };
     text.parse::<i64>().ok().filter(|_| is_number).map_or_else(|| text.into(), Value::from)

@@ -155,6 +155,7 @@ fn everything_that_can_be_said_is_read() {
         at_least: 2,
         at_most: Some(4),
         action: Action::Restart,
+        on: farm_module::On::Active,
     };
     let unit = Process {
         name: "unit".into(),
@@ -162,6 +163,7 @@ fn everything_that_can_be_said_is_read() {
         at_least: 1,
         at_most: None,
         action: Action::StopStart,
+        on: farm_module::On::Active,
     };
     assert_eq!(definition.processes, [watched, unit]);
     check_checks(&definition);

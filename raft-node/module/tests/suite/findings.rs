@@ -52,16 +52,16 @@ fn the_kind_is_required_and_known() {
             "kind = \"big\"",
             &[(
                 1,
-                "kind = \"big\" is not \"farm\" or \"light\" or \"mirror\"",
-                "write one of \"farm\" or \"light\" or \"mirror\"",
+                "kind = \"big\" is not \"farm\" or \"light\" or \"mirror\" or \"standby\"",
+                "write one of \"farm\" or \"light\" or \"mirror\" or \"standby\"",
             )],
         ),
         (
             "kind = 1",
             &[(
                 1,
-                "kind = 1 is not \"farm\" or \"light\" or \"mirror\"",
-                "write one of \"farm\" or \"light\" or \"mirror\"",
+                "kind = 1 is not \"farm\" or \"light\" or \"mirror\" or \"standby\"",
+                "write one of \"farm\" or \"light\" or \"mirror\" or \"standby\"",
             )],
         ),
     ]);
@@ -75,7 +75,7 @@ fn values_of_the_module_itself() {
             &[(
                 2,
                 "booth is not known",
-                "known are macros, kind, boot, maxloop, loop_interval, drain, files, env, scripts, vip, service, weights, process, check, rule, replicate",
+                "known are macros, kind, boot, maxloop, loop_interval, drain, files, env, scripts, vip, service, weights, priorities, process, check, rule, replicate",
             )],
         ),
         (

@@ -18,7 +18,7 @@ use tonic::Status;
 
 use super::changes::{done, named, submit};
 use super::refuse::refused;
-use super::{dry_run, modules};
+use super::{dry_run, modules, standby};
 use crate::handles::Handles;
 
 /// How long the first primary may take to create its volume. It is shorter than the timeouts of the clients.
@@ -29,6 +29,9 @@ pub(super) async fn swap(
     request: v1::ModuleSwapRequest,
 ) -> Result<v1::PrimaryChange, Status> {
     let (snapshot, module) = (handles.cluster.snapshot(), ModuleName(request.module));
+    if standby::is_standby(handles, &module) {
+        return standby::activate(handles, &module, None, request.dry_run).await;
+    }
     let mirror = find(&snapshot.state, &module)?;
     let command = snapshot.state.swap(&module).map_err(|p| refused(&p))?;
     let change = describe(mirror, mirror.successor().unwrap_or_default(), Fact::default());
@@ -40,8 +43,11 @@ pub(super) async fn prim(
     handles: &Handles,
     request: v1::ModulePrimRequest,
 ) -> Result<v1::PrimaryChange, Status> {
-    let (change, command) =
-        plan(handles, &ModuleName(request.module), &request.node, false, request.dry_run).await?;
+    let module = ModuleName(request.module);
+    if standby::is_standby(handles, &module) {
+        return standby::activate(handles, &module, Some(&request.node), request.dry_run).await;
+    }
+    let (change, command) = plan(handles, &module, &request.node, false, request.dry_run).await?;
     carry_out(handles, command, request.dry_run).await.map(|()| change)
 }
 
@@ -136,6 +142,7 @@ fn describe(mirror: &Mirror, to: &str, loss: Fact) -> v1::PrimaryChange {
         coded_loss: coded(&loss),
         loss: loss.text,
         generation: format!("{:x}-{index}", cluster.nonce),
+        standby: false,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Lines that Farm itself writes into the application log of a module, with the label `farm:`, so that the log has the
 //! reason of a failure; and the current step, for the status.
 
-use farm_core::life::Step;
+use farm_core::life::{State, Step};
 use farm_core::time::UnixTime;
 use farm_core::{Fact, fact};
 use farm_telemetry::journal::now_ms;
@@ -26,6 +26,9 @@ impl ActiveKeeper {
     /// Describes the current step; empty if there is none.
     pub(super) fn doing(&self) -> Fact {
         let Some(step) = self.life.step() else {
+            if self.life.stands_by() && self.life.state() == State::STARTING {
+                return fact!("step_choice", "waiting until the active server is chosen");
+            }
             return self.view().map(|view| view.doing.clone()).unwrap_or_default();
         };
         if self.waits_for_thaw(step) {
@@ -52,7 +55,7 @@ impl ActiveKeeper {
                 fact!("step_drain", "waiting for open connections to end, {limit} at most", limit)
             }
             Step::Close { drain: false } => fact!("step_close", "other nodes take its clients over"),
-            Step::Kill => fact!("step_kill", "its processes are being killed"),
+            Step::Kill | Step::KillRole => fact!("step_kill", "its processes are being killed"),
             Step::Pause => fact!("step_pause", "it will be started again in a second"),
             Step::Open => fact!("step_open", "it is about to accept clients"),
             // `Life` performs these steps internally.

@@ -8,6 +8,8 @@ mod mirror;
 mod program;
 mod resume;
 mod shown;
+pub(crate) mod standby;
+mod work;
 
 use std::future::pending;
 use std::pin::Pin;
@@ -16,10 +18,10 @@ use std::time::Duration;
 
 use chatter::{RateLimiter, event_text};
 use farm_core::code::EventCode;
-use farm_core::life::{By, Cause, Ended, Input, Life, Limit, Place, Request, Run, Script, State, Step};
+use farm_core::life::{By, Cause, Ended, Input, Life, Limit, Place, Request, State, Step};
 use farm_core::model::{ModuleName, Readiness};
 use farm_core::state::{ClusterState, Snapshot};
-use farm_core::time::UnixTime;
+use farm_core::time::{Span, UnixTime};
 use farm_core::{Fact, Problem, fact};
 use farm_host::applog;
 use farm_host::cgroup::Cgroup;
@@ -27,15 +29,16 @@ use farm_module::Definition;
 use farm_telemetry::journal::now_ms;
 use mirror::Mirroring;
 use program::Program;
+use standby::Standing;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::home::Home;
 use super::memory::Memory;
 use super::readiness::{self, Gate, Wanted};
 use super::scripts::{LABEL, LOG_LIMITS, ScriptRunner};
-use super::supervision::{Observation, Supervision, WatchContext};
+use super::supervision::{Observation, Stage, Supervision, WatchContext};
 use super::{Call, Context, Modules, Token, is_managed, systemd};
 
 /// Drain timeout if the definition sets none. It equals the planner's default.
@@ -113,6 +116,8 @@ struct ActiveKeeper {
     shut: bool,
     /// `None` unless the module is a mirror.
     mirror: Option<Mirroring>,
+    /// `None` unless it is a standby module.
+    standing: Option<Standing>,
 }
 
 impl Keeper {
@@ -155,6 +160,7 @@ impl Keeper {
                 }
                 Some(observation) = verdicts.recv() => kept.on_observation(observation),
                 () = until(due) => {}
+                () = standby::poll(kept.polls_lease()) => {}
                 () = mirror::changed(kept.mirror.as_mut()) => {}
                 changed = states.changed() => {
                     if changed.is_err() {
@@ -244,72 +250,6 @@ async fn until(due: Option<UnixTime>) {
 }
 
 impl ActiveKeeper {
-    fn start(&mut self, step: Step) -> Work {
-        self.step_begun = Some(UnixTime(now_ms()));
-        if let Step::Run(run) = step
-            && is_startup_script(run)
-        {
-            self.running = self.newest.clone();
-            self.prune_if_private();
-        }
-        self.runs = match step {
-            Step::Check => true,
-            Step::Open | Step::Pause | Step::Gate | Step::Enter(_) => self.runs,
-            // PRIM ↔ ALONE.
-            Step::Run(_) if self.life.state() == State::UP => self.runs,
-            // Processes are expected to exit during a stop.
-            Step::Run(_) | Step::Close { .. } | Step::Kill => false,
-        };
-        if matches!(step, Step::Run(_)) {
-            self.restore_files();
-        }
-        self.update_watchers();
-        let (runner, gate) = (self.runner(), self.gate.clone());
-        let definition = self.running.definition.clone();
-        match step {
-            Step::Run(run) => Box::pin(async move {
-                if run.script.starts_application() {
-                    gate.context.network.add_addresses(&gate.name).await;
-                }
-                runner.run(run, &definition).await
-            }),
-            Step::Open => Box::pin(async move {
-                gate.open().await;
-                Ok(())
-            }),
-            Step::Close { drain } => {
-                let limit = drain.then(|| self::drain(&self.newest.definition) + DRAIN_SLACK);
-                let hurried = self.hurried.subscribe();
-                Box::pin(async move {
-                    gate.close(limit, hurried).await;
-                    Ok(())
-                })
-            }
-            Step::Kill => Box::pin(runner.kill(KILLED_WITHIN)),
-            Step::Check => Box::pin(self.wait(None)),
-            Step::Pause => Box::pin(self.wait(Some(PAUSE))),
-            // `Life` performs these steps internally.
-            Step::Gate | Step::Enter(_) => Box::pin(async { Ok(()) }),
-        }
-    }
-
-    /// Waits for `limit` or, without one, until all checks pass. A new request ends the wait early.
-    fn wait(&self, limit: Option<Duration>) -> impl Future<Output = Result<(), Fact>> + Send + use<> {
-        self.wait_over.send_replace(match limit {
-            None => self.supervision.checks_pass(),
-            Some(_) => false,
-        });
-        let mut wait_over = self.wait_over.subscribe();
-        async move {
-            let enough = wait_over.wait_for(|wait_over| *wait_over);
-            match limit {
-                None => drop(enough.await),
-                Some(limit) => drop(timeout(limit, enough).await),
-            }
-            Ok(())
-        }
-    }
-
     /// Applies the results of checks and pending requests. Returns when the next retry is due or a disabled check expires.
     fn settle(&mut self) -> Option<UnixTime> {
         self.follow_driver();
@@ -331,6 +271,7 @@ impl ActiveKeeper {
             self.handle(Input::Ask(request, By::Automatism));
         }
         self.instruct_driver(gate);
+        self.follow_tenure();
         let wait_over = match self.life.step() {
             Some(Step::Check) => self.supervision.checks_pass(),
             _ => false,
@@ -373,7 +314,11 @@ impl ActiveKeeper {
             modules: keeper.modules.clone(),
             network: keeper.context.network.clone(),
         };
-        self.supervision.update_watchers(wanted, self.runs && !self.lacks_volume(), &context);
+        let runs = self.runs && !self.lacks_volume();
+        let has_base =
+            self.life.has_base() && self.life.stays_up() && self.newest.definition.stop_after.is_some();
+        let stage = Stage { wanted, runs, has_base, stands_by: self.life.stands_by() };
+        self.supervision.update_watchers(stage, &context);
     }
 
     fn on_step_done(&mut self, ended: Result<(), Fact>) {
@@ -390,9 +335,18 @@ impl ActiveKeeper {
             }
         };
         if was == Some(Step::Kill) && ended == Ended::Well {
-            self.keeper.context.network.release_addresses(&self.keeper.name);
+            let Keeper { context, name, .. } = &self.keeper;
+            // An application that Farm only watches may need the addresses to recover.
+            if self.newest.definition.only_watches() && self.life.is_wanted() {
+                context.network.keep_addresses(name);
+            } else {
+                context.network.release_addresses(name);
+            }
         }
+        // The next step may be `start_prim`, which needs a decision of this moment.
+        self.follow_tenure();
         self.handle(Input::Done(ended));
+        self.rearm_in_role();
         if was == Some(Step::Open) && self.life.is_open() {
             self.supervision.rearm();
         }
@@ -412,7 +366,8 @@ impl ActiveKeeper {
     fn follow(&mut self, snapshot: &Snapshot) {
         if !self.keeper.runs_here(snapshot) || !self.is_current(&snapshot.state) {
             if !std::mem::replace(&mut self.gone, true) {
-                self.handle(Input::Ask(Request::Stop, By::Hand));
+                let by = if self.newest.definition.only_watches() { By::Haste } else { By::Hand };
+                self.handle(Input::Ask(Request::Stop, by));
             }
             return;
         }
@@ -495,11 +450,13 @@ impl ActiveKeeper {
     fn memory(&self) -> Memory {
         let off = self.supervision.off().iter().map(|(name, until)| (name.clone(), until.map(|t| t.0)));
         let failure = self.failure();
+        let duty = self.life.duty().filter(|_| self.mirror.is_some()).or(self.life.role());
         let memory = Memory {
             wanted: self.is_wanted() || self.should_replicate(),
-            duty: self.life.duty().filter(|_| self.mirror.is_some()).map(|duty| duty.place().name().into()),
+            duty: duty.map(|duty| duty.place().name().into()),
+            token: self.lock_token(),
             asked: self.asked,
-            up: self.life.is_open(),
+            up: self.life.is_open() || self.is_ready_to_take_over(),
             busy: !self.is_stopped(),
             waits: self.life.state().place == Place::Wait && self.life.step().is_none(),
             revision: self.running.revision,
@@ -525,6 +482,7 @@ impl ActiveKeeper {
             var: home.var(),
             log: home.log(),
             cgroup: self.group.path().to_owned(),
+            module_cgroup: self.group.path().to_owned(),
             log_cgroup: self.log_group.path().to_owned(),
             socket: context.settings.socket.clone(),
             token: self.token.iter().map(|byte| format!("{byte:02x}")).collect(),
@@ -534,22 +492,15 @@ impl ActiveKeeper {
     }
 }
 
-/// Whether the script is part of a start. From then on, the scripts of the newest revision are used.
-fn is_startup_script(run: Run) -> bool {
-    match run.script {
-        Script::Prestart | Script::StartBoth | Script::StartPrim | Script::StartSecond => true,
-        Script::Transition => run.to > run.from && run.from <= Place::Wait,
-        Script::StopBoth | Script::StopPrim | Script::StopSecond | Script::Poststop => false,
-    }
-}
-
 /// The module's drain timeout.
 fn drain(definition: &Definition) -> Duration {
     definition.drain.map_or(DRAIN, |limit| Duration::from_nanos(limit.0))
 }
 
 fn limit(definition: &Definition) -> Limit {
-    Limit { max: definition.maxloop, interval: definition.loop_interval }
+    // Without scripts nothing is restarted, so a server may fail and recover any number of times.
+    let interval = if definition.only_watches() { Span::ZERO } else { definition.loop_interval };
+    Limit { max: definition.maxloop, interval }
 }
 
 /// The readiness that a new keeper publishes. A running application keeps its clients until a check fails.

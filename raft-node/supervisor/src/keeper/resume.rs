@@ -4,7 +4,7 @@ use farm_core::life::{By, Duty, Input, Life, Limit, Loops, Request};
 use farm_core::model::ModuleKind;
 use farm_core::time::UnixTime;
 use farm_core::{Fact, fact};
-use farm_module::{Boot, Definition, What};
+use farm_module::{Boot, Definition, On, Process, Scope, What};
 use farm_telemetry::journal::now_ms;
 use tokio::sync::{mpsc, watch};
 
@@ -30,8 +30,17 @@ impl ActiveKeeper {
                 keeper.context.network.keep_addresses(&keeper.name);
             }
             let in_unit = newest.definition.processes.iter().any(|p| matches!(p.what, What::Unit(_)));
-            resumed(newest.definition.kind, &memory, limit, in_unit || group.is_populated().unwrap_or(false))
+            let runs = in_unit || group.is_populated().unwrap_or(false);
+            match newest.definition.kind {
+                ModuleKind::Standby => resumed_standby(&newest.definition, &memory, runs),
+                kind @ (ModuleKind::Farm | ModuleKind::Light | ModuleKind::Mirror) => {
+                    resumed(kind, &memory, limit, runs)
+                }
+            }
         };
+        // There is nothing to start, and without a start the address would not be served.
+        let starts = newest.definition.only_watches() && !memory.asked && newest.definition.boot != Boot::Off;
+        let life = if starts { asked(life, Request::Start, By::Hand) } else { life };
         gate.wanted.send_replace(Some(first_readiness(&life)));
         let running = keeper.running_program(&keeper.context.cluster.snapshot(), &memory, &newest);
         let off = memory.off.iter().map(|(name, until)| (name.clone(), until.map(UnixTime))).collect();
@@ -68,7 +77,9 @@ impl ActiveKeeper {
             asked,
             retry_at: None,
             mirror: None,
+            standing: None,
         };
+        kept.standing = kept.start_standing(&kept.remembered);
         kept.mirror = kept.start_driver();
         (kept, verdicts)
     }
@@ -113,6 +124,27 @@ fn resumed(kind: ModuleKind, memory: &Memory, limit: Limit, runs: bool) -> Life 
         (true, _) if duty.is_none() || (memory.waits && !runs) => asked(stopped(), Request::Start, By::Hand),
         (true, _) if duty == Some(Duty::Second) || (memory.up && runs) => found(),
         (true, _) => asked(found(), Request::StopStart, By::Automatism),
+    }
+}
+
+/// The same for a standby module.
+fn resumed_standby(definition: &Definition, memory: &Memory, runs: bool) -> Life {
+    let (limit, is_exclusive) = (limit(definition), definition.stop_after.is_some());
+    // Its scripts need not leave a process behind, unless it watches one.
+    let is_own =
+        |p: &Process| matches!(p.what, What::Command(_, Scope::Module) | What::Regex(_, Scope::Module));
+    let is_due = |p: &Process| !is_exclusive || p.on == On::All || memory.duty() == Some(Duty::Prim);
+    let runs = runs || !definition.processes.iter().any(|p| is_own(p) && is_due(p));
+    let stopped = Life::of(ModuleKind::Standby, limit, memory.loops());
+    let found = Life::found_running(limit, memory.loops(), Duty::Both, memory.up)
+        .with_role(is_exclusive, memory.duty());
+    match (memory.wanted, memory.busy) {
+        (false, false) => stopped,
+        (true, false) if stopped.retries_after().is_some() => stopped,
+        (false, true) => asked(found, Request::Stop, By::Hand),
+        (true, _) if memory.waits || !memory.busy => asked(stopped, Request::Start, By::Hand),
+        (true, _) if memory.up && runs => found,
+        (true, _) => asked(found, Request::StopStart, By::Automatism),
     }
 }
 

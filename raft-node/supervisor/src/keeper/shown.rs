@@ -75,7 +75,10 @@ impl ActiveKeeper {
                 if self.retry_at.is_some() { retrying(&cause) } else { cause }
             }
             Some(Cause::Alone) => retrying(&fact!("life_failed", "it failed: {why}", why = self.why)),
-            Some(Cause::Reassigned) => fact!("life_reassigned", "the role of this server has changed"),
+            Some(Cause::Reassigned) => {
+                let expired = self.standing.as_ref().and_then(|standing| standing.why.clone());
+                expired.unwrap_or_else(|| fact!("life_reassigned", "the role of this server has changed"))
+            }
             Some(Cause::Failed(_) | Cause::Left) => self.why.clone(),
         }
     }
@@ -124,6 +127,7 @@ impl ActiveKeeper {
             doing: doing.text,
             never_started: self.is_stopped() && !self.asked,
             replica: self.replica(),
+            needs_lease: self.needs_lease(),
         }
     }
 }

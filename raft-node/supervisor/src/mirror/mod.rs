@@ -30,6 +30,7 @@ pub(crate) use view::{Permit, View};
 pub(crate) use volumes::{Removal, Volumes};
 
 use crate::Context;
+use crate::keeper::standby::has_successor;
 
 /// Pause after a proposal has found no quorum.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -62,11 +63,15 @@ pub(crate) fn can_hand_over(cluster: &Cluster, name: &ModuleName) -> bool {
         && peer_can_serve(cluster, name)
 }
 
-/// Waits until a server whose daemon is being stopped is no longer the primary of any mirror that its peer can take over.
+/// Waits until a server whose daemon is being stopped is no longer the primary of any mirror, and holds the lock of no standby
+/// module, that another server can take over.
 pub async fn mirrors_handed_over(cluster: &Cluster) {
     let is_pending = |state: &ClusterState| {
         state.nodes.get(&cluster.me()).is_some_and(|me| me.membership == Membership::Away)
-            && state.mirrors().any(|(name, _)| can_hand_over(cluster, name))
+            && state.modules.iter().any(|(name, module)| {
+                let holds = module.exclusive().is_some_and(|standby| standby.holder() == Some(cluster.me()));
+                can_hand_over(cluster, name) || (holds && has_successor(cluster, state, name))
+            })
     };
     // No event reports that the peer has stopped responding.
     while is_pending(&cluster.snapshot().state) && cluster.role().leader.is_some() {

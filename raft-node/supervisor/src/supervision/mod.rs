@@ -12,7 +12,7 @@ use farm_core::resource::{Change, Damping, Health, Resource, Verdict};
 use farm_core::rule::{Healths, Rules};
 use farm_core::time::UnixTime;
 use farm_core::{Fact, fact};
-use farm_module::{Action, Check, Definition, Probe, Process, When};
+use farm_module::{Action, Check, Definition, On, Probe, Process, When};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use tokio::sync::mpsc;
@@ -55,8 +55,22 @@ pub struct WatchContext {
     pub network: Arc<dyn Network>,
 }
 
+/// How far a module is, which decides what is watched.
+#[derive(Clone, Copy, Default)]
+pub struct Stage {
+    /// It is not stopped.
+    pub wanted: bool,
+    /// Its start scripts have finished, and no stop has begun.
+    pub runs: bool,
+    /// It has `start_prim`, and the same holds for its `start_both`.
+    pub has_base: bool,
+    /// It has `start_prim`, which is left to another server.
+    pub stands_by: bool,
+}
+
 /// The watchers and rules of one module.
 pub struct Supervision {
+    stage: Stage,
     sender: mpsc::Sender<Observation>,
     round: u64,
     watched: BTreeMap<String, Watched>,
@@ -114,8 +128,17 @@ impl Monitor {
 
     fn when(&self) -> When {
         match self {
+            // Only a module without scripts waits for a process.
+            Self::Process(process) if process.action == Action::Wait => When::Always,
             Self::Process(_) => When::Up,
             Self::Check(check) => check.when,
+        }
+    }
+
+    fn on(&self) -> On {
+        match self {
+            Self::Process(process) => process.on,
+            Self::Check(check) => check.on,
         }
     }
 
@@ -140,7 +163,7 @@ impl Supervision {
     pub fn new(off: BTreeMap<String, Option<UnixTime>>) -> (Self, mpsc::Receiver<Observation>) {
         let (sender, receiver) = mpsc::channel(VERDICTS_MAX);
         let rules = Rules::default();
-        (Self { sender, round: 0, watched: BTreeMap::new(), rules, off }, receiver)
+        (Self { stage: Stage::default(), sender, round: 0, watched: BTreeMap::new(), rules, off }, receiver)
     }
 
     /// Switches to a new definition. Watchers of unchanged processes and checks keep running.
@@ -168,13 +191,15 @@ impl Supervision {
         self.watched.values_mut().filter(programs).for_each(|watched| watched.task = None);
     }
 
-    /// Starts and stops watchers. `wanted` means that the module is not stopped, and `runs` that its application is running.
-    pub fn update_watchers(&mut self, wanted: bool, runs: bool, context: &dyn Fn() -> WatchContext) {
+    /// Starts and stops watchers.
+    pub fn update_watchers(&mut self, stage: Stage, context: &dyn Fn() -> WatchContext) {
+        self.stage = stage;
         let now = UnixTime(now_ms());
         for watched in self.watched.values_mut() {
-            let attended = match watched.monitor.when() {
-                When::Up => runs,
-                When::Always => wanted,
+            let attended = match (watched.monitor.when(), watched.monitor.on()) {
+                (When::Up, On::Active) => stage.runs && !stage.stands_by,
+                (When::Up, On::All) => stage.runs || stage.has_base,
+                (When::Always, _) => stage.wanted,
             };
             match (attended, watched.task.is_some()) {
                 (true, false) => {
@@ -253,6 +278,11 @@ impl Supervision {
         self.obstacles().next().is_none()
     }
 
+    /// Whether those of them pass that a standby module watches on all servers.
+    pub fn base_passes(&self) -> bool {
+        self.obstacles().all(|(_, watched)| watched.monitor.on() != On::All)
+    }
+
     /// The process or check that blocks the start, with the reason if one is known.
     pub fn awaited(&self) -> Option<Fact> {
         let (name, watched) =
@@ -263,6 +293,7 @@ impl Supervision {
     fn obstacles(&self) -> impl Iterator<Item = (&String, &Watched)> {
         let counts = |(name, watched): &(&String, &Watched)| {
             watched.monitor.when() == When::Up
+                && (watched.monitor.on() == On::All || !self.stage.stands_by)
                 && watched.monitor.action() != Action::NoAction
                 && !self.off.contains_key(*name)
         };

@@ -168,9 +168,9 @@ routes! {
     /// Stops the module completely, and starts it again.
     POST "/modules/{module}/stopstart" stop_and_start_module: module_control + preview => long_actions::stop,
         fix("action", ModuleAction::Stopstart), without(CHECK_FIELDS), previewed();
-    /// Moves the application of a mirror to its secondary.
+    /// Moves the application of a mirror to its secondary, or a standby module to the best other server.
     POST "/modules/{module}/swap" swap_mirror: module_swap => long_actions::swap;
-    /// Makes a server the primary of a mirror, if that loses no acknowledged write.
+    /// Makes a server the primary of a mirror, if that loses no acknowledged write, or the active server of a standby module.
     POST "/modules/{module}/prim" set_primary: module_prim => long_actions::prim,
         require(&["node"]);
     /// Makes a server the primary of a mirror, even if its data is outdated. A dry run must come first.

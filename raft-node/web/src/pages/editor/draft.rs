@@ -10,7 +10,7 @@
 
 use data_encoding::BASE64;
 use farm_module::draft::{Key, SettingsText, TablePath};
-use farm_module::{FILE_BYTES, File, Files, SETTINGS, TOTAL_BYTES};
+use farm_module::{Definition, FILE_BYTES, File, Files, SETTINGS, TOTAL_BYTES};
 use farm_proto::v1;
 use maud::{Markup, html};
 
@@ -132,7 +132,8 @@ impl Draft {
     /// Writes the changed fields into `module.toml`. Where the text was changed too, the text wins.
     fn take_fields(&mut self, visit: &Visit, shown: &SettingsText) {
         let (t, text) = (Texts(visit.language), self.settings.clone());
-        for field in Fields::of(t, shown).all() {
+        let servers = visit.servers().map(|(node, _)| node.name.as_str());
+        for field in Fields::of(t, shown).with_servers(t, shown, servers).all() {
             let Some(typed) = visit.form.get(&field.name()).filter(|typed| *typed != field.value) else {
                 continue;
             };
@@ -242,7 +243,8 @@ impl Draft {
     }
 
     pub(super) fn has_application(&self) -> bool {
-        self.files.0.keys().any(|path| path.starts_with("bin/"))
+        let only_watches = Definition::parse(&self.name, self.files.clone()).is_ok_and(|d| d.only_watches());
+        !only_watches && self.files.0.keys().any(|path| path.starts_with("bin/"))
     }
 }
 

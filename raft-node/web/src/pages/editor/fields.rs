@@ -30,6 +30,7 @@ pub(super) const KINDS: [Kind; 11] = [
 ];
 
 pub(super) const REPLICATE: TablePath = TablePath::Named("replicate");
+const PRIORITIES: TablePath = TablePath::Named("priorities");
 
 pub(super) struct Setting {
     pub(super) key: Key,
@@ -107,6 +108,7 @@ pub(super) struct Fields {
     pub(super) vips: Vec<Row>,
     pub(super) services: Vec<Row>,
     pub(super) replication: Vec<Setting>,
+    pub(super) choice: Vec<Setting>,
     pub(super) balancing: Vec<Setting>,
     pub(super) application: Vec<Setting>,
     pub(super) checks: Vec<Row>,
@@ -133,9 +135,15 @@ impl Fields {
             .collect();
         let checks = ["process", "check"].into_iter().flat_map(|list| text.list(list));
         let is_mirror = text.get(&TablePath::Root.key("kind")) == Some("mirror");
+        let is_standby = text.get(&TablePath::Root.key("kind")) == Some("standby");
         Self {
+            choice: choice(t, text, is_standby),
             replication: if is_mirror { replication(t, text) } else { Vec::new() },
-            balancing: services.iter().filter(|_| !is_mirror).map(|row| criterion(t, text, row)).collect(),
+            balancing: services
+                .iter()
+                .filter(|_| !is_mirror && !is_standby)
+                .map(|row| criterion(t, text, row))
+                .collect(),
             checks: checks.filter_map(|table| check(t, text, table)).collect(),
             options: options(t, text),
             application,
@@ -144,10 +152,26 @@ impl Fields {
         }
     }
 
+    /// Adds a field for each of `servers` that has no priority yet, if this is a standby module.
+    pub(super) fn with_servers<'a>(
+        mut self,
+        t: Texts,
+        text: &SettingsText,
+        servers: impl Iterator<Item = &'a str>,
+    ) -> Self {
+        if text.get(&TablePath::Root.key("kind")) == Some("standby") {
+            let unnamed = servers.map(|server| PRIORITIES.key(server)).filter(|key| text.get(key).is_none());
+            self.choice.extend(unnamed.map(|key| priority(t, text, key)));
+            self.choice.sort_by_key(|field| (field.key.table == PRIORITIES).then(|| field.key.name.clone()));
+        }
+        self
+    }
+
     /// Services come before virtual IPs, because a service names its virtual IP by the address before a change.
     pub(super) fn all(&self) -> impl Iterator<Item = &Setting> {
         let rows = self.services.iter().chain(&self.vips).chain(&self.checks);
-        rows.chain([&self.replication, &self.balancing, &self.application, &self.options]).flatten()
+        rows.chain([&self.replication, &self.choice, &self.balancing, &self.application, &self.options])
+            .flatten()
     }
 }
 
@@ -172,6 +196,23 @@ fn replication(t: Texts, text: &SettingsText) -> Vec<Setting> {
         fields.push(field("nodes", t.mirror_servers(), "").hint(t.mirror_servers_hint()));
     }
     fields
+}
+
+fn choice(t: Texts, text: &SettingsText, is_standby: bool) -> Vec<Setting> {
+    let field = |key, label, default| Setting::new(text, TablePath::Root.key(key), label, default);
+    let failback = is_standby.then(|| {
+        field("failback", t.failback(), "false")
+            .among([("false", t.clients_stay()), ("true", t.clients_return())])
+    });
+    let stop_after =
+        text.get(&TablePath::Root.key("stop_after")).map(|_| field("stop_after", t.stop_after(), "2s"));
+    let priorities = text.keys(PRIORITIES).into_iter().map(|key| priority(t, text, key));
+    failback.into_iter().chain(stop_after).chain(priorities).collect()
+}
+
+fn priority(t: Texts, text: &SettingsText, key: Key) -> Setting {
+    let label = t.priority_of(&key.name);
+    Setting::new(text, key, label, "100")
 }
 
 fn numbered(label: String, table: TablePath) -> String {

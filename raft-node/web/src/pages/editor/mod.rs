@@ -185,7 +185,11 @@ fn page(visit: &Visit, draft: &Draft, review: &Review) -> Page {
         draft,
         review,
         action: Action::of(visit),
-        fields: fields::Fields::of(t, &draft.settings),
+        fields: fields::Fields::of(t, &draft.settings).with_servers(
+            t,
+            &draft.settings,
+            visit.servers().map(|(node, _)| node.name.as_str()),
+        ),
     };
     let content = html! {
         // Enter in a field presses the first button of the form.
@@ -198,7 +202,7 @@ fn page(visit: &Visit, draft: &Draft, review: &Review) -> Page {
                 (import::report(t, &draft.report))
                 (view.identity())
             }
-            (view.address()) (view.replication()) (view.balancing()) (view.application()) (view.checks()) (view.files()) (view.options())
+            (view.address()) (view.replication()) (view.choice()) (view.balancing()) (view.application()) (view.checks()) (view.files()) (view.options())
         }
         (view.changes())
     };

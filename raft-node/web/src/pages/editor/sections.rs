@@ -52,6 +52,11 @@ impl View<'_> {
         self.section("replication", self.t.replication(), &content, None)
     }
 
+    pub(super) fn choice(&self) -> Markup {
+        let content = html! { @for setting in &self.fields.choice { (self.field(setting)) } };
+        self.section("choice", self.t.choice(), &content, None)
+    }
+
     pub(super) fn balancing(&self) -> Markup {
         let content = html! { @for setting in &self.fields.balancing { (self.field(setting)) } };
         self.section("balancing", self.t.balancing(), &content, None)

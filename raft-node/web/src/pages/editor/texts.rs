@@ -112,6 +112,12 @@ crate::language::texts! {
     options = "Options", "Options";
     boot = "Start at boot", "Lancer au démarrage du serveur";
     boot_auto = "If it was running before the shutdown", "S’il fonctionnait avant l’arrêt";
+    choice = "Which server gets the clients", "Quel serveur reçoit les clients";
+    failback = "When a server of a higher priority recovers", "Quand un serveur de priorité supérieure est rétabli";
+    clients_stay = "The clients stay where they are", "Les clients restent où ils sont";
+    clients_return = "The clients return to it", "Les clients y reviennent";
+    stop_after = "Time without a lease after which the application is stopped", "Durée sans bail après laquelle l’application est arrêtée";
+    priority_of(node) = "Priority of {node} (the highest is preferred)", "Priorité de {node} (la plus haute est préférée)";
     always = "Always", "Toujours";
     never = "Never", "Jamais";
     unit_enabled(unit, nodes) = "systemd starts {unit} at boot on {nodes}.", "systemd lance {unit} au démarrage sur {nodes}.";

@@ -67,7 +67,8 @@ fn only_a_form_that_shows_the_loss_can_force() {
     let visit = visit(English, UserRole::Admin, None);
     let render = |loss: &str| {
         let (from, to, generation) = ("node1".into(), "node2".into(), "1.7".into());
-        let change = v1::PrimaryChange { from, to, generation, loss: loss.into(), coded_loss: None };
+        let change =
+            v1::PrimaryChange { from, to, generation, loss: loss.into(), coded_loss: None, standby: false };
         fake::render(&visit, &primary::page(&visit, &Ok(change), &Markup::default()).unwrap())
     };
     let swap = render("");

@@ -2,6 +2,7 @@
 
 use farm_proto::v1;
 use farm_view::mirror::runs_application;
+use farm_view::standby::accepts_clients;
 use maud::{Markup, html};
 
 use super::control_url;
@@ -18,6 +19,8 @@ pub(in crate::pages) struct Instance<'a> {
     /// `None` if the module has no application, or the server did not report.
     pub(in crate::pages) life: Option<&'a v1::ModuleLife>,
     buckets: u32,
+    /// It is ready to take a standby module over.
+    stands_by: bool,
 }
 
 pub(super) fn has_application(module: &v1::Module) -> bool {
@@ -35,9 +38,11 @@ impl<'a> Instance<'a> {
             let life = status.lives.iter().find(|life| life.node == node.id);
             // A server keeps its buckets while no other one can take them, but serves none without its application.
             let share = status.shares.iter().find(|share| share.node == node.id);
-            let buckets =
-                share.filter(|_| life.is_none_or(runs_application)).map_or(0, |share| share.buckets);
-            Self { visit, module, node, server, life, buckets }
+            let buckets = share
+                .filter(|_| life.is_none_or(|life| accepts_clients(status, life)))
+                .map_or(0, |share| share.buckets);
+            let stands_by = status.standby.as_ref().is_some_and(|standby| standby.ready.contains(&node.name));
+            Self { visit, module, node, server, life, buckets, stands_by }
         };
         let takes_part = |name| status.mirror.as_ref().is_none_or(|mirror| mirror.servers.contains(name));
         visit.servers().filter(|(node, _)| takes_part(&node.name)).map(on).collect()
@@ -67,6 +72,7 @@ impl<'a> Instance<'a> {
             None if !self.server.heard => return ui::node_badge(self.visit, self.server),
             life if has_application(self.module) => ui::life_state(t.0, life),
             _ if self.buckets > 0 => (Tone::Up, t.serving()),
+            _ if self.stands_by => (Tone::Up, t.standing_by()),
             _ => (Tone::Stop, t.idle()),
         };
         ui::badge(tone, word)

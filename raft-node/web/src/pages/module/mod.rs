@@ -5,6 +5,7 @@ mod control;
 mod instance;
 #[cfg(test)]
 mod module_test;
+mod standby;
 mod texts;
 mod weights;
 
@@ -30,6 +31,7 @@ pub(super) fn routes() -> Router {
     let control = live(control::show).merge(submit(control::act));
     Router::new()
         .route("/modules/{module}", live_per_address(show).merge(submit(weights::change)))
+        .route("/modules/{module}/active", submit(standby::activate))
         .route("/modules/{module}/everywhere", control.clone())
         .route("/modules/{module}/on/{node}", control)
 }
@@ -102,16 +104,18 @@ fn page(visit: &Visit, background: &Background, outcome: &weights::Outcome) -> R
             div {
                 (ui::title(t.0, &module.name, buttons(visit, module, &instances)))
                 p.soft role="status" {
-                    @if has_application(module) && status.mirror.is_none() { (t.runs_on(instances.iter().filter(|one| one.is_up()).count(), instances.len())) " " }
+                    @if has_application(module) && status.mirror.is_none() && status.standby.is_none() { (t.runs_on(instances.iter().filter(|one| one.is_up()).count(), instances.len())) " " }
                     @if !module.services.is_empty() { (t.address()) " " (links(module)) ". " }
                     @if let Some(owner) = background.owner { (t.your_server(visit.node_name(owner))) }
                 }
             }
             (super::editor::applied(visit, module, status))
             (super::mirror::section(visit, status))
+            (standby::section(visit, module, status))
             section.card {
                 h2 { (t.servers()) }
                 (servers(t, &instances))
+                (standby::priorities(visit, module))
                 @if visit.may(Rpc::firewall_check) && !module.services.is_empty() {
                     p.foot.small { a href=(url(&["firewall"], &[("module", &module.name)])) { (t.firewalls()) } }
                 }
@@ -119,7 +123,7 @@ fn page(visit: &Visit, background: &Background, outcome: &weights::Outcome) -> R
             (draining(t, status))
             @if let Some((node, lines)) = &background.failure { (output(t, &t.failed_on(node), &module.name, node, lines)) }
         }
-        @if visit.may(Rpc::module_weight) && module.kind() != v1::ModuleKind::Light && status.mirror.is_none() { (weights::form(visit, module, outcome)) }
+        @if visit.may(Rpc::module_weight) && module.kind() != v1::ModuleKind::Light && status.mirror.is_none() && status.standby.is_none() { (weights::form(visit, module, outcome)) }
     };
     Ok(Page::new(Section::Overview, &module.name, content).with_asset("weights.js"))
 }

@@ -5,6 +5,21 @@ crate::language::texts! {
     everywhere(module) = "{module} on all servers", "{module} sur tous les serveurs";
     serving = "Serving", "En service";
     idle = "No clients", "Aucun client";
+    standing_by = "Standby", "En réserve";
+    active_server = "Active server", "Serveur actif";
+    is_active(node) = "{node} has all clients.", "{node} a tous les clients.";
+    none_active = "No server is active.", "Aucun serveur n’est actif.";
+    fails_back = "The clients return to a server of a higher priority when it recovers.",
+        "Les clients reviennent sur un serveur de priorité supérieure dès qu’il est rétabli.";
+    stays = "The clients stay on a server for as long as it can serve them.", "Les clients restent sur un serveur tant qu’il peut les servir.";
+    takes_over(node) = "{node} is taking over.", "{node} prend le relais.";
+    none_ready = "No other server is ready to take over.", "Aucun autre serveur n’est prêt à prendre le relais.";
+    move_cuts = "A move stops the application and starts it on the other server. Open connections are cut.",
+        "Un déplacement arrête l’application et la démarre sur l’autre serveur. Les connexions ouvertes sont coupées.";
+    move_drains = "After a move, open connections stay on their server until they end.",
+        "Après un déplacement, les connexions ouvertes restent sur leur serveur jusqu’à leur fin.";
+    make_active(node) = "Move the clients to {node}", "Déplacer les clients vers {node}";
+    priorities(named) = "Priorities: {named}. Any other server has 100.", "Priorités : {named}. Tout autre serveur a 100.";
     never_started = "Not started yet", "Pas encore démarré";
     since = "Since", "Depuis";
     runs_on[count](servers) = "Runs on {count} of {servers} servers." | "Runs on {count} of {servers} servers.",

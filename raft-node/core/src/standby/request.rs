@@ -1,0 +1,82 @@
+//! What operators ask of a standby module, and what they are told while it changes its server.
+
+use super::StandbyEntry;
+use crate::apply::unknown_module;
+use crate::command::Command;
+use crate::id::NodeId;
+use crate::model::{Module, ModuleName};
+use crate::obstacle::{Absence, Applications, Obstacles};
+use crate::state::ClusterState;
+use crate::time::BootTime;
+use crate::{Fact, Problem, fact};
+
+impl ClusterState {
+    /// The server that `module swap` makes active, and the command for that. `absent` nodes do not respond.
+    ///
+    /// # Errors
+    /// `unknown_module`; `standby_not_ready` if no other server could take over.
+    pub fn swap_standby(&self, name: &ModuleName, absent: &[NodeId]) -> Result<(NodeId, Command), Problem> {
+        let module = self.modules.get(name).ok_or_else(|| unknown_module(name))?;
+        let others = self.nodes.values().filter(|node| Some(node.id) != module.incumbent());
+        let fit = others.filter(|node| self.may_take_over(node, module) && !absent.contains(&node.id));
+        let to = module
+            .choose(fit.map(|node| node.id))
+            .ok_or_else(|| self.not_ready((name, module), absent, |id| Some(id) != module.incumbent()))?;
+        Ok((to, Command::any(StandbyEntry::Request(to).of(name))))
+    }
+
+    /// The command that makes `node` the active server.
+    ///
+    /// # Errors
+    /// `unknown_module`; `standby_not_ready` if it could not take over.
+    pub fn make_active(
+        &self,
+        name: &ModuleName,
+        node: NodeId,
+        absent: &[NodeId],
+    ) -> Result<Command, Problem> {
+        let module = self.modules.get(name).ok_or_else(|| unknown_module(name))?;
+        let is_fit = self.nodes.get(&node).is_some_and(|node| self.may_take_over(node, module));
+        if !is_fit || absent.contains(&node) {
+            return Err(self.not_ready((name, module), absent, |id| id == node));
+        }
+        Ok(Command::any(StandbyEntry::Request(node).of(name)))
+    }
+
+    fn not_ready(
+        &self,
+        (name, module): (&ModuleName, &Module),
+        absent: &[NodeId],
+        is_meant: impl Fn(NodeId) -> bool,
+    ) -> Problem {
+        let silent = Absence::Silent(BootTime(0));
+        let absent = absent.iter().map(|id| (*id, silent)).collect();
+        // The state does not say whether an application was stopped or has failed.
+        let applications = Applications { wanted: self.nodes.keys().copied().collect(), reason: None };
+        let obstacles = Obstacles::of(self, (name, module), &absent, &applications).among(is_meant);
+        let fact = fact!("standby_not_ready", "no server is ready to take over {name}", name);
+        Problem::new("standby_not_ready", fact.because(obstacles.cause()), obstacles.next())
+    }
+
+    /// Why an exclusive module is not served, although a server is ready to run it.
+    pub(crate) fn takeover_progress(&self, module: &Module) -> Option<Fact> {
+        let standby = module.exclusive()?;
+        let Some(lock) = standby.lock else {
+            return Some(fact!("standby_choosing", "the active server is being chosen"));
+        };
+        let node = self.name_of(lock.node);
+        Some(if lock.fence.is_some() {
+            fact!(
+                "standby_waits_for_lost",
+                "{node} was lost, and has {stop_after} (stop_after) and {more} more to stop the application",
+                node,
+                stop_after = lock.stop_after,
+                more = super::STOP_TIME
+            )
+        } else if standby.chosen == Some(lock.node) {
+            fact!("standby_starts", "the application is starting on {node}", node)
+        } else {
+            fact!("standby_stops", "the application must first stop on {node}", node)
+        })
+    }
+}
