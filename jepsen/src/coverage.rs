@@ -61,6 +61,8 @@ pub enum Situation {
     ChangeConflicted,
     /// A client did not learn the outcome of its change.
     OutcomeUnknown,
+    /// The application of a standby module started on another server.
+    StandbyTookOver,
 }
 
 impl Situation {

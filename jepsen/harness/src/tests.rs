@@ -30,3 +30,24 @@ fn a_real_farm_keeps_its_promises_under_faults() {
     let reached = [Situation::OwnerPausedPastLease, Situation::LeaderFailed, Situation::ConnectionSurvived];
     assert_eq!(round.judgement.coverage.missing(&reached), []);
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_standby_application_moves_and_never_runs_beside_a_running_daemon() {
+    // The first server is active at first, and each fault outlasts the wait of the successor.
+    let (lasts, [first, second]) = (Span::seconds(8), [0, 1].map(Target::Machine));
+    let plan = Plan::quiet(3, Mode::Flood)
+        .at(0, 0, Fault::Isolate(first, lasts))
+        .at(1, 0, Fault::Isolate(second, lasts))
+        .at(2, 0, Fault::Pause(first, Threads::All, lasts));
+    let folder = tempfile::tempdir().unwrap();
+    let round = Round::play(&plan, folder.path());
+    assert_eq!(
+        round.judgement.verdict(),
+        Verdict::Passed,
+        "{}\n{}",
+        round.summary(),
+        folder.keep().display()
+    );
+    assert!(round.judgement.coverage.count(Situation::StandbyTookOver) > 0);
+}

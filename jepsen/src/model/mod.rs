@@ -3,5 +3,6 @@
 pub mod mirror;
 pub mod protocol;
 mod search;
+pub mod standby;
 pub mod store;
 pub mod two;

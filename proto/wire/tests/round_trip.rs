@@ -903,3 +903,20 @@ fn access_of_feature_level_5_stays_readable() {
     let access = Access::from_wire(Some(prost::Message::decode(&bytes[..]).unwrap()));
     assert_eq!(access, Ok(Access { closed: true, opens_at_secret_join: true, ..Access::default() }));
 }
+
+#[test]
+fn a_standby_module_of_the_first_version_opens() {
+    let ledger = b"\x0a\x07\x08\x01\x10\xd0\x0f\x18\x01\x10\x02\x1a\x02\x01\x02\x20\x02\x2a\x07\x08\x01\x10\x07\x18\xd0\x0f";
+    let ([one, two], stop_after) = ([1, 2].map(NodeId), Span::seconds(2));
+    let standby = Standby {
+        settings: StandbySettings { failback: true, stop_after: Some(stop_after), scripts: true },
+        requested: Some(two),
+        ready: [one, two].into(),
+        chosen: Some(two),
+        lock: Some(Lock { node: one, token: 7, stop_after, fence: None }),
+    };
+    assert_eq!(farm_wire::decode::<Standby>(ledger).unwrap(), standby);
+    let claim = Command::any(StandbyEntry::Claim(two, 7).of(&ModuleName("a".into())));
+    let bytes = b"\x08\x05\xba\x03\x09\x0a\x01a\x7a\x04\x08\x02\x10\x07";
+    assert_eq!(farm_wire::decode::<Command>(bytes).unwrap(), claim);
+}

@@ -43,6 +43,7 @@ mod secrets;
 mod served;
 mod snapshot;
 mod splits;
+mod standby;
 mod structure;
 mod survivors;
 mod templates;

@@ -3,6 +3,7 @@
 mod changes;
 mod connections;
 mod packets;
+mod standby;
 
 use std::fmt;
 use std::process::ExitCode;
@@ -82,6 +83,7 @@ pub fn judge(history: &History) -> Judgement {
     packets::judge(history, &mut judgement);
     connections::judge(history, &mut judgement);
     changes::judge(history, &mut judgement);
+    standby::judge(history, &mut judgement);
     for why in history.stuck.iter().chain(&history.panics) {
         judgement.violated(history, Property::Live, history.period.until, why.clone());
     }

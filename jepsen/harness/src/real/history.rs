@@ -125,6 +125,8 @@ pub struct History {
     pub lists: Vec<(Place, Vec<u32>)>,
     /// The epoch, electors, members and shares on each node at the end. Empty if the farm is stuck.
     pub states: Vec<(Place, String)>,
+    /// Each run of the application of the standby module, in the order of the starts.
+    pub standby_runs: Vec<(Place, Period)>,
     /// When buckets changed their owners, according to the daemons' events. No judge uses this.
     pub epochs: Vec<BootTime>,
 }

@@ -7,6 +7,7 @@ pub mod history;
 pub mod plan;
 pub mod recovery;
 pub mod stage;
+pub mod standby;
 mod wire;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,6 +31,7 @@ use history::{Episode, History, Injected, Period};
 use plan::{EPISODE, Plan};
 use recovery::{await_lists, await_recovery, await_states};
 use stage::Stage;
+use standby::Standby;
 
 /// Clients with checked connections: with five nodes, most nodes hold one at any time.
 const TALKERS: usize = 10;
@@ -91,6 +93,7 @@ pub fn run(stage: &Stage, plan: &Plan) -> Result<History> {
         changes: list.map(List::changes).unwrap_or_default(),
         lists,
         states,
+        standby_runs: stage.standby.as_ref().map_or(Ok(Vec::new()), Standby::runs)?,
         epochs: farm.epochs(leader).unwrap_or_default(),
     })
 }

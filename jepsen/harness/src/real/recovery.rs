@@ -101,5 +101,6 @@ fn is_whole(stage: &Stage, status: &Status) -> bool {
     let members = status.nodes.iter().filter(|node| node.node.phase == "member" && !node.restarting);
     let lives = status.module(&stage.app.name).into_iter().flat_map(|module| &module.lives);
     let ready = lives.filter(|life| life.place == "up" && life.status == "ready");
-    serves && [status.electors.len(), members.count(), ready.count()] == [count; 3]
+    let stands_by = stage.standby.as_ref().is_none_or(|standby| standby.is_whole(status, count));
+    serves && stands_by && [status.electors.len(), members.count(), ready.count()] == [count; 3]
 }

@@ -13,6 +13,7 @@ use farm_tests::talk::Servers;
 use super::clients::talker;
 use super::faults::clock;
 use super::plan::Plan;
+use super::standby::Standby;
 use super::wire::Wire;
 
 /// The name and the password of the user who browses the console.
@@ -28,6 +29,8 @@ pub struct Stage {
     pub wire: Wire,
     /// A module whose application Farm supervises.
     pub app: App,
+    /// `None` in a farm of two versions, which cannot have one.
+    pub standby: Option<Standby>,
     /// See [`Plan::released`].
     pub released: Option<PathBuf>,
     machines: Vec<Mutex<()>>,
@@ -53,6 +56,7 @@ impl Stage {
             _echo: Servers::echo_tcp(&farm, talker::SERVICE)?,
             wire: Wire::start(&farm, plan.schedule.seed)?,
             app: application()?,
+            standby: plan.released.is_none().then(Standby::write).transpose()?,
             released: plan.released.clone(),
             machines: farm.nodes().map(|_| Mutex::default()).collect(),
             farm,
@@ -67,7 +71,13 @@ impl Stage {
         if self.released.is_none() {
             self.farm.add_user(Place::Node(1), USER.0, "monitor", USER.1)?;
         }
+        self.standby.iter().try_for_each(|standby| standby.start(&self.farm))?;
         self.app.run(&self.farm)
+    }
+
+    /// The modules whose applications Farm supervises.
+    pub fn supervised(&self) -> impl Iterator<Item = &str> {
+        self.standby.iter().map(|standby| &standby.app).chain([&self.app]).map(|app| app.name.as_str())
     }
 
     /// Waits until no other fault works on the machine of `node`, because a daemon cannot be both dead and paused.

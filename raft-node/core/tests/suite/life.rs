@@ -427,3 +427,55 @@ fn the_application_of_a_mirror_runs_only_during_the_duty_of_a_primary() {
     }
     assert!(seen.iter().any(|(life, ..)| life.is_open()));
 }
+
+/// A standby module whose `start_both` has run, and that has no role yet.
+fn standby(is_exclusive: bool) -> Life {
+    let mut life = Life::of(ModuleKind::Standby, Limit::default(), Loops::default());
+    life.set_exclusive(is_exclusive);
+    let started = ran(&mut life, Input::Ask(Request::Start, By::Hand));
+    assert_eq!((started.contains(&"open".into()), life.has_base()), (!is_exclusive, true), "{started:?}");
+    life
+}
+
+#[test]
+fn a_standby_server_changes_its_role_on_top_of_start_both() {
+    let mut life = standby(true);
+    let second = ["transition UP SECOND start", "start_second WAIT SECOND start", "check"];
+    assert_eq!(ran(&mut life, Input::Role(Some(Duty::Second))), second);
+    assert_eq!((life.place(), life.state(), life.is_open()), (Place::Second, State::UP, false));
+    assert!(ran(&mut life, Input::Role(None)).is_empty());
+    let to_prim = [
+        "stop_second SECOND WAIT stopwait",
+        "stop_second force SECOND WAIT stopwait",
+        "kill role",
+        "transition SECOND PRIM start",
+        "start_prim WAIT PRIM start",
+        "check",
+        "open",
+    ];
+    assert_eq!(ran(&mut life, Input::Role(Some(Duty::Prim))), to_prim);
+    let scripts = |ran: Vec<String>| {
+        ran.iter().map(|line| line.split([' ', ',']).next().unwrap().to_owned()).collect::<Vec<_>>().join(" ")
+    };
+    let restart = ran(&mut life, Input::Ask(Request::Restart, By::Hand));
+    assert_eq!(restart[0], "close", "without a drain");
+    let expected =
+        "close stop_prim stop_prim kill stop_both stop_both kill start_both transition start_prim check open";
+    assert_eq!(scripts(restart), expected);
+    let expected = "close stop_prim stop_prim kill transition start_second check";
+    assert_eq!(scripts(ran(&mut life, Input::Role(Some(Duty::Second)))), expected);
+    let expected = "stop_second stop_second kill stop_both transition stop_both kill poststop transition";
+    assert_eq!(scripts(ran(&mut life, Input::Ask(Request::Stop, By::Hand))), expected);
+    assert_eq!((life.state(), life.role(), life.has_base()), (State::STOP, None, false));
+}
+
+#[test]
+fn without_start_prim_a_change_of_the_role_leaves_the_server_open() {
+    let mut life = standby(false);
+    for role in [Duty::Second, Duty::Prim, Duty::Second] {
+        let steps = ran(&mut life, Input::Role(Some(role)));
+        assert!(steps.last().is_some_and(|last| last.starts_with(role.scripts()[0].name())), "{steps:?}");
+        assert_eq!((life.place(), life.state(), life.is_open()), (role.place(), State::UP, true));
+    }
+    assert_eq!(ran(&mut life, Input::Ask(Request::Stop, By::Hand))[0], "close, drain");
+}

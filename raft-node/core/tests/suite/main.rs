@@ -22,6 +22,7 @@ mod rule;
 mod served;
 mod service;
 mod settled;
+mod standby;
 mod survival;
 mod transcript;
 mod world;

@@ -813,8 +813,14 @@ impl World {
     }
 
     fn check(&self) {
+        let is_standby =
+            |server: &Server| server.table.modules.values().any(|module| module.standby.is_some());
+        let has_one_server = self.servers.values().any(is_standby);
+        let mut acceptors: BTreeSet<NodeId> = BTreeSet::new();
         for bucket in 0..self.buckets {
-            let mut acceptors: BTreeSet<NodeId> = BTreeSet::new();
+            if !has_one_server {
+                acceptors.clear();
+            }
             for server in self.servers.values() {
                 let bounced = server.takes_from(bucket, self.now).is_some_and(|from| {
                     self.servers.get(&from).is_some_and(|p| p.bounces(bucket, self.now) == Some(server.id))
@@ -830,6 +836,11 @@ impl World {
                 self.tail()
             );
         }
+    }
+
+    /// Whether the filter of `id` accepts clients now.
+    pub fn has_lease(&self, id: NodeId) -> bool {
+        self.servers[&id].deadline > self.now
     }
 
     /// The last lines of the journal.

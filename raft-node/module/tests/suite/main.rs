@@ -6,3 +6,4 @@ mod findings;
 mod mirror;
 mod safekit;
 mod saved;
+mod standby;

@@ -83,7 +83,9 @@ fn switch_version(stage: &Stage, node: Place) -> Result<()> {
 }
 
 fn rejoin(stage: &Stage, node: Place) -> Result<()> {
-    stage.farm.farmctl(node, &["module", "stop", &stage.app.name, "--node", &node.to_string(), "--wait"])?;
+    for module in stage.supervised() {
+        stage.farm.farmctl(node, &["module", "stop", module, "--node", &node.to_string(), "--wait"])?;
+    }
     stage.farm.farmctl(node, &["node", "leave"])?;
     stage.farm.await_alone(node)?;
     invite(stage, node)
@@ -110,7 +112,9 @@ fn invite(stage: &Stage, node: Place) -> Result<()> {
     // The switch forwards up to a second after a cable is plugged in, and a join does not wait that long.
     eventually(|| web::ask(farm, node, member.address().into(), "/healthz"))?;
     farm.join(node, member)?;
-    eventually(|| farm.farmctl(member, &["module", "start", &stage.app.name, "--node", &name])).map(drop)
+    let start =
+        |module| eventually(|| farm.farmctl(member, &["module", "start", module, "--node", &name])).map(drop);
+    stage.supervised().try_for_each(start)
 }
 
 /// As when a virtual machine is reverted to a snapshot.

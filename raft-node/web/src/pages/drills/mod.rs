@@ -134,12 +134,16 @@ async fn start(client: Client, visit: Visit) -> Answer {
     let (target, requested_ms) = (Target::read(&visit.form), now_ms());
     let is_mirror = |name| visit.module(name).is_ok_and(|(_, status)| status.mirror.is_some());
     let only_mirrors = target.shares(&visit).into_iter().all(|(module, _)| is_mirror(module));
+    let stays =
+        |name| is_mirror(name) || visit.module(name).is_ok_and(|(_, status)| status.standby.is_some());
+    let only_standby = !only_mirrors && target.shares(&visit).into_iter().all(|(module, _)| stays(module));
     let planned = rpc!(client, drill, target.request(false))?;
     let drill = report::Drill {
         target,
         began_ms: requested_ms + planned.begins_in_ms,
         for_ms: planned.for_ms,
         only_mirrors,
+        only_standby,
     };
     Ok(redirect(&drill.url()))
 }

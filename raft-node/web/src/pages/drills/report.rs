@@ -51,6 +51,8 @@ pub(super) struct Drill {
     pub(super) for_ms: u64,
     /// The target serves only mirrors. Their clients do not return, so it has recovered when its copy is up to date.
     pub(super) only_mirrors: bool,
+    /// It serves a standby module and no farm module, so no client has to return.
+    pub(super) only_standby: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -80,6 +82,7 @@ impl Drill {
                 ("began", &began),
                 ("for", &length),
                 ("mirrors", if self.only_mirrors { "1" } else { "" }),
+                ("standby", if self.only_standby { "1" } else { "" }),
             ],
         )
     }
@@ -90,6 +93,7 @@ impl Drill {
             began_ms: query.get("began")?.parse().ok()?,
             for_ms: query.get("for")?.parse().ok()?,
             only_mirrors: query.has("mirrors"),
+            only_standby: query.has("standby"),
         })
     }
 
@@ -121,6 +125,8 @@ impl Drill {
         let taken_over_ms = activation_after(&is_loss).filter(|at| self.for_ms == 0 || *at < ended_ms);
         let back_ms = if self.only_mirrors {
             rest.find(|event| event.kind == EventCode::MirrorFresh).map(|event| event.time_unix_ms)
+        } else if self.only_standby {
+            taken_over_ms
         } else {
             activation_after(&|event| event.kind == EventCode::BucketsMoved && event.time_unix_ms >= ended_ms)
                 .filter(|_| serves || is_over)
@@ -190,7 +196,7 @@ fn result(t: Texts, drill: &Drill, course: &Course) -> Markup {
         (step(course.taken_over_ms.map(|at| t.taken_over(node, format!("{}\u{a0}ms", at - drill.began_ms))), t.not_taken_over(node)))
         @if course.taken_over_ms.is_some() && drill.only_mirrors {
             (step(course.back_ms.map(|at| t.fresh(node, t.0.duration(at - drill.began_ms))), t.not_fresh(node)))
-        } @else if course.taken_over_ms.is_some() {
+        } @else if course.taken_over_ms.is_some() && !drill.only_standby {
             (step(course.back_ms.map(|at| t.back(node, t.0.duration(at - drill.began_ms))), t.not_back(node)))
         }
         p.small.soft { (ui::with_code(&t.source())) }
@@ -210,6 +216,7 @@ mod tests {
             began_ms: 100_000,
             for_ms: 10_000,
             only_mirrors: false,
+            only_standby: false,
         };
         let events = |&(second, loser): &(u64, &str)| {
             ["buckets_moved", "buckets_activated"].map(|kind| v1::Event {
@@ -235,7 +242,7 @@ mod tests {
     #[test]
     fn the_drill_of_a_mirror_passes_when_the_copy_is_up_to_date_again() {
         let target = Target { node: "node2".into(), ..Target::default() };
-        let drill = Drill { target, began_ms: 100, for_ms: 10, only_mirrors: true };
+        let drill = Drill { target, began_ms: 100, for_ms: 10, only_mirrors: true, only_standby: false };
         let events =
             [(50, "mirror_fresh"), (101, "buckets_moved"), (103, "buckets_activated"), (115, "mirror_fresh")];
         let journal = events.map(|(time_unix_ms, kind)| v1::Event {
