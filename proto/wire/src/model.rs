@@ -102,10 +102,12 @@ impl Wire for Service {
 
     fn to_wire(&self) -> v1::Service {
         let ServiceSettings { criterion } = self.settings;
+        let (port, ports) = text::of_ports(self.port);
         v1::Service {
             vip: self.vip.ip.to_string(),
             protocol: self.protocol.to_wire(),
-            port: self.port.into(),
+            port,
+            ports,
             criterion: criterion.to_wire(),
             vlan: text::of_vlan(self.vip.vlan),
         }
@@ -115,7 +117,7 @@ impl Wire for Service {
         Ok(Self {
             vip: text::vip("Service.vip", &p.vip, &p.vlan)?,
             protocol: Protocol::from_wire(p.protocol)?,
-            port: text::port("Service.port", p.port)?,
+            port: text::ports("Service.port", p.port, &p.ports)?,
             settings: ServiceSettings { criterion: Criterion::from_wire(p.criterion)? },
         })
     }

@@ -148,10 +148,12 @@ fn parse_restart(p: v1::Restart) -> Result<(NodeId, Restart), WireError> {
 
 fn retired_to_wire((key, retired): (&ServiceKey, &Retired)) -> v1::Retired {
     let (vip, protocol, port) = key;
+    let (port, ports) = text::of_ports(*port);
     v1::Retired {
         vip: vip.ip.to_string(),
         protocol: protocol.to_wire(),
-        port: (*port).into(),
+        port,
+        ports,
         unfenced: ids(&retired.unfenced),
         pending: all_to_wire(&retired.pending),
         vlan: text::of_vlan(vip.vlan),
@@ -159,7 +161,7 @@ fn retired_to_wire((key, retired): (&ServiceKey, &Retired)) -> v1::Retired {
 }
 
 fn parse_retired(p: v1::Retired) -> Result<(ServiceKey, Retired), WireError> {
-    let port = text::port("Retired.port", p.port)?;
+    let port = text::ports("Retired.port", p.port, &p.ports)?;
     let key = (text::vip("Retired.vip", &p.vip, &p.vlan)?, Protocol::from_wire(p.protocol)?, port);
     let unfenced = parse_ids("Retired.unfenced", p.unfenced)?;
     Ok((key, Retired { unfenced, pending: parse_all(p.pending)? }))

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use farm_core::id::NodeId;
-use farm_core::model::{BUCKETS, BucketSet, ModuleName, VirtualIp, Vlan};
+use farm_core::model::{BUCKETS, BucketSet, ModuleName, Ports, VirtualIp, Vlan};
 use ipnet::IpNet;
 
 use super::WireError;
@@ -67,6 +67,19 @@ pub(super) fn port(field: &'static str, value: u32) -> Result<u16, WireError> {
     match u16(field, value)? {
         0 => Err(WireError::invalid(field, value, "1 to 65535")),
         port => Ok(port),
+    }
+}
+
+/// A range has port 0, so that an earlier version refuses it instead of taking it for its first port.
+pub(super) fn of_ports(ports: Ports) -> (u32, String) {
+    ports.single().map_or_else(|| (0, ports.to_string()), |port| (port.into(), String::new()))
+}
+
+pub(super) fn ports(field: &'static str, single: u32, range: &str) -> Result<Ports, WireError> {
+    match (single, range) {
+        (_, "") => port(field, single).map(Ports::one),
+        (0, _) => range.parse().map_err(|_| WireError::invalid(field, range, "a range or all")),
+        _ => Err(WireError::invalid(field, single, "0 if ports is set")),
     }
 }
 

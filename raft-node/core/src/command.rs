@@ -381,7 +381,13 @@ impl Body {
     }
 
     fn level(&self) -> FeatureLevel {
-        FeatureLevel(self.traits().0)
+        let has_range = match self {
+            Self::ServiceAdd { service, .. } | Self::ServiceRemove { service, .. } => service.port.is_range(),
+            Self::ModuleApply { outline, .. } => outline.services.iter().any(|(s, _)| s.port.is_range()),
+            _ => false,
+        };
+        let level = FeatureLevel(self.traits().0);
+        if has_range { level.max(FeatureLevel::PORT_RANGES) } else { level }
     }
 }
 

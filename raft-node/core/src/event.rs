@@ -4,7 +4,7 @@ use crate::access::AccessEvent;
 use crate::code::EventCode;
 use crate::id::{EntryId, Epoch, FeatureLevel, NodeId};
 use crate::mirror::MirrorEvent;
-use crate::model::{Mode, ModuleName, Profile, Protocol, VirtualIp, Weight};
+use crate::model::{Mode, ModuleName, Ports, Profile, Protocol, VirtualIp, Weight};
 use crate::tiebreak::TieBreak;
 use crate::time::{Span, UnixTime};
 use crate::{Fact, fact};
@@ -102,11 +102,11 @@ kinds! {
         fact!("standby_active", "{name} is the active server of {module}", name, module);
     StandbyEvicted { module: ModuleName, name: String } => EventCode::StandbyEvicted, &module.0,
         fact!("standby_evicted", "{name} was lost and has had the time to stop {module}: another server may start it", name, module);
-    ServiceAdded { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: u16, mode: Mode }
+    ServiceAdded { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: Ports, mode: Mode }
         => EventCode::ServiceAdded, &module.0,
         fact!("service_added", "{module} serves {vip} {protocol} port {port} ({mode} mode)",
             module, vip, protocol = protocol_name(*protocol), port, mode = mode_name(*mode));
-    ServiceRemoved { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: u16 }
+    ServiceRemoved { module: ModuleName, vip: VirtualIp, protocol: Protocol, port: Ports }
         => EventCode::ServiceRemoved, &module.0,
         fact!("service_removed", "{module} no longer serves {vip} {protocol} port {port}",
             module, vip, protocol = protocol_name(*protocol), port);

@@ -46,6 +46,8 @@ impl FeatureLevel {
     pub const MIRRORS: Self = Self(4);
     /// Standby modules and priorities.
     pub const STANDBY: Self = Self(5);
+    /// Lists and ranges of ports.
+    pub const PORT_RANGES: Self = Self(5);
 }
 
 impl Epoch {

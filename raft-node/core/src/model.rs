@@ -1,14 +1,16 @@
 //! The types of the replicated state. Plain values: `Clone + Eq + Ord + Hash + Debug`.
 
 mod bucket_set;
+mod ports;
 
 use core::fmt;
-use core::net::{IpAddr, SocketAddr};
+use core::net::IpAddr;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use bucket_set::BucketSet;
 pub use farm_common::vlan::{NoVlan, Vlan};
+pub use ports::{OwnPorts, Ports, PortsError, services_overlap};
 
 use crate::id::{EntryId, Epoch, NodeId};
 use crate::limits;
@@ -133,11 +135,12 @@ impl From<IpAddr> for VirtualIp {
 }
 
 impl VirtualIp {
-    /// With a port: `192.0.2.10:80`, `192.0.2.10:80 vlan 30`.
+    /// With ports: `192.0.2.10:80`, `192.0.2.10:all vlan 30`.
     #[must_use]
-    pub fn at(&self, port: u16) -> String {
-        let at = SocketAddr::new(self.ip, port);
-        if self.vlan.is_none() { at.to_string() } else { format!("{at} vlan {}", self.vlan) }
+    pub fn at(&self, ports: impl Into<Ports>) -> String {
+        let (ip, ports) = (self.ip, ports.into());
+        let at = if ip.is_ipv6() { format!("[{ip}]:{ports}") } else { format!("{ip}:{ports}") };
+        if self.vlan.is_none() { at } else { format!("{at} vlan {}", self.vlan) }
     }
 }
 
@@ -335,8 +338,8 @@ pub struct Service {
     pub vip: VirtualIp,
     /// Transport.
     pub protocol: Protocol,
-    /// Port, not 0.
-    pub port: u16,
+    /// A port other than 0, or a range.
+    pub port: Ports,
     /// How it is served.
     pub settings: ServiceSettings,
 }
@@ -355,8 +358,8 @@ impl Service {
     }
 }
 
-/// What identifies a service: virtual IP, protocol, port.
-pub type ServiceKey = (VirtualIp, Protocol, u16);
+/// What identifies a service: virtual IP, protocol, ports.
+pub type ServiceKey = (VirtualIp, Protocol, Ports);
 
 /// Everything about a service that is not part of its key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

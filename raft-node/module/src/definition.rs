@@ -19,6 +19,7 @@ use crate::replicate::Replicate;
 use crate::rule::Rule;
 use crate::settings;
 use crate::text::unreadable_line;
+use crate::traffic::TrafficTables;
 use crate::tree::{self, BIN};
 
 /// By default, restarts are counted over a day.
@@ -108,6 +109,8 @@ pub struct Definition {
     pub scripts: Scripts,
     /// Services, and how frames reach their virtual IP.
     pub services: Vec<(Service, Mode)>,
+    /// How the services are written.
+    pub traffic: TrafficTables,
     /// Weights by node; others have [`Weight::DEFAULT`].
     pub weights: BTreeMap<String, Weight>,
     /// Priorities by node; others have [`Priority::DEFAULT`].
@@ -160,6 +163,7 @@ impl Definition {
             env: BTreeMap::new(),
             scripts: Scripts::default(),
             services: Vec::new(),
+            traffic: TrafficTables::default(),
             weights: BTreeMap::new(),
             priorities: BTreeMap::new(),
             has_priorities: false,
@@ -188,6 +192,7 @@ impl Definition {
             return Err(Problem::new("level_not_final", fact, "farmctl cluster finalize"));
         }
         self.ensure_standby_supported(level)?;
+        self.traffic.ensure_supported(level)?;
         let needed = Visibility::LEVEL;
         if self.visibility.is_none() || level >= needed {
             return Ok(());

@@ -40,3 +40,4 @@ pub use rule::{RULES, Rule};
 pub use standby::On;
 pub use template::{MIRROR_TEMPLATES, TEMPLATES, template, template_for};
 pub use text::{text, toml_fact, unreadable_line};
+pub use traffic::TrafficTables;

@@ -2,7 +2,8 @@
 
 use core::ops::RangeInclusive;
 use core::time::Duration;
-use farm_core::{Fact, fact};
+use farm_core::model::Ports;
+use farm_core::{Fact, fact, limits};
 use std::collections::BTreeMap;
 
 use toml::Spanned;
@@ -199,6 +200,61 @@ impl<'t> Reader<'t> {
         };
         let text = |mut item: Value<'t>| Some(At { value: self.expanded(&mut item)?, line: item.line });
         items.into_iter().filter_map(text).collect()
+    }
+
+    /// Ports and ranges, each with its line: a number, a text with commas between them, or a list of those. The flag says
+    /// that the value is more than a plain number.
+    pub(crate) fn ports(
+        &mut self,
+        table: &mut Table<'t>,
+        key: &'static str,
+    ) -> Option<(Vec<At<Ports>>, bool)> {
+        let value = self.take(table, key)?;
+        let (items, mut is_set): (Vec<Value<'t>>, bool) = match &value.value {
+            DeValue::Array(list) if (1..=limits::SERVICES).contains(&list.len()) => (
+                list.iter()
+                    .map(|item| self.value(value.key.clone(), item.span(), item.get_ref().clone()))
+                    .collect(),
+                true,
+            ),
+            DeValue::Array(_) => {
+                let (least, most) = (1, limits::SERVICES);
+                let why = fact!("value_not_list", "is not a list of {least} to {most} entries", least, most);
+                return self.wrong(
+                    &value,
+                    why,
+                    fact!("write_as", "write it as {example}", example = format!("{key} = [80, 443]")),
+                );
+            }
+            _ => (vec![value], false),
+        };
+        let mut found = Vec::new();
+        for mut item in items {
+            let line = item.line;
+            let text = if matches!(item.value, DeValue::String(_)) {
+                self.expanded(&mut item)?
+            } else {
+                String::new()
+            };
+            let ports = if text.is_empty() || text.parse::<i64>().is_ok() {
+                let number = self.number_of(item, 1..=u32::from(u16::MAX))?.value;
+                vec![Ports::one(u16::try_from(number).ok()?)]
+            } else {
+                is_set = true;
+                match Ports::parse_list(&text) {
+                    Ok(ports) => ports,
+                    Err(error) => {
+                        return self.wrong(
+                            &item,
+                            error.to_fact(),
+                            write_as(key, &error.example().to_string()),
+                        );
+                    }
+                }
+            };
+            found.extend(ports.into_iter().map(|value| At { value, line }));
+        }
+        Some((found, is_set))
     }
 
     /// `true` or `false`, also as a text, which is how a macro can stand for it.

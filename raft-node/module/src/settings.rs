@@ -55,7 +55,7 @@ pub(crate) fn read(
     read_plain(&mut reader, &mut root, definition);
     read_env(&mut reader, &mut root, definition);
     read_scripts(&mut reader, &mut root, &mut definition.scripts);
-    definition.services = traffic::read(&mut reader, &mut root, kind);
+    (definition.services, definition.traffic) = traffic::read(&mut reader, &mut root, kind);
     read_weights(&mut reader, &mut root, definition);
     standby::read(&mut reader, &mut root, definition, files);
     let watches = ["process", "check"].into_iter().find(|key| root.contains(key));

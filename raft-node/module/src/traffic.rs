@@ -4,10 +4,12 @@ use core::net::IpAddr;
 use std::collections::BTreeSet;
 
 use farm_core::event::protocol_name;
+use farm_core::id::FeatureLevel;
 use farm_core::model::{
-    Criterion, Mode, ModuleKind, NoVlan, Protocol, Service, ServiceSettings, VirtualIp, Vlan, is_unicast,
+    Criterion, Mode, ModuleKind, NoVlan, Ports, Protocol, Service, ServiceSettings, VirtualIp, Vlan,
+    is_unicast, services_overlap,
 };
-use farm_core::{fact, limits};
+use farm_core::{Problem, fact, limits};
 
 use crate::finding::write_as;
 use crate::reader::{At, Reader, Table};
@@ -19,12 +21,39 @@ struct Declared {
     line: u32,
 }
 
+/// The tables `[[vip]]` and `[[service]]` of a definition.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TrafficTables {
+    /// The virtual IPs, in the order of their tables.
+    pub(crate) vips: Vec<VirtualIp>,
+    /// For each service, the index of its table. It is empty if the services are implied.
+    pub(crate) services: Vec<usize>,
+    /// Some ports are written or implied in a way that earlier versions cannot read.
+    has_port_sets: bool,
+}
+
+impl TrafficTables {
+    pub(crate) fn ensure_supported(&self, level: FeatureLevel) -> Result<(), Problem> {
+        let needed = FeatureLevel::PORT_RANGES;
+        if !self.has_port_sets || level >= needed {
+            return Ok(());
+        }
+        let fact = fact!(
+            "ports_need_level",
+            "lists of ports, ranges and whole addresses need feature level {needed}, but the cluster uses {level}: finish the upgrade, or write one [[service]] for each port",
+            needed,
+            level
+        );
+        Err(Problem::new("level_not_final", fact, "farmctl cluster finalize"))
+    }
+}
+
 /// The services with the modes of their virtual IPs.
 pub(crate) fn read<'t>(
     reader: &mut Reader<'t>,
     root: &mut Table<'t>,
     kind: Option<ModuleKind>,
-) -> Vec<(Service, Mode)> {
+) -> (Vec<(Service, Mode)>, TrafficTables) {
     let vips = reader.tables(root, "vip", limits::VIPS);
     let services = reader.tables(root, "service", limits::SERVICES);
     if kind.is_some_and(|kind| !kind.has_traffic()) {
@@ -41,22 +70,39 @@ pub(crate) fn read<'t>(
                 fact!("remove_or_make_farm", "remove it, or write kind = \"farm\""),
             );
         }
-        return Vec::new();
+        return (Vec::new(), TrafficTables::default());
     }
     let all = vips.len();
     let vips: Vec<Declared> = vips.into_iter().filter_map(|table| read_vip(reader, table)).collect();
     check_distinct(reader, &vips);
     // With a virtual IP that was not understood, nothing can be said about services that name none.
     let whole = vips.len() == all;
-    let written = services.len();
-    let read = |table| read_service(reader, table, &vips, whole);
-    let services: Vec<At<Service>> = services.into_iter().filter_map(read).collect();
+    let mut tables = TrafficTables { vips: vips.iter().map(|v| v.vip).collect(), ..TrafficTables::default() };
+    // Where one server has all clients, the address can belong to it like any other.
+    if services.is_empty() && kind.is_some_and(|kind| kind != ModuleKind::Farm) {
+        tables.has_port_sets = !vips.is_empty();
+        return (vips.iter().flat_map(whole_address).collect(), tables);
+    }
+    let (written, mut services, mut all_read) = (services, Vec::new(), true);
+    for (index, table) in written.into_iter().enumerate() {
+        let read = read_service(reader, table, &vips, whole);
+        all_read &= read.is_some();
+        let (more, is_set) = read.unwrap_or_default();
+        services.extend(more);
+        tables.services.resize(services.len(), index);
+        tables.has_port_sets |= is_set;
+    }
     check_services(reader, &services);
-    if services.len() == written {
+    if all_read {
         check_used(reader, &services, &vips);
     }
     let mode = |service: &Service| vips.iter().find(|v| v.vip == service.vip).map(|v| v.mode);
-    services.into_iter().filter_map(|s| Some((s.value, mode(&s.value)?))).collect()
+    (services.into_iter().filter_map(|s| Some((s.value, mode(&s.value)?))).collect(), tables)
+}
+
+fn whole_address(declared: &Declared) -> [(Service, Mode); 2] {
+    let service = |protocol| Service::new((declared.vip, protocol, Ports::ALL), Criterion::default().into());
+    [Protocol::Tcp, Protocol::Udp].map(|protocol| (service(protocol), declared.mode))
 }
 
 fn read_vip<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> Option<Declared> {
@@ -139,12 +185,13 @@ fn check_distinct(reader: &mut Reader<'_>, vips: &[Declared]) {
     }
 }
 
+/// One service for each entry of `port`, and whether that key is more than a number.
 fn read_service<'t>(
     reader: &mut Reader<'t>,
     mut table: Table<'t>,
     vips: &[Declared],
     whole: bool,
-) -> Option<At<Service>> {
+) -> Option<(Vec<At<Service>>, bool)> {
     let line = table.line;
     let named = table.contains("vip");
     let ip = read_address(reader, &mut table, "vip", "[[service]] vip");
@@ -153,15 +200,19 @@ fn read_service<'t>(
     let protocols = [("tcp", Protocol::Tcp), ("udp", Protocol::Udp)];
     let protocol = reader.choice(&mut table, "protocol", &protocols);
     reader.need(&table, "port", "80");
-    let port = reader.number(&mut table, "port", 1..=u32::from(u16::MAX));
+    let ports = reader.ports(&mut table, "port");
     let settings = read_settings(reader, &mut table);
     reader.finish(table);
     if named && ip.is_none() {
         return None;
     }
     let vip = choose(reader, vips, whole, (ip, vlan.ok()?, line))?;
-    let port = u16::try_from(port?.value).ok()?;
-    Some(At { value: Service { vip, protocol: protocol?, port, settings: settings? }, line })
+    let (protocol, settings, (ports, is_set)) = (protocol?, settings?, ports?);
+    let service = |port: At<Ports>| At {
+        value: Service { vip, protocol, port: port.value, settings },
+        line: if is_set { port.line } else { line },
+    };
+    Some((ports.into_iter().map(service).collect(), is_set))
 }
 
 fn read_settings<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>) -> Option<ServiceSettings> {
@@ -234,10 +285,21 @@ fn choose(
 }
 
 fn check_services(reader: &mut Reader<'_>, services: &[At<Service>]) {
-    let mut seen = BTreeSet::new();
-    for At { value: service, line } in services {
-        if !seen.insert(service.key()) {
-            let (vip, protocol, port) = (service.vip, protocol_name(service.protocol), service.port);
+    if let Some(extra) = services.get(limits::SERVICES) {
+        let fact = fact!(
+            "too_many_ports",
+            "{count} ports and ranges; the limit is {most}",
+            count = services.len(),
+            most = limits::SERVICES
+        );
+        reader.found.line(extra.line, fact, fact!("use_port_range", "write a range, which counts as one"));
+        return;
+    }
+    for (index, At { value: service, line }) in services.iter().enumerate() {
+        let overlaps = |other: &&At<Service>| services_overlap(&other.value.key(), &service.key());
+        let Some(other) = services[..index].iter().find(overlaps) else { continue };
+        let (vip, protocol, port) = (service.vip, protocol_name(service.protocol), service.port);
+        if other.value.port == port {
             let fact = fact!(
                 "service_declared_twice",
                 "service {vip} {protocol} port {port} is declared twice",
@@ -246,6 +308,17 @@ fn check_services(reader: &mut Reader<'_>, services: &[At<Service>]) {
                 port
             );
             reader.found.line(*line, fact, fact!("keep_one", "keep one of them"));
+        } else {
+            let fact = fact!(
+                "declared_ports_overlap",
+                "service {vip} {protocol} port {port} overlaps port {other} in line {line}",
+                vip,
+                protocol,
+                port,
+                other = other.value.port,
+                line = other.line
+            );
+            reader.found.line(*line, fact, fact!("name_port_once", "name each port only once"));
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::modules::unknown_module;
+use super::overlaps::{check_disjoint, check_replaces};
 use super::{Done, ensure, happened, standby};
 use crate::event::{Event, Kind, mode_name};
 use crate::id::{EntryId, NodeId};
@@ -112,6 +113,8 @@ impl ClusterState {
             check_unchanged(name, &module, service, *mode)?;
         }
         for (service, mode) in outline.services.iter().filter(|(service, _)| is_new(service)) {
+            check_disjoint(service, outline.services.iter().map(|(other, _)| other.key()))?;
+            check_replaces(name, &module, service)?;
             events.extend(self.add_service(name, service, *mode)?.0);
         }
         let named = |k: &_| outline.services.iter().any(|(service, _)| service.key() == *k);
@@ -183,18 +186,7 @@ pub(super) fn kind_conflict(name: &ModuleName) -> Problem {
 
 /// Settings and mode cannot change in place, because nodes would briefly hash or deliver by different rules.
 fn check_unchanged(name: &ModuleName, module: &Module, service: &Service, mode: Mode) -> Result<(), Problem> {
-    let at = service.vip.at(service.port);
-    let cure = || format!("farmctl module apply {name}");
-    if let Some(setting) = module.services.get(&service.key()).and_then(|old| old.conflict(&service.settings))
-    {
-        let fact = fact!(
-            "service_setting_is_fixed",
-            "the {setting} of {at} cannot change while it is served: remove the service, apply, add it again and apply",
-            setting,
-            at
-        );
-        return Err(Problem::new("criterion_conflict", fact, cure()));
-    }
+    check_replaces(name, module, service)?;
     ensure(module.vips.get(&service.vip) == Some(&mode), || {
         let has = module.vips.get(&service.vip).map_or("no", |mode| mode_name(*mode));
         let fact = fact!(
@@ -204,6 +196,6 @@ fn check_unchanged(name: &ModuleName, module: &Module, service: &Service, mode: 
             vip = service.vip,
             has
         );
-        Problem::new("mode_conflict", fact, cure())
+        Problem::new("mode_conflict", fact, format!("farmctl module apply {name}"))
     })
 }

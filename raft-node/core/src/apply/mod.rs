@@ -10,6 +10,7 @@ mod maintenance;
 mod mirror;
 mod modules;
 mod nodes;
+mod overlaps;
 mod restart;
 mod restore;
 mod standby;

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::definition::{kind_conflict, runs_on};
 use super::nodes::{check_name, own_addresses};
+use super::overlaps::check_disjoint;
 use super::{Done, ensure, happened, mirror, standby};
 use crate::event::{Event, Kind, mode_name, protocol_name};
 use crate::id::NodeId;
 use crate::limits;
 use crate::model::{
     BucketState, Mode, Module, ModuleKind, ModuleName, Node, Role, Service, ServiceKey, VirtualIp, Weight,
-    is_unicast,
+    is_unicast, services_overlap,
 };
 use crate::state::{ClusterState, Retired};
 use crate::time::Span;
@@ -50,6 +51,7 @@ impl ClusterState {
 
     pub(super) fn service_add(&mut self, name: &ModuleName, service: &Service, mode: Mode) -> Done {
         self.check_undefined(name)?;
+        check_disjoint(service, self.modules.get(name).into_iter().flat_map(|m| m.services.keys().copied()))?;
         self.add_service(name, service, mode)
     }
 
@@ -166,7 +168,7 @@ impl ClusterState {
 
     fn check_service(&self, name: &ModuleName, service: &Service, mode: Mode) -> Result<(), Problem> {
         let vip = service.vip;
-        ensure(service.port > 0, || {
+        ensure(service.port.first() > 0, || {
             Problem::new(
                 "port_zero",
                 fact!("port_zero", "port 0 cannot be served"),
@@ -257,7 +259,7 @@ impl ClusterState {
     /// with its last service, only when that holds for all its services.
     fn check_retired(&self, service: &Service) -> Result<(), Problem> {
         let carried = self.module_of(service.vip).is_some();
-        let bars = |k: &ServiceKey| *k == service.key() || (!carried && k.0 == service.vip);
+        let bars = |k: &ServiceKey| services_overlap(k, &service.key()) || (!carried && k.0 == service.vip);
         let waiting = self.retired.iter().find(|(k, _)| bars(k)).map(|(_, r)| r);
         waiting.map_or(Ok(()), |retired| {
             let nodes = retired.unfenced.iter().copied().chain(retired.pending.iter().map(|p| p.node));

@@ -1,5 +1,9 @@
 //! The criterion of a service and the mode of a virtual IP cannot change in place, so such a change takes two revisions.
 
+use std::collections::BTreeSet;
+
+use farm_core::model::{Mode, Service, services_overlap};
+
 use super::SettingsText;
 use crate::{Definition, Files, SETTINGS};
 
@@ -17,26 +21,31 @@ impl Interruption {
     #[must_use]
     pub fn between(name: &str, old: &Files, new: &Files) -> Option<Self> {
         let [old, new] = [old, new].map(|files| Definition::parse(name, files.clone()).ok());
-        let (old, Definition { services: wanted, mut files, .. }) = old.zip(new)?;
+        let (old, Definition { services: wanted, traffic, mut files, .. }) = old.zip(new)?;
         let mut text = SettingsText::parse(files.0.get(SETTINGS)?.as_text()?)?;
-        let mut services = Vec::new();
-        for (index, (service, mode)) in wanted.iter().enumerate().rev() {
-            let mut same_vip = old.services.iter().filter(|(old, _)| old.vip == service.vip);
-            if same_vip
-                .any(|(old, old_mode)| old_mode != mode || (old.key() == service.key() && old != service))
-            {
-                text.remove("service", index);
-                services.insert(0, service.vip.at(service.port).to_string());
+        let conflicts = |(service, mode): &(Service, Mode)| {
+            old.services.iter().filter(|(old, _)| old.vip == service.vip).any(|(old, old_mode)| {
+                old_mode != mode
+                    || (services_overlap(&old.key(), &service.key()) && old.settings != service.settings)
+            })
+        };
+        // The services of one table go together, and so do those that a virtual IP implies.
+        let table = |index: usize| (traffic.services.get(index).copied(), wanted[index].0.vip);
+        let gone: BTreeSet<_> =
+            (0..wanted.len()).filter(|index| conflicts(&wanted[*index])).map(table).collect();
+        let (removed, kept): (Vec<usize>, Vec<usize>) =
+            (0..wanted.len()).partition(|index| gone.contains(&table(*index)));
+        for index in gone.iter().rev().filter_map(|(index, _)| *index) {
+            text.remove("service", index);
+        }
+        for (index, vip) in traffic.vips.iter().enumerate().rev() {
+            if !kept.iter().any(|service| wanted[*service].0.vip == *vip) {
+                text.remove("vip", index);
             }
         }
         files.0.get_mut(SETTINGS)?.bytes = text.as_str().into();
-        // The only possible errors are now the virtual IPs that have lost their last service.
-        for unused in Definition::parse(name, files.clone()).err().into_iter().flatten().rev() {
-            let index =
-                text.list("vip").iter().position(|vip| text.line(&vip.key("address")) >= unused.line)?;
-            text.remove("vip", index);
-        }
-        files.0.get_mut(SETTINGS)?.bytes = text.as_str().into();
+        let services: Vec<String> =
+            removed.iter().map(|index| &wanted[*index].0).map(|s| s.vip.at(s.port)).collect();
         (!services.is_empty()).then_some(Self { files, services })
     }
 }
