@@ -58,7 +58,7 @@ fn by_solicitation(
 pub fn answerer(slot: &Slot, asker: &Asker) -> Option<NodeIndex> {
     let vip = slot.vip(asker.link, &Address::v6(asker.vip))?;
     let flow = Flow::solicitation(Address::v6(asker.address), Address::v6(asker.vip));
-    let entry = slot.entry(vip.module, slot.bucket(vip, &flow).ok()?);
+    let entry = slot.entry(vip.module, slot.bucket(&flow, None).ok()?);
     match Mode::try_from(vip.mode).ok()? {
         Mode::Directed => answering(&entry, Phase::try_from(entry.phase).ok()?),
         Mode::Flood => None,

@@ -12,7 +12,8 @@ use crate::flow::Address;
 use crate::layout::{
     BUCKETS, Entry, LINKS, MODULES, MacCell, NODES, Node, SERVICES, Service, Slot, VIPS, Vip,
 };
-use crate::table::{FillError, service_key};
+use crate::ranges::Range;
+use crate::table::{FillError, Served, service_key};
 use crate::verdict::{Criterion, Mode};
 
 /// All zeros, so it takes no room in the binary.
@@ -93,6 +94,8 @@ pub struct SlotBuilder {
     image: Image,
     vips: Vec<Vip>,
     services: Vec<Service>,
+    ranges: Vec<Range>,
+    excluded: Vec<Range>,
     macs: Vec<MacCell>,
 }
 
@@ -108,7 +111,14 @@ impl SlotBuilder {
         image.head.epoch = epoch;
         image.head.me = me;
         image.head.hash_key = hash_key;
-        Ok(Self { image, vips: Vec::new(), services: Vec::new(), macs: Vec::new() })
+        Ok(Self {
+            image,
+            vips: Vec::new(),
+            services: Vec::new(),
+            ranges: Vec::new(),
+            excluded: Vec::new(),
+            macs: Vec::new(),
+        })
     }
 
     /// Adds a virtual IP of the module in slot `module`, carried by `link`. `vmac` matters in flood mode only.
@@ -143,11 +153,36 @@ impl SlotBuilder {
         port: u16,
         criterion: Criterion,
     ) -> Result<(), ImageError> {
-        let counter = u8::try_from(self.services.len());
-        let counter = counter.map_err(|_| ImageError::Fill("services", FillError::TooMany(SERVICES)))?;
+        let counter = self.next_counter()?;
         let key = service_key(vip.0, protocol, port);
-        self.services.push(Service { key, criterion: criterion.into(), counter, reserved: [0; 2] });
+        self.services.push(Service { key, criterion: criterion.into(), counter, range_word: 0 });
         Ok(())
+    }
+
+    /// Adds a service with the ports from `first` to `last`.
+    ///
+    /// # Errors
+    /// Beyond [`SERVICES`].
+    pub fn range(
+        &mut self,
+        vip: VipId,
+        protocol: u8,
+        (first, last): (u16, u16),
+        criterion: Criterion,
+    ) -> Result<(), ImageError> {
+        let served = Served { criterion: criterion.into(), counter: self.next_counter()? };
+        self.ranges.push(Range::service(vip.0, protocol, (first, last), served));
+        Ok(())
+    }
+
+    /// Takes a port out of all ranges. Name it only once.
+    pub fn exclude(&mut self, protocol: u8, port: u16) {
+        self.excluded.push(Range::excluded(protocol, port));
+    }
+
+    fn next_counter(&self) -> Result<u8, ImageError> {
+        let counter = u8::try_from(self.services.len() + self.ranges.len());
+        counter.map_err(|_| ImageError::Fill("services", FillError::TooMany(SERVICES)))
     }
 
     /// Describes a node (this one too) on a link. Its MAC there must be its own.
@@ -182,11 +217,16 @@ impl SlotBuilder {
     /// The table, closed.
     ///
     /// # Errors
-    /// When two virtual IPs, services or MACs are the same.
+    /// When two virtual IPs, services or MACs are the same, or two ranges overlap.
     pub fn finish(mut self) -> Result<Image, ImageError> {
         let named = |what| move |error| ImageError::Fill(what, error);
         self.image.place_vips(&self.vips).map_err(named("virtual IPs"))?;
         self.image.place_services(&self.services).map_err(named("services"))?;
+        // Without a range the list stays empty, and is never searched.
+        if !self.ranges.is_empty() {
+            self.ranges.append(&mut self.excluded);
+            self.image.place_ranges(&mut self.ranges).map_err(named("ranges of ports"))?;
+        }
         self.image.place_macs(&self.macs).map_err(named("MACs of nodes"))?;
         Ok(self.image)
     }

@@ -8,6 +8,7 @@ use crate::layout::{LINKS, Port, Slot, Vip};
 use crate::parse::{Arp, ETHERTYPE_ARP, Ethernet, Solicitation};
 use crate::read::{First, Reading, read};
 use crate::rewrite::is_marked;
+use crate::table::Served;
 use crate::verdict::{BootTime, Dst, Mode, NodeIndex, Reason, Sender, Verdict};
 use crate::vlan::Vlan;
 
@@ -44,17 +45,20 @@ pub fn judge(
 ) -> Verdict {
     let mut reading = Reading::default();
     match read(slot, ingress.link, ethernet, frame, &mut reading) {
-        First::Packet => conclude(slot, ingress, &reading, env),
+        First::Packet => {}
         First::Fragment => {
             if let Some(ports) = fragment::ports(ethernet, frame, env) {
                 reading.learn(ports);
             }
-            conclude(slot, ingress, &reading, env)
         }
-        First::Solicitation => solicited(slot, ingress, ethernet, frame, env),
-        First::Done(Reason::Passed) => Verdict::Pass,
-        First::Done(reason) => Verdict::Drop(reason),
+        First::Solicitation => return solicited(slot, ingress, ethernet, frame, env),
+        First::Done(Reason::Passed) => return Verdict::Pass,
+        First::Done(reason) => return Verdict::Drop(reason),
     }
+    if reading.find_single(slot) {
+        reading.find_range(slot);
+    }
+    conclude(slot, ingress, &reading, env)
 }
 
 /// The second half, for a packet.
@@ -94,7 +98,7 @@ fn judge_packet(
         (Some((_, true)), Kind::Echo) if flow.client_port == PROBE_ID => Sender::Prober,
         _ => sender(by, is_marked(reading.class())),
     };
-    match decided(slot, ingress, vip, &flow, from, dst, env)? {
+    match decided(slot, ingress, vip, (&flow, reading.service()), from, dst, env)? {
         Verdict::Forward { .. } if reading.hops() < HOPS_LEFT => Err(Reason::HopLimit),
         verdict => Ok(verdict),
     }
@@ -128,7 +132,7 @@ fn judge_solicitation(
     // RFC 2464 §7.
     let group = ethernet.destination & 0xffff == 0x3333;
     let dst = if group { Dst::Broadcast } else { dst(ethernet.destination, ingress.port, vip) };
-    decided(slot, ingress, vip, &solicitation.flow(), sender(by, false), dst, env)
+    decided(slot, ingress, vip, (&solicitation.flow(), None), sender(by, false), dst, env)
 }
 
 /// What a node asks itself names the MAC that it comes from; what it sends on names the asker's.
@@ -147,7 +151,7 @@ fn judge_arp(
     }
     let by = slot.owner_of_mac(ethernet.source).map(|node| (node, arp.sender_mac == ethernet.source));
     let dst = dst(ethernet.destination, ingress.port, vip);
-    decided(slot, ingress, vip, &arp.flow(), sender(by, false), dst, env)
+    decided(slot, ingress, vip, (&arp.flow(), None), sender(by, false), dst, env)
 }
 
 #[inline(always)]
@@ -155,7 +159,7 @@ fn decided(
     slot: &Slot,
     ingress: &Ingress<'_>,
     vip: &Vip,
-    flow: &Flow,
+    (flow, service): (&Flow, Option<Served>),
     from: Sender,
     dst: Dst,
     env: &impl Env,
@@ -163,7 +167,7 @@ fn decided(
     let mode = Mode::try_from(vip.mode).map_err(|_| Reason::BadTable)?;
     let question = Question {
         flow: *flow,
-        entry: slot.entry(vip.module, slot.bucket(vip, flow)?),
+        entry: slot.entry(vip.module, slot.bucket(flow, service)?),
         me: NodeIndex(slot.head.me),
         mode,
         from,

@@ -126,8 +126,8 @@ pub struct Service {
     pub criterion: u8,
     /// Its index in [`crate::tally::Tally::services`]. Older versions write 0, and do not read it.
     pub counter: u8,
-    /// Reserved, 0.
-    pub reserved: [u8; 2],
+    /// Unrelated to this service: a word of the list of [`crate::ranges`].
+    pub range_word: u16,
 }
 
 /// A node as seen on one link.
@@ -195,8 +195,8 @@ pub struct Head {
     pub me: u8,
     /// Generation of the hash key; reserved for rotation.
     pub hash_generation: u8,
-    /// Reserved, 0.
-    pub reserved: [u8; 2],
+    /// Length of the list of [`crate::ranges`]. Older versions write 0, and do not read it.
+    pub ranges: u16,
 }
 
 /// One published table.
@@ -312,7 +312,7 @@ impl Slot {
             mac_seed: 0,
             me: 0,
             hash_generation: 0,
-            reserved: [0; 2],
+            ranges: 0,
         },
         vips: [Vip {
             address: Address::UNSPECIFIED6,
@@ -323,7 +323,7 @@ impl Slot {
             link: 0,
             reserved: [0; 6],
         }; VIP_CELLS],
-        services: [Service { key: 0, criterion: 0, counter: 0, reserved: [0; 2] }; SERVICE_CELLS],
+        services: [Service { key: 0, criterion: 0, counter: 0, range_word: 0 }; SERVICE_CELLS],
         nodes: [[Node { address6: [0; 16], address4: [0; 4], mac: [0; 6], reserved: [0; 6] }; NODES]; LINKS],
         macs: [MacCell(0); MAC_CELLS],
         entries: [[Entry { current: 0, previous: 0, phase: 0, reserved: 0 }; BUCKETS]; MODULES],
@@ -340,10 +340,10 @@ macro_rules! packed {
 }
 packed!(Entry, 4; current: u8, previous: u8, phase: u8, reserved: u8);
 packed!(Vip, 32; address: Address, vmac: [u8; 6], id: u8, module: u8, mode: u8, link: u8, reserved: [u8; 6]);
-packed!(Service, 8; key: u32, criterion: u8, counter: u8, reserved: [u8; 2]);
+packed!(Service, 8; key: u32, criterion: u8, counter: u8, range_word: u16);
 packed!(Node, 32; address6: [u8; 16], address4: [u8; 4], mac: [u8; 6], reserved: [u8; 6]);
 packed!(Head, 56; deadline: u64, epoch: u64, generation: u64, hash_key: [u64; 2], vip_seed: u32, service_seed: u32,
-    mac_seed: u32, me: u8, hash_generation: u8, reserved: [u8; 2]);
+    mac_seed: u32, me: u8, hash_generation: u8, ranges: u16);
 packed!(Identity, 32; cluster: [u8; 16], node: u64, layout: u32, reserved: u32);
 packed!(Port, 24; mac: [u8; 6], proof: [u8; 6], ifindex: u32, vlan: u32, remembers: u8,
     reserved: [u8; 3]);

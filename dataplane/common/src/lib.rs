@@ -9,6 +9,7 @@
 //! | [`layout`] | maps as bytes |
 //! | [`hash`] | client -> bucket, and the one-probe tables |
 //! | [`table`] | look-ups in a [`layout::Slot`], and filling one |
+//! | [`ranges`] | services with a range of ports |
 //! | [`bytes`], [`parse`], [`flow`], [`vlan`] | frame -> [`flow::Flow`], and the network it came in on |
 //! | [`fragment`] | fragments of one packet |
 //! | [`memory`] | flows without a socket on this node |
@@ -36,6 +37,7 @@ pub mod judge;
 pub mod layout;
 pub mod memory;
 pub mod parse;
+pub mod ranges;
 pub mod read;
 pub mod rewrite;
 pub mod table;

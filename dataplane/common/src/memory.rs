@@ -66,17 +66,21 @@ impl FlowKey {
 pub struct ServiceKey {
     /// The virtual IP, as words.
     pub vip: [u64; 2],
-    /// The port.
+    /// The port, or [`ServiceKey::RANGES`].
     pub port: u32,
     /// `flow::protocol`.
     pub protocol: u32,
 }
 
 impl ServiceKey {
+    /// Stands for all ranges of a virtual IP and protocol.
+    pub const RANGES: u16 = 0;
+
     /// The service of a flow.
     #[inline(always)]
-    pub fn of(flow: &Flow) -> Self {
-        Self { vip: flow.vip.words(), port: flow.service_port.into(), protocol: flow.protocol.into() }
+    pub fn of(flow: &Flow, is_in_range: bool) -> Self {
+        let port = if is_in_range { Self::RANGES } else { flow.service_port };
+        Self { vip: flow.vip.words(), port: port.into(), protocol: flow.protocol.into() }
     }
 }
 

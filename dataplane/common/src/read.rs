@@ -8,13 +8,14 @@ use crate::parse::{
     Arp, ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6, EXTENSIONS, Ethernet, Header, Solicitation, ipv4,
     ipv4_destination, ipv6, ipv6_destination,
 };
+use crate::table::Served;
 use crate::verdict::Reason;
 use crate::vlan::Vlan;
 
 /// What a first look at a frame says.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum First {
-    /// A packet for a virtual IP, now in the [`Reading`]: [`crate::judge::conclude`] follows.
+    /// A packet for a virtual IP, now in the [`Reading`]: [`Reading::find_single`] and [`crate::judge::conclude`] follow.
     Packet,
     /// A fragment of one, without ports: before that, [`Reading::learn`] what [`crate::fragment::ports`] knows.
     Fragment,
@@ -51,7 +52,16 @@ pub struct Reading {
     link: u16,
     /// Bytes of the IP packet, as its header says.
     pub(crate) length: u16,
+    /// [`NO_SERVICE`], [`SINGLE`] or [`RANGE`].
+    found: u32,
+    criterion: u16,
+    counter: u16,
 }
+
+/// What kind of service has the port of a reading.
+const NO_SERVICE: u32 = 0;
+const SINGLE: u32 = 1;
+const RANGE: u32 = 2;
 
 impl Reading {
     #[inline(always)]
@@ -73,7 +83,46 @@ impl Reading {
             vlan: ethernet.vlan,
             link: u16::from(link),
             length: header.end.wrapping_sub(ethernet.payload()) as u16,
+            found: NO_SERVICE,
+            criterion: 0,
+            counter: 0,
         }
+    }
+
+    /// Looks for a service with just the packet's port. Returns whether [`Reading::find_range`] must follow.
+    #[inline(always)]
+    pub fn find_single(&mut self, slot: &Slot) -> bool {
+        let Some(service) = slot.service(self.vip(slot), self.protocol as u8, self.service_port) else {
+            return slot.head.ranges != 0;
+        };
+        self.set_service(SINGLE, service.into());
+        false
+    }
+
+    /// Looks for a service whose range includes the packet's port.
+    #[inline(always)]
+    pub fn find_range(&mut self, slot: &Slot) {
+        if let Some(served) = slot.range(self.vip(slot), self.protocol as u8, self.service_port) {
+            self.set_service(RANGE, served);
+        }
+    }
+
+    #[inline(always)]
+    fn set_service(&mut self, found: u32, served: Served) {
+        (self.found, self.criterion, self.counter) = (found, served.criterion.into(), served.counter.into());
+    }
+
+    /// The service that was found.
+    #[inline(always)]
+    pub(crate) fn service(&self) -> Option<Served> {
+        (self.found != NO_SERVICE)
+            .then_some(Served { criterion: self.criterion as u8, counter: self.counter as u8 })
+    }
+
+    /// Whether that service has a range of ports.
+    #[inline(always)]
+    pub fn is_in_range(&self) -> bool {
+        self.found == RANGE
     }
 
     /// The virtual IP it is for.

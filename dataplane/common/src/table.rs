@@ -14,6 +14,22 @@ pub fn service_key(vip: u8, protocol: u8, port: u16) -> u32 {
     u32::from(vip) << 24 | u32::from(protocol) << 16 | u32::from(port)
 }
 
+/// What the table says about the service of a port.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Served {
+    /// As [`Service::criterion`].
+    pub criterion: u8,
+    /// As [`Service::counter`].
+    pub counter: u8,
+}
+
+impl From<&Service> for Served {
+    #[inline(always)]
+    fn from(service: &Service) -> Self {
+        Self { criterion: service.criterion, counter: service.counter }
+    }
+}
+
 impl Slot {
     /// The virtual IP with this address on a link. On another one the same address is somebody else's.
     #[inline(always)]
@@ -35,7 +51,7 @@ impl Slot {
         &self.vips[cell & (VIP_CELLS - 1)]
     }
 
-    /// The service of a virtual IP at this port.
+    /// The service of a virtual IP that has this single port. See also [`Slot::range`].
     #[inline(always)]
     pub fn service(&self, vip: &Vip, protocol: u8, port: u16) -> Option<&Service> {
         let key = service_key(vip.id, protocol, port);
@@ -62,19 +78,19 @@ impl Slot {
         self.entries[usize::from(module) & (MODULES - 1)][bucket.index()]
     }
 
-    /// The bucket of a flow to this virtual IP.
+    /// The bucket of a flow, whose port has this service.
     ///
     /// # Errors
     /// [`Reason::NoService`] when the flow has a port at which nothing is configured,
     /// [`Reason::BadTable`] for a criterion this program does not know.
     #[inline(always)]
-    pub fn bucket(&self, vip: &Vip, flow: &Flow) -> Result<Bucket, Reason> {
-        let (client, port) = match flow.kind.has_ports().then_some(flow.service_port) {
-            None => (flow.client, None),
+    pub fn bucket(&self, flow: &Flow, service: Option<Served>) -> Result<Bucket, Reason> {
+        let (client, port) = match flow.kind.has_ports() {
+            false => (flow.client, None),
             // An error about an echo reply: the flow is one of addresses.
-            Some(_) if matches!(flow.protocol, protocol::ICMP | protocol::ICMPV6) => (flow.client, None),
-            Some(port) => {
-                let service = self.service(vip, flow.protocol, port).ok_or(Reason::NoService)?;
+            true if matches!(flow.protocol, protocol::ICMP | protocol::ICMPV6) => (flow.client, None),
+            true => {
+                let service = service.ok_or(Reason::NoService)?;
                 let by = Criterion::try_from(service.criterion).map_err(|_| Reason::BadTable)?;
                 by.hashed(&flow.client, flow.client_port)
             }
@@ -120,7 +136,7 @@ impl Slot {
         Ok(())
     }
 
-    /// Replaces all services.
+    /// Replaces all services with a single port. [`Slot::place_ranges`] must follow.
     ///
     /// # Errors
     /// See [`FillError`]; the table is unchanged then.

@@ -87,7 +87,7 @@ pub struct Workspace {
 }
 
 const _: () = assert!(SERVICES == 1 << u8::BITS, "a byte indexes the services");
-const _: () = assert!(size_of::<Workspace>() == 72 + 40 * SERVICES + 16 * NODES, "padding");
+const _: () = assert!(size_of::<Workspace>() == 80 + 40 * SERVICES + 16 * NODES, "padding");
 
 impl Default for Tally {
     fn default() -> Self {
@@ -122,21 +122,13 @@ impl Tally {
 
     /// Counts an accepted packet. `cell` returns the tag with an index below [`TAGS`].
     #[inline(always)]
-    pub fn count_accepted<'t>(
-        &mut self,
-        slot: &Slot,
-        reading: &Reading,
-        cell: impl FnOnce(u32) -> Option<&'t mut u32>,
-    ) {
+    pub fn count_accepted<'t>(&mut self, reading: &Reading, cell: impl FnOnce(u32) -> Option<&'t mut u32>) {
         const _: () =
             assert!(Kind::Syn as u16 == 0 && Kind::Segment as u16 == 1 && Kind::Datagram as u16 == 2);
         if reading.kind > Kind::Datagram as u16 {
             return;
         }
-        let Some(service) = slot.service(reading.vip(slot), reading.protocol as u8, reading.service_port)
-        else {
-            return;
-        };
+        let Some(service) = reading.service() else { return };
         let counts = &mut self.services[usize::from(service.counter)];
         counts.packets += 1;
         counts.bytes += u64::from(reading.length);

@@ -21,7 +21,7 @@ pub fn record(ctx: *mut xdp_md, slot: &Slot) {
     let (Some(ethernet), Some(reading)) = (Ethernet::parse(&packet), maps::reading()) else { return };
     let Some(flow) = reading.flow_to(slot) else { return };
     let of_flow = matches!(flow.kind, Kind::Syn | Kind::Segment | Kind::Datagram);
-    if !of_flow || FARM_ELSEWHERE.get_ptr(&ServiceKey::of(&flow)).is_none() {
+    if !of_flow || FARM_ELSEWHERE.get_ptr(&ServiceKey::of(&flow, reading.is_in_range())).is_none() {
         return;
     }
     write(&FlowKey::of(&flow), flow.kind, memory::end(&ethernet, &packet));
@@ -51,8 +51,8 @@ pub const HELD: u32 = 1;
 
 /// What stands in for the flow's socket.
 #[inline(never)]
-pub fn recall(flow: &Flow) -> u32 {
-    if FARM_ELSEWHERE.get_ptr(&ServiceKey::of(flow)).is_none() {
+pub fn recall(flow: &Flow, is_in_range: bool) -> u32 {
+    if FARM_ELSEWHERE.get_ptr(&ServiceKey::of(flow, is_in_range)).is_none() {
         return UNKNOWN;
     }
     let (key, now) = (FlowKey::of(flow), now());

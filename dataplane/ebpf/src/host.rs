@@ -60,9 +60,10 @@ impl Env for Host<'_> {
 /// registers and stack also on the paths that never ask.
 #[inline(never)]
 fn ask(ctx: *mut xdp_md, slot: &Slot, port: &Port) -> u32 {
-    let Some(flow) = maps::reading().and_then(|reading| reading.flow_to(slot)) else { return NONE };
+    let Some(reading) = maps::reading() else { return NONE };
+    let Some(flow) = reading.flow_to(slot) else { return NONE };
     // What is not remembered may still have a socket here: one from before the service's listener closed.
-    if port.remembers != 0 && flows::recall(&flow) == flows::HELD {
+    if port.remembers != 0 && flows::recall(&flow, reading.is_in_range()) == flows::HELD {
         return FLOW;
     }
     let (tuple, size) = tuple(&flow);

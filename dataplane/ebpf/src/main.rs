@@ -48,6 +48,10 @@ pub fn farm_filter(ctx: XdpContext) -> u32 {
         First::Done(Reason::Passed) => return pass(&ctx),
         First::Done(reason) => return finish(&ctx, XDP_DROP, reason),
     }
+    let workspace = reread(workspace);
+    if workspace.reading.find_single(slot) {
+        find_range(slot);
+    }
     let Workspace { reading, tally } = reread(workspace);
     let reading = &*reading;
     let ingress = Ingress { link: reading.link(), ..ingress };
@@ -64,7 +68,7 @@ pub fn farm_filter(ctx: XdpContext) -> u32 {
     // Counted last, where few values are left, so that the verifier need not follow it for every path of the decision.
     tally.count_received(slot, reading);
     if action == XDP_PASS {
-        tally.count_accepted(slot, reading, maps::tag);
+        tally.count_accepted(reading, maps::tag);
     }
     action
 }
@@ -102,6 +106,14 @@ fn recall(ctx: *mut xdp_md) {
     let (Some(ethernet), Some(reading)) = (Ethernet::parse(&packet), maps::reading()) else { return };
     if let Some(ports) = fragment::ports(&ethernet, &packet, &maps::Memory) {
         reading.learn(ports);
+    }
+}
+
+/// Out of line, so that a packet for a single port does not pay for the registers of the search.
+#[inline(never)]
+fn find_range(slot: &Slot) {
+    if let Some(reading) = maps::reading() {
+        reading.find_range(slot);
     }
 }
 
