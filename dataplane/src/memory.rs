@@ -24,7 +24,7 @@ unsafe impl Pod for Raw<ServiceKey> {}
 /// A service of this node without a socket of its own network namespace.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Service {
-    /// Virtual IP and port.
+    /// Virtual IP and port. The port [`ServiceKey::RANGES`] stands for all ranges of that address.
     pub at: SocketAddr,
     /// `farm_common::flow::protocol`.
     pub protocol: u8,
@@ -33,6 +33,9 @@ pub struct Service {
 impl std::fmt::Display for Service {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let protocol = if self.protocol == protocol::UDP { "udp" } else { "tcp" };
+        if self.at.port() == ServiceKey::RANGES {
+            return write!(f, "{}/{protocol}", self.at.ip());
+        }
         write!(f, "{}/{protocol}", self.at)
     }
 }
@@ -133,7 +136,11 @@ impl Memory {
         }
         let mut keys: Vec<Raw<FlowKey>> =
             self.flows.keys().collect::<Result<_, _>>().map_err(io::Error::other)?;
-        keys.retain(|key| services.contains(&service_of(&key.0)));
+        keys.retain(|key| {
+            let single = service_of(&key.0);
+            services.contains(&single)
+                || services.contains(&ServiceKey { port: ServiceKey::RANGES.into(), ..single })
+        });
         Ok(keys)
     }
 }

@@ -265,7 +265,7 @@ fn service(number: u16, module: u16) -> Body {
     let service = Service {
         vip,
         protocol: Protocol::Tcp,
-        port: 1000 + number,
+        port: (1000 + number).into(),
         settings: Criterion::SourceAddress.into(),
     };
     Body::ServiceAdd { module: ModuleName(format!("m{module}")), service, mode: Mode::Directed }

@@ -221,6 +221,7 @@ impl Config {
             pin_dir: self.pin_dir.clone(),
             guard_table: self.guard_table.clone(),
             socket: self.socket.clone(),
+            local_ports: self.http.iter().map(|at| (farm_core::model::Protocol::Tcp, at.port())).collect(),
         }
     }
 

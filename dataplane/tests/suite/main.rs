@@ -8,6 +8,7 @@ mod fuzz;
 mod guard;
 mod program;
 mod program_support;
+mod ranges;
 mod sockets;
 mod table;
 mod tally;

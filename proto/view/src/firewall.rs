@@ -1,5 +1,7 @@
 //! The commands that open ports in the firewall managers of the distributions, for `farmctl setup` and the daemon.
 
+use std::ops::RangeInclusive;
+
 /// The ports of farmd.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ports {
@@ -13,8 +15,8 @@ impl Ports {
     /// The rules that open them to an address or a subnet.
     #[must_use]
     pub fn rules(self, source: &str) -> [Rule; 2] {
-        let tcp = self.tcp.into_iter().filter(|port| *port != 0).collect();
-        [("tcp", tcp), ("udp", vec![self.udp])].map(|(protocol, ports)| Rule {
+        let tcp = self.tcp.into_iter().filter(|port| *port != 0).map(|port| port..=port).collect();
+        [("tcp", tcp), ("udp", vec![self.udp..=self.udp])].map(|(protocol, ports)| Rule {
             side: Side::Source,
             address: source.into(),
             protocol,
@@ -113,7 +115,7 @@ pub struct Rule {
     /// `tcp` or `udp`.
     pub protocol: &'static str,
     /// The destination ports.
-    pub ports: Vec<u16>,
+    pub ports: Vec<RangeInclusive<u16>>,
 }
 
 impl Rule {
@@ -123,29 +125,36 @@ impl Rule {
         let Self { side, address, protocol, ports } = self;
         let family = if address.contains(':') { "ip6" } else { "ip" };
         let side = if *side == Side::Source { "saddr" } else { "daddr" };
-        let ports =
-            if let [port] = ports[..] { port.to_string() } else { format!("{{ {} }}", self.port_list(", ")) };
+        let list = self.port_texts('-').join(", ");
+        let ports = if ports.len() == 1 { list } else { format!("{{ {list} }}") };
         format!("{family} {side} {address} {protocol} dport {ports} accept")
     }
 
     fn ufw(&self) -> String {
         let (from, to) =
             if self.side == Side::Source { (&*self.address, "any") } else { ("any", &*self.address) };
-        format!("ufw allow proto {} from {from} to {to} port {}", self.protocol, self.port_list(","))
+        format!(
+            "ufw allow proto {} from {from} to {to} port {}",
+            self.protocol,
+            self.port_texts(':').join(",")
+        )
     }
 
     fn rich(&self) -> impl Iterator<Item = String> {
-        let Self { side, address, protocol, ports } = self;
+        let Self { side, address, protocol, .. } = self;
         let family = if address.contains(':') { "ipv6" } else { "ipv4" };
         let side = if *side == Side::Source { "source" } else { "destination" };
         let addresses = format!(r#"family="{family}" {side} address="{address}""#);
-        ports
-            .iter()
+        self.port_texts('-')
+            .into_iter()
             .map(move |port| format!(r#"rule {addresses} port port="{port}" protocol="{protocol}" accept"#))
     }
 
-    fn port_list(&self, separator: &str) -> String {
-        self.ports.iter().map(ToString::to_string).collect::<Vec<_>>().join(separator)
+    /// `to` stands between the bounds of a range.
+    fn port_texts(&self, to: char) -> Vec<String> {
+        let text =
+            |(first, last)| if first == last { format!("{first}") } else { format!("{first}{to}{last}") };
+        self.ports.iter().map(|ports| text((*ports.start(), *ports.end()))).collect()
     }
 }
 
@@ -158,6 +167,19 @@ mod tests {
         assert!(Manager::Firewalld.is_active("running\n") && !Manager::Firewalld.is_active("not running\n"));
         assert!(Manager::Ufw.is_active("Status: active\n\nTo  Action  From\n"));
         assert!(!Manager::Ufw.is_active("Status: inactive\n"));
+    }
+
+    #[test]
+    fn each_firewall_has_its_spelling_of_a_range() {
+        let rule = Rule {
+            side: Side::Destination,
+            address: "192.0.2.10".into(),
+            protocol: "tcp",
+            ports: vec![30..=39],
+        };
+        assert_eq!(rule.nft(), "ip daddr 192.0.2.10 tcp dport 30-39 accept");
+        assert_eq!(rule.ufw(), "ufw allow proto tcp from any to 192.0.2.10 port 30:39");
+        assert!(rule.rich().all(|rule| rule.contains(r#"port port="30-39""#)));
     }
 
     #[test]

@@ -104,6 +104,24 @@ impl From<&v1::StatusResponse> for Services {
     }
 }
 
+/// The port of a service, its range, or `all`.
+#[must_use]
+pub fn ports(service: &v1::Service) -> String {
+    if service.ports.is_empty() { service.port.to_string() } else { service.ports.clone() }
+}
+
+/// The lowest and the highest port of a service.
+#[must_use]
+pub fn port_range(service: &v1::Service) -> std::ops::RangeInclusive<u32> {
+    let bounds =
+        service.ports.split_once('-').and_then(|(first, last)| first.parse().ok().zip(last.parse().ok()));
+    match bounds {
+        Some((first, last)) => first..=last,
+        None if service.ports.is_empty() => service.port..=service.port,
+        None => 1..=u32::from(u16::MAX),
+    }
+}
+
 /// The virtual IP of a service of `module`.
 #[must_use]
 pub fn vip_of<'a>(module: &'a v1::Module, service: &v1::Service) -> Option<&'a v1::VirtualIp> {

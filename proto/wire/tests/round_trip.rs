@@ -124,7 +124,9 @@ fn node() -> impl Strategy<Value = Node> {
 fn service() -> impl Strategy<Value = Service> {
     let protocol = select(vec![Protocol::Tcp, Protocol::Udp]);
     let criterion = select(vec![Criterion::SourceAddress, Criterion::SourcePort, Criterion::SourceNetwork]);
-    (vip(), protocol, 1u16.., criterion).prop_map(|(vip, protocol, port, criterion)| Service {
+    let ports = (1u16.., select(vec![0, 1, u16::MAX]))
+        .prop_map(|(first, more)| format!("{first}-{}", first.saturating_add(more)).parse().unwrap());
+    (vip(), protocol, ports, criterion).prop_map(|(vip, protocol, port, criterion)| Service {
         vip,
         protocol,
         port,
@@ -893,6 +895,14 @@ fn mirrors_of_feature_level_4_stay_readable() {
     let ledger = Ledger { generation, record: Some(record), reports: [Some(peer), Some(report)] };
     let pair = Pair { servers: ["node1".into(), "node2".into()], prefer: Some(Side::A) };
     reads(stored, &Mirror { pair, ledger });
+}
+
+#[test]
+fn a_range_of_feature_level_5_stays_readable() {
+    let stored = b"\x0a\x0810.0.0.1\x10\x01\x20\x01\xe2\x03\x0530-39";
+    let message: v1::Service = prost::Message::decode(&stored[..]).unwrap();
+    assert_eq!(message.port, 0, "earlier versions refuse it");
+    assert_eq!(Service::from_wire(message).unwrap().port, "30-39".parse().unwrap());
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 pub use bucket_set::BucketSet;
 pub use farm_common::vlan::{NoVlan, Vlan};
-pub use ports::{OwnPorts, Ports, PortsError, services_overlap};
+pub use ports::{OwnPorts, Ports, PortsError, default_mirror_port, services_overlap};
 
 use crate::id::{EntryId, Epoch, NodeId};
 use crate::limits;

@@ -11,7 +11,7 @@ use farm_common::{layout, verdict};
 
 use crate::id::{ClusterId, NodeId};
 use crate::model::{
-    BucketState, Criterion, Link, Mode, Module, Node, Phase, Protocol, ServiceKey, VirtualIp,
+    BucketState, Criterion, Link, Mode, Module, Node, OwnPorts, Phase, Protocol, ServiceKey, VirtualIp,
 };
 use crate::state::ClusterState;
 
@@ -39,6 +39,14 @@ impl From<ImageError> for RenderError {
 /// # Errors
 /// [`RenderError`].
 pub fn render(state: &ClusterState, me: NodeId) -> Result<Image, RenderError> {
+    render_with(state, me, &OwnPorts::new())
+}
+
+/// Like [`render`]. Ranges also leave out the `local` ports of this node's daemon.
+///
+/// # Errors
+/// [`RenderError`].
+pub fn render_with(state: &ClusterState, me: NodeId, local: &OwnPorts) -> Result<Image, RenderError> {
     let indices = indices(state);
     let (own, index) = state.nodes.get(&me).zip(indices.get(&me)).ok_or(RenderError::NotMember(me))?;
     let mut builder = SlotBuilder::new(state.generation.number, state.epoch.0, *index, hash_key(state))?;
@@ -49,6 +57,9 @@ pub fn render(state: &ClusterState, me: NodeId) -> Result<Image, RenderError> {
     }
     for module in state.modules.values() {
         render_module(&mut builder, state, own, module, &indices)?;
+    }
+    for (protocol, port) in state.own_ports(local) {
+        builder.exclude(protocol_of(protocol), port);
     }
     Ok(builder.finish()?)
 }
@@ -68,7 +79,16 @@ pub fn counter_indices(state: &ClusterState, me: NodeId) -> Option<CounterIndice
     let (table, own) = (render(state, me).ok()?, state.nodes.get(&me)?);
     let index = |key: &ServiceKey| {
         let vip = table.vip(link_for(own, key.0)?, &Address::from(key.0.ip))?;
-        Some((*key, table.service(vip, protocol_of(key.1), key.2)?.counter))
+        let counter = match key.2.single() {
+            Some(port) => table.service(vip, protocol_of(key.1), port)?.counter,
+            // The first ports of a range may be Farm's own.
+            None => {
+                (key.2.first()..=key.2.last())
+                    .find_map(|port| table.range(vip, protocol_of(key.1), port))?
+                    .counter
+            }
+        };
+        Some((*key, counter))
     };
     let services =
         state.modules.values().flat_map(|module| module.services.keys()).filter_map(index).collect();
@@ -112,7 +132,11 @@ fn render_module(
         let Some(link) = link_for(own, *vip) else { continue };
         let id = builder.vip(vip.ip, module.slot, link, mode_of(*mode), virtual_mac(state.cluster, *vip))?;
         for ((_, protocol, port), settings) in module.services.iter().filter(|((ip, _, _), _)| ip == vip) {
-            builder.service(id, protocol_of(*protocol), *port, criterion_of(settings.criterion))?;
+            let (protocol, criterion) = (protocol_of(*protocol), criterion_of(settings.criterion));
+            match port.single() {
+                Some(port) => builder.service(id, protocol, port, criterion)?,
+                None => builder.range(id, protocol, (port.first(), port.last()), criterion)?,
+            }
         }
     }
     for (bucket, bucket_state) in module.assignment.iter().enumerate() {

@@ -68,8 +68,8 @@ pub struct Arrival {
     pub protocol: Protocol,
     /// The destination address.
     pub to: IpAddr,
-    /// The destination port.
-    pub port: u16,
+    /// The lowest and the highest destination port. A rule that matches only some of them may match.
+    pub ports: (u16, u16),
     /// The interface on which it arrives, if that is known.
     pub interface: Option<String>,
 }
@@ -171,7 +171,7 @@ pub fn manager(ruleset: &Value) -> Option<Manager> {
 #[must_use]
 pub fn ruling(ruleset: &Value, packet: &Packet) -> Ruling {
     let Packet { protocol, to, port, .. } = *packet;
-    evaluate(ruleset, &Arrival { protocol, to, port, interface: None })
+    evaluate(ruleset, &Arrival { protocol, to, ports: (port, port), interface: None })
 }
 
 /// Whether the table of `chain` is active, and sees packets of this family.
@@ -337,7 +337,7 @@ impl Walk<'_> {
 
     /// Whether what is on the left is, or is among, what is on the right; `None`: not known.
     fn compared(self, left: &Value, right: &Value) -> Option<bool> {
-        let Arrival { protocol, to, port, .. } = *self.packet;
+        let Arrival { protocol, to, ports, .. } = *self.packet;
         let right = self.elements(right)?;
         let named = |value: &Value| {
             Some(value.as_str() == Some(protocol.word()) || value.as_u64() == Some(protocol.number()))
@@ -345,7 +345,7 @@ impl Walk<'_> {
         if let Some(payload) = left.get("payload") {
             let field = payload["field"].as_str()?;
             return match payload["protocol"].as_str()? {
-                "tcp" | "udp" | "th" if field == "dport" => among(&right, |value| number(value, port)),
+                "tcp" | "udp" | "th" if field == "dport" => among(&right, |value| number(value, ports)),
                 "ip" if field == "protocol" => among(&right, named),
                 "ip6" if field == "nexthdr" => among(&right, named),
                 "ip" | "ip6" if field == "daddr" => among(&right, |value| address(value, to)),
@@ -389,11 +389,12 @@ fn among(values: &[Value], is: impl Fn(&Value) -> Option<bool>) -> Option<bool> 
     }
 }
 
-fn number(value: &Value, port: u16) -> Option<bool> {
-    if let Some(range) = value.get("range") {
-        return Some(range[0].as_u64()? <= port.into() && u64::from(port) <= range[1].as_u64()?);
-    }
-    value.as_u64().map(|number| number == u64::from(port))
+/// Whether all of the ports match, or none; `None` also if only some do.
+fn number(value: &Value, (first, last): (u16, u16)) -> Option<bool> {
+    let (low, high) = value.get("range").map_or((value, value), |range| (&range[0], &range[1]));
+    let (low, high, first, last) = (low.as_u64()?, high.as_u64()?, u64::from(first), u64::from(last));
+    let all = low <= first && last <= high;
+    (all || high < first || last < low).then_some(all)
 }
 
 fn address(value: &Value, to: IpAddr) -> Option<bool> {
@@ -502,7 +503,7 @@ mod tests {
 
     fn for_web(policy: &str, statements: Value) -> [bool; 3] {
         let to = "10.0.0.100".parse().unwrap();
-        let packet = Arrival { protocol: Protocol::Tcp, to, port: 80, interface: Some("eth0".into()) };
+        let packet = Arrival { protocol: Protocol::Tcp, to, ports: (80, 80), interface: Some("eth0".into()) };
         let ruleset = json!({ "nftables": [chain("input", policy), rule("input", statements)] });
         let ServiceRules { translated, dropped, selective } = ServiceRules::of(&ruleset, &packet);
         [translated, dropped, selective]
@@ -533,6 +534,23 @@ mod tests {
             assert_eq!(for_web("drop", json!([port("tcp", json!(80)), target])), [true, false, false]);
             assert_eq!(for_web("accept", json!([port("tcp", json!(81)), target])), [false; 3]);
         }
+    }
+
+    #[test]
+    fn a_range_is_blocked_only_if_all_its_ports_are() {
+        let of = |policy: &str, ports: Value, verdict: Value| {
+            let (to, interface) = ("10.0.0.100".parse().unwrap(), Some("eth0".into()));
+            let packet = Arrival { protocol: Protocol::Tcp, to, ports: (100, 200), interface };
+            let rule = rule("input", json!([port("tcp", ports), verdict]));
+            let rules = ServiceRules::of(&json!({ "nftables": [chain("input", policy), rule] }), &packet);
+            (rules.dropped, rules.translated)
+        };
+        assert_eq!(of("drop", json!(99), json!({"accept": null})), (true, false));
+        assert_eq!(of("drop", json!(150), json!({"accept": null})), (false, false));
+        assert_eq!(of("accept", json!({"range": [100, 200]}), json!({"drop": null})), (true, false));
+        assert_eq!(of("accept", json!({"range": [100, 199]}), json!({"drop": null})), (false, false));
+        assert_eq!(of("accept", json!(200), json!({"dnat": {"addr": "172.17.0.2"}})), (false, true));
+        assert_eq!(of("accept", json!(201), json!({"dnat": {"addr": "172.17.0.2"}})), (false, false));
     }
 
     #[test]

@@ -87,15 +87,10 @@ impl SockDiag {
     /// # Errors
     /// [`Error::System`] when the kernel refuses (`CONFIG_INET_DIAG` off, module not loadable).
     pub async fn tcp(&mut self, services: &BTreeSet<(IpAddr, u16)>) -> Result<Vec<Socket>, Error> {
-        self.list(IPPROTO_TCP, &tcp_states(), services).await
-    }
-
-    /// The same for UDP: the sockets that are connected to a peer, each `Established`.
-    ///
-    /// # Errors
-    /// As [`SockDiag::tcp`].
-    pub async fn udp(&mut self, services: &BTreeSet<(IpAddr, u16)>) -> Result<Vec<Socket>, Error> {
-        self.list(IPPROTO_UDP, &StateFlags::ESTABLISHED, services).await
+        if services.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.connections(Protocol::Tcp, |at| services.contains(&(at.ip(), at.port()))).await
     }
 
     /// Where TCP listens on one of `ports`.
@@ -119,13 +114,27 @@ impl SockDiag {
     /// # Errors
     /// As [`SockDiag::tcp`].
     pub async fn bound(&mut self, protocol: Protocol, ports: &BTreeSet<u16>) -> Result<Vec<Listener>, Error> {
-        let mut found = Vec::new();
         if ports.is_empty() {
-            return Ok(found);
+            return Ok(Vec::new());
         }
+        self.bound_where(protocol, true, |port| ports.contains(&port)).await
+    }
+
+    /// The sockets that are bound to a `wanted` port. `connected`: also UDP sockets that have a peer.
+    ///
+    /// # Errors
+    /// As [`SockDiag::tcp`].
+    pub async fn bound_where(
+        &mut self,
+        protocol: Protocol,
+        connected: bool,
+        wanted: impl Fn(u16) -> bool,
+    ) -> Result<Vec<Listener>, Error> {
+        let mut found = Vec::new();
         let (number, states) = match protocol {
             Protocol::Tcp => (IPPROTO_TCP, StateFlags::LISTEN),
-            Protocol::Udp => (IPPROTO_UDP, StateFlags::ESTABLISHED | StateFlags::CLOSE),
+            Protocol::Udp if connected => (IPPROTO_UDP, StateFlags::ESTABLISHED | StateFlags::CLOSE),
+            Protocol::Udp => (IPPROTO_UDP, StateFlags::CLOSE),
         };
         for family in [AF_INET, AF_INET6] {
             let mut answers = self.dump(request(family, number, &states))?;
@@ -138,27 +147,32 @@ impl SockDiag {
                     // For a TCP listener, these fields are the length and the limit of its accept queue.
                     full: protocol == Protocol::Tcp && header.recv_queue > header.send_queue,
                 };
-                found.extend(Some(listener).filter(|listener| ports.contains(&listener.at.port())));
+                found.extend(Some(listener).filter(|listener| wanted(listener.at.port())));
             }
         }
         Ok(found)
     }
 
-    async fn list(
+    /// Like [`SockDiag::tcp`], for the `wanted` local addresses. In UDP these are the sockets that are connected to a peer,
+    /// each `Established`.
+    ///
+    /// # Errors
+    /// As [`SockDiag::tcp`].
+    pub async fn connections(
         &mut self,
-        protocol: u8,
-        states: &StateFlags,
-        services: &BTreeSet<(IpAddr, u16)>,
+        protocol: Protocol,
+        wanted: impl Fn(SocketAddr) -> bool,
     ) -> Result<Vec<Socket>, Error> {
         let mut found = BTreeSet::new();
-        if services.is_empty() {
-            return Ok(Vec::new());
-        }
+        let (number, states) = match protocol {
+            Protocol::Tcp => (IPPROTO_TCP, tcp_states()),
+            Protocol::Udp => (IPPROTO_UDP, StateFlags::ESTABLISHED),
+        };
         // A dual-stack listener's IPv4 connections are IPv6 sockets: always ask for both.
         for family in [AF_INET, AF_INET6] {
-            let mut answers = self.dump(request(family, protocol, states))?;
+            let mut answers = self.dump(request(family, number, &states))?;
             while let Some(answer) = answers.next().await {
-                found.extend(socket(&response(answer.payload)?.header).filter(|s| is_of(s, services)));
+                found.extend(socket(&response(answer.payload)?.header).filter(|s| wanted(s.local)));
             }
         }
         Ok(found.into_iter().collect())
@@ -172,10 +186,6 @@ impl SockDiag {
         message.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
         self.handle.request(message, NetlinkAddr::new(0, 0)).map_err(|_| Error::Closed { action: action() })
     }
-}
-
-fn is_of(socket: &Socket, services: &BTreeSet<(IpAddr, u16)>) -> bool {
-    services.contains(&(socket.local.ip(), socket.local.port()))
 }
 
 fn request(family: u8, protocol: u8, states: &StateFlags) -> InetRequest {

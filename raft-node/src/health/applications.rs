@@ -429,7 +429,7 @@ mod tests {
     fn reports_never_started_and_not_redundant() {
         let module = |kind| Module {
             services: [(
-                (std::net::IpAddr::from([192, 0, 2, 1]).into(), farm_core::model::Protocol::Tcp, 80),
+                (std::net::IpAddr::from([192, 0, 2, 1]).into(), farm_core::model::Protocol::Tcp, 80.into()),
                 farm_core::model::Criterion::SourceAddress.into(),
             )]
             .into(),

@@ -117,7 +117,10 @@ mod tests {
         let bucket =
             BucketState { current: Some(current), previous, phase, changed: Epoch(1), pending: Vec::new() };
         Module {
-            services: BTreeMap::from([((VIP.into(), Protocol::Tcp, 80), Criterion::SourceAddress.into())]),
+            services: BTreeMap::from([(
+                (VIP.into(), Protocol::Tcp, 80.into()),
+                Criterion::SourceAddress.into(),
+            )]),
             assignment: vec![bucket],
             ..Module::new(ModuleKind::Farm, 0, 1)
         }

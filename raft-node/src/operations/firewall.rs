@@ -150,7 +150,7 @@ fn service_rules(node: &Node, module: &Module) -> Rules {
             side: Side::Destination,
             address: vip.ip.to_string(),
             protocol: protocol_name(*protocol),
-            ports: vec![*port],
+            ports: vec![port.first()..=port.last()],
         });
         (link.name.clone(), rules.collect())
     });

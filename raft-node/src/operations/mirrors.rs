@@ -39,7 +39,7 @@ pub fn firewall_rule(
     let address = addresses[side.peer()].to_string();
     Some((
         addresses[side],
-        Rule { side: Side::Source, address, protocol: "tcp", ports: vec![port, port + 1] },
+        Rule { side: Side::Source, address, protocol: "tcp", ports: vec![port..=port, port + 1..=port + 1] },
     ))
 }
 

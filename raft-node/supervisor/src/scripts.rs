@@ -226,10 +226,10 @@ pub fn limit(run: &Run, definition: &Definition) -> (&'static str, Duration) {
     }
 }
 
-/// Finds a process outside the module that uses one of the module's TCP ports.
+/// Finds a process outside the module that uses one of the module's TCP ports. A range may include those of other programs.
 pub async fn taken_port(definition: &Definition, group: PathBuf) -> Option<Holder> {
     let services = definition.services.iter().filter(|(service, _)| service.protocol == Protocol::Tcp);
-    let ports: Vec<u16> = services.map(|(service, _)| service.port).collect();
+    let ports: Vec<u16> = services.filter_map(|(service, _)| service.port.single()).collect();
     // This blocks, because it scans all of /proc. If it finds nothing, the failure is reported without this detail.
     let found = tokio::task::spawn_blocking(move || holder(&ports, &group)).await.ok().flatten();
     found.filter(|holder| !is_watched(definition, holder))

@@ -2,7 +2,7 @@
 //! filter remembers in place of sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::SocketAddr;
 
 use farm_common::flow::protocol;
 use farm_common::memory::Stage;
@@ -12,18 +12,12 @@ use farm_core::table::bucket_of;
 use farm_dataplane::memory::{Remembered, Service};
 use farm_host::sockets::{SockDiag, Socket};
 
-type Services = BTreeMap<(IpAddr, u16), BTreeSet<Criterion>>;
-
-/// The services of `module` over this transport, as local socket addresses. A socket does not show its VLAN, so if two VLANs
+/// The criteria of the services of `module` that have this local address. A socket does not show its VLAN, so if two VLANs
 /// use the same address, it is counted under the criteria of both.
-fn services(module: &Module, transport: Protocol) -> Services {
-    let mut services = Services::new();
-    for ((vip, protocol, port), settings) in &module.services {
-        if *protocol == transport {
-            services.entry((vip.ip, *port)).or_default().insert(settings.criterion);
-        }
-    }
-    services
+fn criteria(module: &Module, transport: Protocol, at: SocketAddr) -> BTreeSet<Criterion> {
+    let vips = module.vips.keys().filter(|vip| vip.ip == at.ip());
+    let services = vips.filter_map(|vip| module.service_at(*vip, transport, at.port()));
+    services.map(|key| module.services[&key].criterion).collect()
 }
 
 /// Every TCP socket of `module`'s services that has a peer, with its bucket.
@@ -35,9 +29,7 @@ pub(crate) async fn tcp(
     state: &ClusterState,
     module: &Module,
 ) -> Result<Vec<(Socket, usize)>, farm_host::Error> {
-    let services = services(module, Protocol::Tcp);
-    let sockets = diag.tcp(&services.keys().copied().collect()).await?;
-    Ok(in_buckets(state, &services, sockets).collect())
+    in_buckets(diag, state, module, Protocol::Tcp).await
 }
 
 /// Like [`tcp`], for connected UDP sockets.
@@ -49,9 +41,7 @@ pub(crate) async fn udp(
     state: &ClusterState,
     module: &Module,
 ) -> Result<Vec<(Socket, usize)>, farm_host::Error> {
-    let services = services(module, Protocol::Udp);
-    let sockets = diag.udp(&services.keys().copied().collect()).await?;
-    Ok(in_buckets(state, &services, sockets).collect())
+    in_buckets(diag, state, module, Protocol::Udp).await
 }
 
 /// The remembered flows of `module`, each as (is UDP, stage, bucket).
@@ -60,25 +50,32 @@ pub(crate) fn remembered(
     state: &ClusterState,
     module: &Module,
 ) -> Vec<(bool, Stage, usize)> {
-    let all = [(false, services(module, Protocol::Tcp)), (true, services(module, Protocol::Udp))];
     let of = |flow: &Remembered| {
         let Service { at, protocol: number } = flow.service;
         let udp = number == protocol::UDP;
-        let (_, services) = &all[usize::from(udp)];
-        let criteria = services.get(&(at.ip(), at.port())).into_iter().flatten();
-        let buckets = criteria.map(|by| bucket_of(state, flow.client, *by).index());
+        let criteria = criteria(module, if udp { Protocol::Udp } else { Protocol::Tcp }, at);
+        let buckets = criteria.into_iter().map(|by| bucket_of(state, flow.client, by).index());
         buckets.map(|bucket| (udp, flow.stage, bucket)).collect::<Vec<_>>()
     };
     flows.iter().flat_map(of).collect()
 }
 
-fn in_buckets(
+async fn in_buckets(
+    diag: &mut SockDiag,
     state: &ClusterState,
-    services: &Services,
-    sockets: Vec<Socket>,
-) -> impl Iterator<Item = (Socket, usize)> {
-    sockets.into_iter().flat_map(move |socket| {
-        let criteria = services.get(&(socket.local.ip(), socket.local.port())).into_iter().flatten();
-        criteria.map(move |by| (socket, bucket_of(state, socket.remote, *by).index()))
-    })
+    module: &Module,
+    transport: Protocol,
+) -> Result<Vec<(Socket, usize)>, farm_host::Error> {
+    if !module.services.keys().any(|key| key.1 == transport) {
+        return Ok(Vec::new());
+    }
+    let sockets = diag.connections(transport, |at| module.vips.keys().any(|vip| vip.ip == at.ip())).await?;
+    // Most sockets share a few local addresses.
+    let mut known = BTreeMap::new();
+    let mut found = Vec::new();
+    for socket in sockets {
+        let criteria = known.entry(socket.local).or_insert_with(|| criteria(module, transport, socket.local));
+        found.extend(criteria.iter().map(|by| (socket, bucket_of(state, socket.remote, *by).index())));
+    }
+    Ok(found)
 }

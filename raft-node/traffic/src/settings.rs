@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use farm_core::model::{Role, Vlan};
+use farm_core::model::{OwnPorts, Role, Vlan};
 use farm_dataplane::attach::XdpMode;
 
 /// Where and how the filter and the guard are installed.
@@ -20,6 +20,8 @@ pub struct Settings {
     pub guard_table: String,
     /// The daemon's Unix socket. The original values of changed sysctls are saved beside it.
     pub socket: PathBuf,
+    /// The ports of this daemon that the agreed state does not have.
+    pub local_ports: OwnPorts,
 }
 
 /// An interface that may carry virtual IPs.

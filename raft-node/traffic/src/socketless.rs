@@ -16,7 +16,7 @@ use farm_common::flow::protocol;
 use farm_common::layout::MAP_IDENTITY;
 use farm_core::code::EventCode;
 use farm_core::id::NodeId;
-use farm_core::model::{Protocol, VirtualIp};
+use farm_core::model::{Protocol, ServiceKey, VirtualIp};
 use farm_core::state::{ClusterState, Snapshot};
 use farm_core::{Fact, fact};
 use farm_dataplane::memory::{Memory, Remembered, Service};
@@ -29,6 +29,9 @@ use crate::desired::carried;
 
 /// Interval between scans. Applications start and stop at any time, and the filter learns a flow from its next frame.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The port of the key for ranges.
+const RANGES: u16 = farm_common::memory::ServiceKey::RANGES;
 
 /// Why a scan failed.
 #[derive(Debug, thiserror::Error)]
@@ -182,7 +185,12 @@ async fn without_socket(served: &BTreeSet<Service>) -> Result<BTreeSet<Service>,
         let bound = if service.protocol == protocol::UDP { &receivers } else { &listeners };
         bound.iter().any(|at| covers(*at, service.at))
     };
-    let idle = served.iter().filter(|service| !has_socket(service)).copied().collect();
+    // A range has ports without a listener at all times.
+    let idle = served
+        .iter()
+        .filter(|service| service.at.port() != RANGES && !has_socket(service))
+        .copied()
+        .collect();
     without_connection(&mut diag, idle).await
 }
 
@@ -216,17 +224,17 @@ fn served(state: &ClusterState, me: NodeId) -> BTreeSet<Service> {
         .collect();
     let services = state.modules.values().flat_map(|module| module.services.keys());
     let here = services.filter(|(vip, ..)| local.contains(vip));
-    here.map(|(vip, transport, port)| service(SocketAddr::new(vip.ip, *port), *transport)).collect()
+    here.copied().map(service).collect()
 }
 
-/// Converts an address and a protocol to the filter's key for a service.
+/// The filter's key for a service. All ranges of an address and a protocol share one.
 #[must_use]
-pub fn service(at: SocketAddr, transport: Protocol) -> Service {
+pub fn service((vip, transport, ports): ServiceKey) -> Service {
     let protocol = match transport {
         Protocol::Tcp => protocol::TCP,
         Protocol::Udp => protocol::UDP,
     };
-    Service { at, protocol }
+    Service { at: SocketAddr::new(vip.ip, ports.single().unwrap_or(RANGES)), protocol }
 }
 
 #[cfg(test)]

@@ -106,8 +106,9 @@ async fn count(
         let (tcp, udp) = (census::tcp(diag, state, module).await?, census::udp(diag, state, module).await?);
         for (transport, sockets) in [(Protocol::Tcp, tcp), (Protocol::Udp, udp)] {
             // Just after an application has started, the filter also remembers connections that have a socket.
+            let key = |at: std::net::SocketAddr| service((at.ip().into(), transport, at.port().into()));
             let known: BTreeSet<_> =
-                sockets.iter().map(|(socket, _)| (service(socket.local, transport), socket.remote)).collect();
+                sockets.iter().map(|(socket, _)| (key(socket.local), socket.remote)).collect();
             flows.retain(|flow| !known.contains(&(flow.service, flow.client)));
             buckets.extend(sockets.iter().map(|(_, bucket)| *bucket));
         }

@@ -30,6 +30,8 @@ pub struct HostView {
     pub(crate) sound: AtomicBool,
     /// An `RwLock`, because `explain` holds it for a long time while it loads its probe.
     filter: RwLock<Option<Filter>>,
+    /// See [`Settings::local_ports`].
+    pub local_ports: farm_core::model::OwnPorts,
     /// Services without a socket on this node.
     pub socketless: Arc<SocketlessServices>,
     /// Applications that need their addresses.
@@ -60,6 +62,7 @@ impl HostView {
             mode: settings.xdp_mode,
             sound: AtomicBool::new(true),
             filter: RwLock::new(None),
+            local_ports: settings.local_ports.clone(),
             socketless: Arc::new(SocketlessServices::new(settings.pin_dir.clone())),
             hosted: Hosted::default(),
             drains: Arc::default(),

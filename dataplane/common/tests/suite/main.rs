@@ -4,4 +4,5 @@ mod fragments;
 mod frame;
 mod hash;
 mod hops;
+mod ranges;
 mod walk;

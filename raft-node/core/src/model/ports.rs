@@ -5,6 +5,7 @@ use core::str::FromStr;
 use std::collections::BTreeSet;
 
 use super::{Module, Protocol, ServiceKey, VirtualIp};
+use crate::state::ClusterState;
 use crate::{Fact, fact};
 
 /// One port, or a range. A range never includes Farm's own ports ([`OwnPorts`]), even if they lie within its bounds.
@@ -144,6 +145,32 @@ impl PortsError {
 
 /// The ports of Farm itself, which no range includes.
 pub type OwnPorts = BTreeSet<(Protocol, u16)>;
+
+/// The first of the two TCP ports on which the mirror in `slot` replicates by default: after Farm's other ports, and below
+/// the ephemeral range.
+#[must_use]
+pub fn default_mirror_port(slot: u8) -> u16 {
+    7700 + 2 * u16::from(slot)
+}
+
+impl ClusterState {
+    /// The ports of all members and the default ports of all mirrors, in addition to the `local` ones that only the
+    /// configuration of a node has.
+    #[must_use]
+    pub fn own_ports(&self, local: &OwnPorts) -> OwnPorts {
+        let nodes = self.nodes.values().flat_map(|node| {
+            [
+                (Protocol::Tcp, node.api_port),
+                (Protocol::Tcp, node.peer_port),
+                (Protocol::Udp, node.lease_port),
+            ]
+        });
+        let mirrors = self.modules.values().filter(|module| module.mirror.is_some());
+        let replication = mirrors
+            .flat_map(|module| [0, 1].map(|next| (Protocol::Tcp, default_mirror_port(module.slot) + next)));
+        nodes.chain(replication).chain(local.iter().copied()).collect()
+    }
+}
 
 /// Whether two services claim a common port.
 #[must_use]

@@ -1,6 +1,7 @@
 //! What a server can know about a service without any client.
 
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
+use std::collections::BTreeSet;
 
 use crate::code::ConditionCode;
 use crate::event::protocol_name;
@@ -14,6 +15,8 @@ const LISTENER_GRACE: Span = Span::seconds(10);
 const ADDRESS_GRACE: Span = Span::seconds(5);
 /// Outlasts the reload of a firewall or of the network configuration.
 const RELOAD_GRACE: Span = Span::seconds(3);
+/// Ports of a range that a peer tries at once. Few servers have more listeners.
+const PORTS_TRIED: usize = 8;
 
 /// A socket that takes new clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,7 +42,7 @@ impl Listener {
 /// What the kernel of a server says about one service.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LocalFacts {
-    /// The sockets on its port, at any address.
+    /// The sockets on its ports, at any address.
     pub listeners: Vec<Listener>,
     /// A rule may send its clients to another address or port.
     pub translated: bool,
@@ -61,6 +64,31 @@ impl LocalFacts {
             return Some(elsewhere.map_or(Obstacle::NoListener, Obstacle::ListensElsewhere));
         }
         self.lacks_route.then_some(Obstacle::NoRoute)
+    }
+
+    /// The same for a range. It may have no listener for a long time, as the data ports of FTP do.
+    #[must_use]
+    pub fn obstacle_in_range(&self) -> Option<Obstacle> {
+        self.dropped.then_some(Obstacle::PortBlocked).or(self.lacks_route.then_some(Obstacle::NoRoute))
+    }
+
+    /// The ports of `service` that a peer tries, and whether they are all that can answer. In a range, the attempts that
+    /// fail may be a scan of closed ports, so only the ports with a listener count.
+    #[must_use]
+    pub fn ports_to_try(&self, (vip, _, ports): ServiceKey) -> (Vec<u16>, bool) {
+        if let Some(port) = ports.single() {
+            return (vec![port], true);
+        }
+        let open: BTreeSet<u16> = self.listeners_at(vip.ip).map(|listener| listener.at.port()).collect();
+        let are_all = open.len() <= PORTS_TRIED && !self.translated;
+        (open.into_iter().take(PORTS_TRIED).collect(), are_all)
+    }
+
+    /// The listeners that receive clients of the address `vip`.
+    pub fn listeners_at(&self, vip: IpAddr) -> impl Iterator<Item = &Listener> {
+        self.listeners
+            .iter()
+            .filter(move |listener| listener.covers(SocketAddr::new(vip, listener.at.port())))
     }
 }
 
@@ -188,6 +216,26 @@ mod tests {
         assert!(listening("0.0.0.0:80", false).obstacle(at("[fd00::100]:80")).is_some());
         assert_eq!(LocalFacts::default().obstacle(web), Some(Obstacle::NoListener));
         assert_eq!(LocalFacts { translated: true, ..LocalFacts::default() }.obstacle(web), None);
+    }
+
+    #[test]
+    fn a_range_is_judged_by_the_listeners_that_it_has() {
+        let service = (at("10.0.0.100:1").ip().into(), crate::model::Protocol::Tcp, crate::model::Ports::ALL);
+        assert_eq!(LocalFacts::default().obstacle_in_range(), None);
+        assert_eq!(
+            LocalFacts { dropped: true, ..LocalFacts::default() }.obstacle_in_range(),
+            Some(Obstacle::PortBlocked)
+        );
+        assert!(listening("127.0.0.1:25", false).ports_to_try(service).0.is_empty());
+        let web = listening("0.0.0.0:80", false);
+        assert_eq!(web.ports_to_try(service), (vec![80], true));
+        assert_eq!(LocalFacts { translated: true, ..web }.ports_to_try(service), (vec![80], false));
+        let listeners =
+            (1..10).flat_map(|port| listening(&format!("0.0.0.0:{port}"), false).listeners).collect();
+        assert_eq!(
+            LocalFacts { listeners, ..LocalFacts::default() }.ports_to_try(service),
+            ((1..9).collect(), false)
+        );
     }
 
     #[test]

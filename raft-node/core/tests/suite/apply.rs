@@ -329,7 +329,7 @@ fn the_same_address_in_two_vlans_is_two_virtual_ips() {
     log.any(add("web", service(80), Mode::Directed)).unwrap();
     log.any(add("mail", in_vlan, Mode::Flood)).unwrap();
     assert_eq!(log.any(add("mail", in_vlan, Mode::Flood)), Err("service_exists"));
-    assert_eq!(log.any(add("web", Service { port: 81, ..in_vlan }, Mode::Directed)), Err("vip_taken"));
+    assert_eq!(log.any(add("web", Service { port: 81.into(), ..in_vlan }, Mode::Directed)), Err("vip_taken"));
     let elsewhere = Service { vip: VirtualIp { vlan: Vlan::two(30, 30).unwrap(), ..in_vlan.vip }, ..in_vlan };
     assert_eq!(log.any(add("db", elsewhere, Mode::Directed)), Err("vip_uncovered"));
     log.any(Body::ServiceRemove { module: name("mail"), service: in_vlan }).unwrap();
@@ -358,7 +358,7 @@ fn a_module_is_applied_as_a_whole_or_not_at_all() {
     let mut log = Log::with_nodes(2);
     log.any(module_apply(outline(&[service(80), service(81)]), b"one")).unwrap();
     let web = |log: &Log| log.state.modules[&name("web")].clone();
-    let ports = |log: &Log| web(log).services.keys().map(|(_, _, port)| *port).collect::<Vec<_>>();
+    let ports = |log: &Log| web(log).services.keys().map(|(_, _, port)| port.first()).collect::<Vec<_>>();
     assert_eq!((ports(&log), web(&log).drain), (vec![80, 81], Some(Span::seconds(30))));
     assert_eq!(web(&log).weights[&NodeId(1)], Weight(50));
     let before = log.state.clone();
@@ -378,13 +378,46 @@ fn a_module_is_applied_as_a_whole_or_not_at_all() {
     assert_eq!(log.any(removed), Err("module_defined"));
 }
 
+fn range(ports: &str) -> Service {
+    Service { port: ports.parse().unwrap(), ..service(1) }
+}
+
+#[test]
+fn a_range_needs_its_feature_level_and_ports_of_its_own() {
+    let mut log = Log::with_nodes(2);
+    log.state.level = FeatureLevel(4);
+    assert_eq!(log.any(add("web", range("30-39"), Mode::Directed)), Err("level_not_final"));
+    assert_eq!(log.any(module_apply(outline(&[range("all")]), b"one")), Err("level_not_final"));
+    log.state.level = FeatureLevel::PORT_RANGES;
+    let mut put = |ports| log.any(add("web", range(ports), Mode::Directed));
+    assert_eq!(["30-39", "29", "40-49"].map(&mut put), [Ok(()); 3]);
+    assert_eq!(["30", "39-40", "1-29", "all"].map(&mut put), [Err("service_overlaps"); 4]);
+    assert_eq!(put("30-39"), Err("service_exists"));
+    assert_eq!(log.any(module_apply(outline(&[range("1-9"), range("9")]), b"one")), Err("service_overlaps"));
+}
+
+#[test]
+fn a_range_replaces_services_in_one_step_only_with_their_criterion() {
+    let mut log = Log::with_nodes(2);
+    log.state.level = FeatureLevel::PORT_RANGES;
+    log.any(module_apply(outline(&[service(80)]), b"one")).unwrap();
+    let by_port = Service { settings: Criterion::SourcePort.into(), ..range("all") };
+    assert_eq!(log.any(module_apply(outline(&[by_port]), b"two")), Err("criterion_conflict"));
+    log.any(module_apply(outline(&[range("all")]), b"two")).unwrap();
+    assert!(log.state.modules[&name("web")].services.keys().eq([&range("all").key()]));
+    // A node with an older table may still serve the ports of a removed range.
+    log.any(module_apply(outline(&[service(80)]), b"three")).unwrap();
+    log.state.retired.insert(range("all").key(), farm_core::state::Retired::default());
+    assert_eq!(log.any(module_apply(outline(&[service(80), service(81)]), b"four")), Err("service_retiring"));
+}
+
 #[test]
 fn the_port_of_an_only_service_changes_in_one_step() {
     let mut log = Log::with_nodes(2);
     log.any(module_apply(outline(&[service(80)]), b"one")).unwrap();
     log.any(module_apply(outline(&[service(81)]), b"two")).unwrap();
     let web = &log.state.modules[&name("web")];
-    assert_eq!(web.services.keys().map(|(_, _, port)| *port).collect::<Vec<_>>(), [81]);
+    assert_eq!(web.services.keys().map(|(_, _, port)| port.first()).collect::<Vec<_>>(), [81]);
     assert_eq!(web.vips.len(), 1, "its virtual IP never went");
 }
 

@@ -70,7 +70,7 @@ impl Journals {
             changed: Epoch(1),
             pending: Vec::new(),
         };
-        let service = (IpAddr::from([192, 0, 2, 1]).into(), Protocol::Tcp, 80);
+        let service = (IpAddr::from([192, 0, 2, 1]).into(), Protocol::Tcp, 80.into());
         let module = Module {
             services: [(service, Criterion::SourceAddress.into())].into(),
             assignment: (1..=3).map(bucket).collect(),

@@ -6,7 +6,7 @@ use farm_common::flow::Address;
 use farm_common::verdict;
 use farm_core::id::{ClusterId, NodeId};
 use farm_core::model::{Criterion, Link, Mode, Phase, Protocol, VirtualIp, Vlan};
-use farm_core::table::{RenderError, render, virtual_mac};
+use farm_core::table::{RenderError, counter_indices, render, render_with, virtual_mac};
 
 use crate::world::World;
 
@@ -55,7 +55,7 @@ fn a_virtual_ip_is_on_the_link_of_its_vlan() {
     let twin = VirtualIp { ip, vlan };
     let module = state.modules.values_mut().next().unwrap();
     module.vips.insert(twin, Mode::Flood);
-    module.services.insert((twin, Protocol::Tcp, 443), Criterion::SourcePort.into());
+    module.services.insert((twin, Protocol::Tcp, 443.into()), Criterion::SourcePort.into());
     let table = render(&state, NodeId(1)).unwrap();
     let [in_vlan, plain] = [0, 1].map(|link| table.vip(link, &Address::from(ip)).unwrap());
     assert_eq!((in_vlan.link, plain.link), (0, 1));
@@ -88,4 +88,25 @@ fn a_virtual_mac_is_local_unicast_and_depends_on_cluster_address_and_vlan() {
         assert!(!all[..at].contains(one));
     }
     assert_eq!(mac(1, "10.0.0.1", none), all[0]);
+}
+
+#[test]
+fn a_range_leaves_out_the_ports_of_every_node() {
+    let mut world = World::new(2, 8);
+    world.service_add();
+    world.run(3_000);
+    let mut state = world.state();
+    state.nodes.get_mut(&NodeId(2)).unwrap().api_port = 7598;
+    let module = state.modules.values_mut().next().unwrap();
+    let vip = *module.vips.keys().next().unwrap();
+    let keys = [Protocol::Tcp, Protocol::Udp].map(|protocol| (vip, protocol, "7598-7603".parse().unwrap()));
+    module.services.extend(keys.map(|key| (key, Criterion::SourcePort.into())));
+    let table = render_with(&state, NodeId(1), &[(Protocol::Tcp, 7603)].into()).unwrap();
+    let cell = table.vip(0, &Address::from(vip.ip)).unwrap();
+    let served = |protocol| {
+        (7590..7610).filter(|port| table.range(cell, protocol, *port).is_some()).collect::<Vec<_>>()
+    };
+    assert_eq!((served(6), served(17)), (vec![7599, 7602], vec![7598, 7599, 7600, 7602, 7603]));
+    let counters = counter_indices(&state, NodeId(1)).unwrap().services;
+    assert_eq!(keys.map(|key| counters[&key]), [1, 2]);
 }

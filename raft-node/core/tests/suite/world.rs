@@ -104,7 +104,7 @@ pub fn service(port: u16) -> Service {
     Service {
         vip: IpAddr::from([10, 0, 0, 100]).into(),
         protocol: Protocol::Tcp,
-        port,
+        port: port.into(),
         settings: Criterion::SourceAddress.into(),
     }
 }

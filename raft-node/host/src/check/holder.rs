@@ -6,6 +6,7 @@ use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use farm_core::model::Protocol;
 use farm_core::{Fact, fact};
 
 use crate::cgroup::Cgroup;
@@ -13,6 +14,8 @@ use crate::processes::unit;
 
 /// A TCP socket that listens, as `/proc/net/tcp` has its state (`TCP_LISTEN`, include/net/tcp_states.h).
 const LISTENS: &str = "0A";
+/// A UDP socket without a peer (`TCP_CLOSE`).
+const UNCONNECTED: &str = "07";
 
 /// A program that listens on a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +31,11 @@ pub struct Holder {
 }
 
 impl Holder {
+    fn of(pid: u32, at: SocketAddr) -> Option<Self> {
+        let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?.trim().to_owned();
+        Some(Self { at, name, pid, unit: unit(pid).unwrap_or_default() })
+    }
+
     /// Says which program uses the port.
     #[must_use]
     pub fn fact(&self) -> Fact {
@@ -60,26 +68,50 @@ pub fn holder(ports: &[u16], own: &Path) -> Option<Holder> {
         let sockets = listening(*port);
         let mut others = processes().filter(|pid| !own.contains(pid) && !sockets.is_empty());
         let (pid, at) = others.find_map(|pid| Some((pid, has_one(pid, &sockets)?)))?;
-        let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?.trim().to_owned();
-        Some(Holder { at, name, pid, unit: unit(pid).unwrap_or_default() })
+        Holder::of(pid, at)
     })
+}
+
+/// The first program that has a socket at each of `addresses`. As slow as [`holder`], however many they are.
+#[must_use]
+pub fn holders(protocol: Protocol, addresses: &BTreeSet<SocketAddr>) -> Vec<Holder> {
+    let mut sockets = bound(protocol);
+    sockets.retain(|_, at| addresses.contains(&SocketAddr::new(at.ip().to_canonical(), at.port())));
+    let mut found = Vec::new();
+    for pid in processes() {
+        while let Some(at) =
+            Some(&sockets).filter(|left| !left.is_empty()).and_then(|left| has_one(pid, left))
+        {
+            sockets.retain(|_, other| *other != at);
+            found.extend(Holder::of(pid, SocketAddr::new(at.ip().to_canonical(), at.port())));
+        }
+    }
+    found
 }
 
 /// Descriptors of sockets that listen on the port, as links in `/proc/PID/fd` name them, and where they do.
 fn listening(port: u16) -> BTreeMap<String, SocketAddr> {
-    let tables = ["tcp", "tcp6"].map(|table| fs::read_to_string(format!("/proc/thread-self/net/{table}")));
+    bound(Protocol::Tcp).into_iter().filter(|(_, at)| at.port() == port).collect()
+}
+
+/// The same for all ports of a protocol.
+fn bound(protocol: Protocol) -> BTreeMap<String, SocketAddr> {
+    let (tables, state) = match protocol {
+        Protocol::Tcp => (["tcp", "tcp6"], LISTENS),
+        Protocol::Udp => (["udp", "udp6"], UNCONNECTED),
+    };
+    let tables = tables.map(|table| fs::read_to_string(format!("/proc/thread-self/net/{table}")));
     let sockets = tables.iter().flatten().flat_map(|table| table.lines().skip(1));
-    sockets.filter_map(|line| listens(line, port)).collect()
+    sockets.filter_map(|line| listens(line, state)).collect()
 }
 
 /// Columns of proc_pid_net(5): number, local address, remote address, state, …, inode.
-fn listens(line: &str, port: u16) -> Option<(String, SocketAddr)> {
+fn listens(line: &str, wanted: &str) -> Option<(String, SocketAddr)> {
     let mut columns = line.split_whitespace();
-    let (ip, local) = columns.nth(1)?.rsplit_once(':')?;
-    let state = columns.nth(1)?;
+    let (ip, port) = columns.nth(1)?.rsplit_once(':')?;
+    columns.nth(1).filter(|state| *state == wanted)?;
     let inode = columns.nth(5)?;
-    let is_it = state == LISTENS && u16::from_str_radix(local, 16).ok()? == port;
-    is_it.then_some((format!("socket:[{inode}]"), SocketAddr::new(address(ip)?, port)))
+    Some((format!("socket:[{inode}]"), SocketAddr::new(address(ip)?, u16::from_str_radix(port, 16).ok()?)))
 }
 
 /// As the kernel prints one: words of 32 bits in the order of the machine.
@@ -146,12 +178,12 @@ mod tests {
             )
         };
         let word = u32::from_ne_bytes([192, 0, 2, 1]);
-        let (socket, at) = listens(&line(&format!("{word:08X}:0050"), "0A"), 80).unwrap();
+        let (socket, at) = listens(&line(&format!("{word:08X}:0050"), "0A"), LISTENS).unwrap();
         assert_eq!((socket.as_str(), at), ("socket:[4711]", "192.0.2.1:80".parse().unwrap()));
-        let six = listens(&line("00000000000000000000000000000000:0050", "0A"), 80).unwrap();
+        let six = listens(&line("00000000000000000000000000000000:0050", "0A"), LISTENS).unwrap();
         assert_eq!(six.1, "[::]:80".parse().unwrap());
-        assert_eq!(listens(&line("00000000:0050", "01"), 80), None);
-        assert_eq!(listens(&line("00000000:0051", "0A"), 80), None);
-        assert_eq!(listens("", 80), None);
+        assert_eq!(listens(&line("00000000:0050", "01"), LISTENS), None);
+        assert_eq!(listens(&line("00000000:0051", "0A"), LISTENS).unwrap().1.port(), 81);
+        assert_eq!(listens("", LISTENS), None);
     }
 }

@@ -21,7 +21,7 @@ use farm_core::{Fact, fact};
 use nix::errno::Errno;
 use tokio::time::{Instant, timeout_at};
 
-pub use holder::{Holder, holder};
+pub use holder::{Holder, holder, holders};
 pub use http::Page;
 pub use link::AskOn;
 pub use program::Program;

@@ -232,7 +232,13 @@ fn listed() -> Vec<Socket> {
 }
 
 fn list_udp(vip: IpAddr) -> Vec<Socket> {
-    run(async { SockDiag::open().unwrap().udp(&[(vip, PORT)].into()).await.unwrap() })
+    run(async {
+        SockDiag::open()
+            .unwrap()
+            .connections(farm_core::model::Protocol::Udp, |at| at == (vip, PORT).into())
+            .await
+            .unwrap()
+    })
 }
 
 fn list(services: &[(IpAddr, u16)]) -> Vec<Socket> {

@@ -91,12 +91,14 @@ impl SettingsText {
         value.as_str().or_else(|| self.as_str().get(value.span()?))
     }
 
-    /// The texts of a list. A single text counts as a list of one.
+    /// The texts and numbers of a list. A single one counts as a list of one.
     #[must_use]
     pub fn texts(&self, key: &Key) -> Vec<String> {
         let value = self.value(key);
         let items = value.and_then(Value::as_array).into_iter().flatten().chain(value);
-        items.filter_map(Value::as_str).map(Into::into).collect()
+        items
+            .filter_map(|item| item.as_str().map(Into::into).or_else(|| Some(item.as_integer()?.to_string())))
+            .collect()
     }
 
     /// The line of a value, from 1.
@@ -228,6 +230,9 @@ fn table_mut(document: &mut DocumentMut, path: TablePath) -> Option<&mut dyn Tab
 fn value(key: &Key, text: &str) -> Value {
     if let ("private_network" | "failback", Ok(flag)) = (key.name.as_str(), text.parse::<bool>()) {
         return flag.into();
+    }
+    if matches!(key.table, TablePath::Listed("service", _)) && key.name == "port" && text.contains(',') {
+        return text.split(',').map(|item| value(key, item.trim())).collect();
     }
     let is_number = match key.table {
         TablePath::Named("replicate") => key.name == "port",

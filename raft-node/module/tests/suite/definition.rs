@@ -144,9 +144,9 @@ fn everything_that_can_be_said_is_read() {
     let vip = VirtualIp { ip, vlan: Vlan::NONE };
     let tagged = VirtualIp { ip, vlan: Vlan::one(30).unwrap() };
     let (protocol, criterion) = (Protocol::Tcp, Criterion::SourceAddress);
-    let first = Service { vip, protocol, port: 8080, settings: criterion.into() };
+    let first = Service { vip, protocol, port: 8080.into(), settings: criterion.into() };
     let (protocol, criterion) = (Protocol::Udp, Criterion::SourceNetwork);
-    let second = Service { vip: tagged, protocol, port: 53, settings: criterion.into() };
+    let second = Service { vip: tagged, protocol, port: 53.into(), settings: criterion.into() };
     assert_eq!(definition.services, [(first, Mode::Directed), (second, Mode::Flood)]);
     assert_eq!(definition.weights.get("node1"), Some(&Weight(200)));
     let watched = Process {

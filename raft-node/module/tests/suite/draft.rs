@@ -107,7 +107,7 @@ fn only_services_that_cannot_change_in_place_are_interrupted() {
                 .unwrap()
                 .services
                 .iter()
-                .map(|(service, _)| service.port)
+                .map(|(service, _)| service.port.first())
                 .collect(),
         )
     };

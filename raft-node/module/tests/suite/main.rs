@@ -4,6 +4,7 @@ mod definition;
 mod draft;
 mod findings;
 mod mirror;
+mod ports;
 mod safekit;
 mod saved;
 mod standby;

@@ -18,12 +18,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
 /// Peers that try at once. The second one covers a fault of the first.
 const PEERS: usize = 2;
 
-/// Whether a peer gets an answer from `service` on this server; `None` if none can try.
+/// Whether a peer gets an answer from one of the `ports` of `service` on this server; `None` if none can try.
 pub(super) async fn ask_peers(
     cluster: &Cluster,
     peers: &Peers,
     state: &ClusterState,
     service: ServiceKey,
+    ports: &[u16],
 ) -> Option<bool> {
     let me = cluster.me();
     let can_try = |n: &&Node| {
@@ -33,8 +34,10 @@ pub(super) async fn ask_peers(
             && probe_source(state, n.id, me, service).is_some()
     };
     let asked: Vec<NodeId> = state.nodes.values().filter(can_try).map(|n| n.id).take(PEERS).collect();
-    let request = v1::TryServiceRequest { vip: service.0.to_string(), port: service.2.into() };
-    let answers = join_all(asked.into_iter().map(|id| peers.try_service(id, request.clone()))).await;
+    let request = |port: u16| v1::TryServiceRequest { vip: service.0.to_string(), port: port.into() };
+    let attempts: Vec<(NodeId, u16)> =
+        asked.iter().flat_map(|id| ports.iter().map(|port| (*id, *port))).collect();
+    let answers = join_all(attempts.into_iter().map(|(id, port)| peers.try_service(id, request(port)))).await;
     answers.into_iter().filter_map(|answer| answer.ok()?.answered).max()
 }
 
@@ -49,7 +52,8 @@ pub async fn try_service(
     let port = u16::try_from(request.port).ok()?;
     let vip =
         *state.modules.values().flat_map(|m| m.vips.keys()).find(|vip| vip.to_string() == request.vip)?;
-    let source = probe_source(state, me, target, (vip, Protocol::Tcp, port))?;
+    let source =
+        probe_source(state, me, target, state.module_of(vip)?.1.service_at(vip, Protocol::Tcp, port)?)?;
     let link = host.links().await.ok()?.into_iter().nth(source.link)??;
     if !link.carrier || !link.addresses.iter().any(|net| net.addr() == source.from.ip()) {
         return None;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use farm_consensus::Peers;
 use farm_core::id::NodeId;
-use farm_core::model::{Node, Protocol, Role, ServiceKey, VirtualIp};
+use farm_core::model::{Node, OwnPorts, Ports, Protocol, Role, ServiceKey, VirtualIp};
 use farm_core::service::LocalFacts;
 use farm_core::state::ClusterState;
 use farm_doctor::{Arrival, ServiceRules};
@@ -65,7 +65,7 @@ impl FactReader {
         &mut self,
         peers: &Peers,
         state: &ClusterState,
-        own: &Node,
+        (own, own_ports): (&Node, &OwnPorts),
         services: &BTreeSet<ServiceKey>,
     ) -> Result<BTreeMap<ServiceKey, LocalFacts>, farm_host::Error> {
         self.read_rules(own, services).await;
@@ -73,14 +73,19 @@ impl FactReader {
         let mut facts = BTreeMap::new();
         for protocol in [Protocol::Tcp, Protocol::Udp] {
             let wanted: Vec<ServiceKey> = services.iter().copied().filter(|key| key.1 == protocol).collect();
-            let ports: BTreeSet<u16> = wanted.iter().map(|key| key.2).collect();
-            if ports.is_empty() {
+            if wanted.is_empty() {
                 continue;
             }
-            let bound = SockDiag::open()?.bound(protocol, &ports).await?;
-            for key @ (vip, _, port) in wanted {
+            let is_wanted = |port| wanted.iter().any(|key| key.2.contains(port));
+            let bound = SockDiag::open()?.bound_where(protocol, true, is_wanted).await?;
+            for key @ (vip, _, ports) in wanted {
                 let ServiceRules { translated, dropped, .. } = self.rules(&key);
-                let listeners = bound.iter().copied().filter(|listener| listener.at.port() == port).collect();
+                // A whole address has UDP even if its application uses none.
+                let dropped = dropped && (protocol, ports) != (Protocol::Udp, Ports::ALL);
+                let has = |port| {
+                    ports.contains(port) && !(ports.is_range() && own_ports.contains(&(protocol, port)))
+                };
+                let listeners = bound.iter().copied().filter(|listener| has(listener.at.port())).collect();
                 let lacks_route = self.routes.get(&vip) == Some(&false) && self.routable.contains(&vip);
                 facts.insert(key, LocalFacts { listeners, translated, dropped, lacks_route });
             }
@@ -132,11 +137,11 @@ impl FactReader {
     }
 }
 
-fn arrival(own: &Node, (vip, protocol, port): ServiceKey) -> Arrival {
+fn arrival(own: &Node, (vip, protocol, ports): ServiceKey) -> Arrival {
     let protocol = match protocol {
         Protocol::Tcp => farm_doctor::Protocol::Tcp,
         Protocol::Udp => farm_doctor::Protocol::Udp,
     };
     let interface = own.links.iter().find(|link| link.covers(vip)).map(|link| link.name.clone());
-    Arrival { protocol, to: vip.ip, port, interface }
+    Arrival { protocol, to: vip.ip, ports: (ports.first(), ports.last()), interface }
 }

@@ -79,14 +79,16 @@ struct Checker {
 impl Checker {
     async fn check(&mut self, state: &ClusterState, own: &Node) {
         let open = open_services(state, own);
-        let facts = self.reader.read(&self.context.peers, state, own, &open).await.unwrap_or_default();
+        let own_ports = state.own_ports(&self.context.host.local_ports);
+        let facts =
+            self.reader.read(&self.context.peers, state, (own, &own_ports), &open).await.unwrap_or_default();
         // The counters are read after the facts, so that the next sample has only what happened under these facts.
         let counts = self.context.host.sample(state, own.id).unwrap_or_default();
         let now = farm_lease::now();
         let reach = self.context.results.get().reach.unwrap_or_default();
         self.observe_services(now, &facts, &counts);
         let peers = self.observe_peers(now, &counts, &reach);
-        self.probe(now, state).await;
+        self.probe(now, state, &facts).await;
         self.update_standings(now, state, own.id);
         let mut faults = self.faults(now, state, own);
         faults
@@ -98,10 +100,13 @@ impl Checker {
     fn observe_services(&mut self, now: BootTime, facts: &BTreeMap<ServiceKey, LocalFacts>, counts: &Counts) {
         self.services.retain(|service, _| facts.contains_key(service));
         for (service, facts) in facts {
-            let at = SocketAddr::new(service.0.ip, service.2);
-            let full = facts.listeners.iter().any(|listener| listener.covers(at) && listener.full);
+            let obstacle = match service.2.single() {
+                Some(port) => facts.obstacle(SocketAddr::new(service.0.ip, port)),
+                None => facts.obstacle_in_range(),
+            };
+            let full = facts.listeners_at(service.0.ip).any(|listener| listener.full);
             let counts = counts.services.get(service).copied().unwrap_or_default();
-            self.services.entry(*service).or_default().observe(now, counts, facts.obstacle(at), full);
+            self.services.entry(*service).or_default().observe(now, counts, obstacle, full);
         }
     }
 
@@ -122,7 +127,7 @@ impl Checker {
 
     /// Lets peers try the services on which no attempt completes. A failure proves nothing if the firewall may treat a
     /// peer differently from a client, or if a flood can crowd it out.
-    async fn probe(&mut self, now: BootTime, state: &ClusterState) {
+    async fn probe(&mut self, now: BootTime, state: &ClusterState, facts: &BTreeMap<ServiceKey, LocalFacts>) {
         let suspects: Vec<ServiceKey> = self
             .services
             .iter()
@@ -132,10 +137,14 @@ impl Checker {
         for _ in 0..suspects.len().min(PROBES_PER_ROUND) {
             self.turn = self.turn.wrapping_add(1);
             let service = suspects[self.turn % suspects.len()];
+            let Some((ports, are_all)) = facts.get(&service).map(|facts| facts.ports_to_try(service)) else {
+                continue;
+            };
             let answered =
-                attempt::ask_peers(&self.context.cluster, &self.context.peers, state, service).await;
-            let is_proof =
-                |answered: &bool| *answered || !(self.reader.rules(&service).selective || may_be_crowded());
+                attempt::ask_peers(&self.context.cluster, &self.context.peers, state, service, &ports).await;
+            let is_proof = |answered: &bool| {
+                *answered || (are_all && !(self.reader.rules(&service).selective || may_be_crowded()))
+            };
             if let Some(answered) = answered.filter(is_proof) {
                 self.services.entry(service).or_default().on_probe(answered);
             }

@@ -3,17 +3,15 @@
 use std::net::IpAddr;
 
 use farm_core::mirror::Mirror;
+use farm_core::model::default_mirror_port;
 use farm_core::state::ClusterState;
 use farm_core::{Problem, fact};
 use farm_module::Replicate;
 
-/// The default ports begin here: after Farm's other ports, and below the ephemeral range.
-const FIRST_PORT: u16 = 7700;
-
 /// The first of the two TCP ports of a mirror.
 #[must_use]
 pub fn first_port(slot: u8, replicate: &Replicate) -> u16 {
-    replicate.port.unwrap_or(FIRST_PORT + 2 * u16::from(slot))
+    replicate.port.unwrap_or(default_mirror_port(slot))
 }
 
 /// Where the two servers of a mirror connect to each other.
