@@ -205,6 +205,25 @@ pub fn port(text: &str) -> Result<u16, String> {
     }
 }
 
+/// Ports and ranges with commas between them, or `all`. A single port is returned in its plain form.
+///
+/// # Errors
+/// For anything else, and for a reversed range.
+pub fn ports(text: &str) -> Result<String, String> {
+    let entry = |entry: &str| match entry.split_once('-') {
+        Some((first, last)) => match (port(first.trim())?, port(last.trim())?) {
+            (first, last) if first > last => {
+                Err(format!("{entry:?} ends before it starts: write {last}-{first}"))
+            }
+            (first, last) if first == last => Ok(first.to_string()),
+            (first, last) => Ok(format!("{first}-{last}")),
+        },
+        None if entry == "all" => Ok(entry.to_owned()),
+        None => port(entry).map(|port| port.to_string()),
+    };
+    Ok(text.split(',').map(str::trim).map(entry).collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
 /// A virtual IP: an address that hosts can have.
 ///
 /// # Errors

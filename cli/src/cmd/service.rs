@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::exit::Exit;
 use crate::global::Global;
 use crate::output::Output;
-use crate::values::{Criterion, Mode, Protocol, module_name, port, vip, vlan};
+use crate::values::{Criterion, Mode, Protocol, module_name, ports, vip, vlan};
 use crate::{render, view};
 
 /// After this time, all servers know the virtual IP, and their reports about each other include it: some lease renewals
@@ -63,17 +63,20 @@ pub struct Which {
     /// Protocol
     #[arg(long, default_value = "tcp", ignore_case = true)]
     protocol: Protocol,
-    /// Port
-    #[arg(long, value_parser = port, value_name = "N")]
-    port: u16,
+    /// Port, range (30000-30999), a list of those (21,30000-30999), or all
+    #[arg(long, value_parser = ports, value_name = "PORTS")]
+    port: String,
 }
 
 impl Which {
     fn with(&self, criterion: Criterion) -> v1::Service {
+        let (port, ports) =
+            self.port.parse().map_or_else(|_| (0, self.port.clone()), |port| (port, String::new()));
         v1::Service {
             vip: self.vip.to_string(),
             protocol: v1::Protocol::from(self.protocol).into(),
-            port: self.port.into(),
+            port,
+            ports,
             criterion: v1::Criterion::from(criterion).into(),
             vlan: self.vlan.clone().unwrap_or_default(),
         }
@@ -103,9 +106,43 @@ async fn add(
     let answer = daemon.call(ORDINARY, async |mut c| c.service_add(request).await).await?;
     let exit = done(out, &answer, &said)?;
     if !out.json {
+        out.text(&exposed(&daemon, which).await)?;
         out.text(&render::reached(&await_reached(&daemon).await))?;
     }
     Ok(exit)
+}
+
+/// The listeners in the ranges that were added. The servers report them for a draft with the same ranges.
+async fn exposed(daemon: &Daemon, which: &Which) -> String {
+    let Which { module, vip, port, .. } = which;
+    let ranges: Vec<&str> = port.split(',').filter(|ports| ports.parse::<u16>().is_err()).collect();
+    if ranges.is_empty() {
+        return String::new();
+    }
+    let protocol = view::protocol(v1::Protocol::from(which.protocol).into());
+    let content = format!(
+        "kind = 'farm'\n[[vip]]\naddress = '{vip}'\n[[service]]\nprotocol = '{protocol}'\nport = {ranges:?}\n"
+    );
+    let file = v1::ModuleFile {
+        path: "module.toml".into(),
+        content: content.into_bytes().into(),
+        executable: false,
+    };
+    let request = v1::ModuleProbeRequest { module: module.clone(), files: vec![file] };
+    // Without an answer nothing is shown: the service has already been added.
+    let answer = daemon.call(ORDINARY, async |mut c| c.module_probe(request).await).await.unwrap_or_default();
+    let mut lines = String::new();
+    for server in &answer.servers {
+        for v1::ProbedPort { port, holder, .. } in
+            server.ports.iter().filter(|port| port.state() == v1::PortUse::Exposed)
+        {
+            let program =
+                if holder.is_empty() { String::new() } else { format!(" ({})", holder.escape_debug()) };
+            lines +=
+                &format!("  port {port}/{protocol}{program} on {} is now reachable at {vip}\n", server.node);
+        }
+    }
+    lines
 }
 
 /// The status after the servers have tested the new virtual IP on each other, as clients would.

@@ -33,8 +33,8 @@ impl Names {
 /// A service as text: `10.0.0.100:80/tcp`, `10.0.0.100:80/tcp vlan 30`.
 #[must_use]
 pub fn service(service: &v1::Service) -> String {
-    let v1::Service { vip, port, protocol, vlan, .. } = service;
-    let protocol = view::protocol(*protocol);
+    let v1::Service { vip, protocol, vlan, .. } = service;
+    let (port, protocol) = (view::ports(service), view::protocol(*protocol));
     let ip = if vip.contains(':') { format!("[{vip}]") } else { vip.clone() };
     format!("{ip}:{port}/{protocol}{}", in_vlan(vlan))
 }

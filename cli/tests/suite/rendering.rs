@@ -257,6 +257,7 @@ fn a_service_says_its_vlan() {
         vip: vip.into(),
         protocol: v1::Protocol::Tcp.into(),
         port: 80,
+        ports: String::new(),
         criterion: v1::Criterion::SourceAddress.into(),
         vlan: vlan.into(),
     };

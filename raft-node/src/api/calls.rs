@@ -14,7 +14,7 @@ use super::dry_run::{self, DryRun};
 use super::refuse::refused;
 use super::{
     Api, Streamed, access, applog, backup, changes, collect, counters, doctor, drafts, events, explain,
-    firewall, keys, levels, login, mirrors, modules, preview, status, survival, tiebreak, users,
+    firewall, keys, levels, login, mirrors, modules, preview, services, status, survival, tiebreak, users,
 };
 
 /// Implements [`Farm`] from rows of the form `LEVEL call(REQUEST) -> RESPONSE [, dry_run: KIND], audit: ACTION => HANDLER;`,
@@ -175,11 +175,11 @@ calls! {
     Admin service_add(r: ServiceAddRequest) -> Done, dry_run: Offered,
         audit: action(Verb::Add, fact!("object_new_service", "a service to {module}", module = shown(&r.module)))
             .about(&r.module)
-        => changes::service_add(&*api.handles()?, r).await;
+        => services::add(&*api.handles()?, r).await;
     Admin service_remove(r: ServiceRemoveRequest) -> Done, dry_run: Offered,
         audit: action(Verb::Remove, fact!("object_old_service", "a service from {module}", module = shown(&r.module)))
             .about(&r.module)
-        => changes::service_remove(&*api.handles()?, r).await;
+        => services::remove(&*api.handles()?, r).await;
     Admin cluster_finalize(_: ClusterFinalizeRequest) -> Done, dry_run: Offered,
         audit: action(Verb::Raise, fact!("object_feature_level", "the feature level"))
         => levels::finalize(&*api.handles()?).await;

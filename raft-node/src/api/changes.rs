@@ -7,7 +7,7 @@ use std::time::Duration;
 use farm_consensus::{ProposeError, Proposed};
 use farm_core::command::{Body, Command};
 use farm_core::id::{Epoch, NodeId};
-use farm_core::model::{Maintenance, Mode, ModuleName, Node, Profile, Readiness, Service, VirtualIp, Weight};
+use farm_core::model::{Maintenance, Mode, ModuleName, Node, Profile, Readiness, VirtualIp, Weight};
 use farm_core::restart::RESTART_LEASE;
 use farm_core::time::{Span, UnixTime};
 use farm_core::{Fact, fact};
@@ -26,7 +26,7 @@ const PROBE_WAIT: Duration = Duration::from_millis(500);
 const STALE_RETRIES: u32 = 20;
 const STALE_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-fn parsed<T>(result: Result<T, WireError>, cure: &str) -> Result<T, Status> {
+pub(super) fn parsed<T>(result: Result<T, WireError>, cure: &str) -> Result<T, Status> {
     result.map_err(|e| invalid("bad_request", Fact::foreign(e), cure))
 }
 
@@ -216,30 +216,6 @@ fn node_update(handles: &Handles, id: NodeId, change: impl Fn(&mut Node)) -> Res
     Ok(Command::at(snapshot.state.epoch, Body::NodeUpdate(node)))
 }
 
-pub(super) async fn service_add(
-    handles: &Handles,
-    request: v1::ServiceAddRequest,
-) -> Result<v1::Done, Status> {
-    let cure = "farmctl service add --help";
-    let service = parsed(required_service(request.service), cure)?;
-    let mode = parsed(Mode::from_wire(request.mode), cure)?;
-    let vip = service.vip;
-    let body = Body::ServiceAdd { module: ModuleName(request.module), service, mode };
-    // Skip the network probe if the cluster would refuse the command anyway.
-    let dry_run = handles.cluster.snapshot().state.dry_run(&Command::any(body.clone()));
-    dry_run.map_err(|p| status(tonic::Code::FailedPrecondition, &p))?;
-    check_vip_available(handles, vip).await?;
-    propose(handles, body).await
-}
-
-pub(super) async fn service_remove(
-    handles: &Handles,
-    request: v1::ServiceRemoveRequest,
-) -> Result<v1::Done, Status> {
-    let service = parsed(required_service(request.service), "farmctl service remove --help")?;
-    propose(handles, Body::ServiceRemove { module: ModuleName(request.module), service }).await
-}
-
 pub(super) async fn module_weight(
     handles: &Handles,
     request: v1::ModuleWeightRequest,
@@ -299,10 +275,6 @@ pub(super) async fn profile_set(
 ) -> Result<v1::Done, Status> {
     let profile = parsed(Profile::from_wire(request.profile), "farmctl cluster profile fast")?;
     propose(handles, Body::ProfileSet(profile)).await
-}
-
-fn required_service(service: Option<v1::Service>) -> Result<Service, WireError> {
-    Service::from_wire(service.ok_or(WireError::Missing { field: "service" })?)
 }
 
 /// Checks that a new virtual IP is a valid host address, and probes the network to make sure that it is unused.

@@ -66,7 +66,12 @@ async fn probe_servers(
         module: request.module,
         files: draft.files.pack().into(),
         disable_unit: disable_unit.into(),
+        only_ports: false,
     };
+    v1::ModuleProbeResponse { servers: ask_servers(handles, request).await, findings: Vec::new() }
+}
+
+pub(super) async fn ask_servers(handles: &Handles, request: &v1::ProbeDraftRequest) -> Vec<v1::ProbedServer> {
     let snapshot = handles.cluster.snapshot();
     let state = &snapshot.state;
     let ask = |id: NodeId| async move {
@@ -84,7 +89,7 @@ async fn probe_servers(
         .filter(|node| node.role == Role::Server && !state.has_returned(node))
         .map(|node| node.id)
         .collect();
-    v1::ModuleProbeResponse { servers: join_all(servers.into_iter().map(ask)).await, findings: Vec::new() }
+    join_all(servers.into_iter().map(ask)).await
 }
 
 pub(super) fn import(request: &v1::ModuleImportRequest) -> Result<v1::ModuleImportResponse, Status> {

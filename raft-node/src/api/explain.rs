@@ -9,7 +9,7 @@ use farm_common::layout;
 use farm_common::parse::Ethernet;
 use farm_common::verdict::{BootTime, Reason, Socket};
 use farm_core::id::NodeId;
-use farm_core::model::{BucketState, Criterion, Phase, Protocol, VirtualIp, Vlan};
+use farm_core::model::{BucketState, Criterion, OwnPorts, Phase, Protocol, ServiceKey, VirtualIp, Vlan};
 use farm_core::state::ClusterState;
 use farm_core::table::bucket_of;
 use farm_core::{Fact, fact};
@@ -62,7 +62,7 @@ fn answer(
     })?;
     let port = u16::try_from(request.port).unwrap_or(0);
     let client = SocketAddr::new(client, u16::try_from(request.client_port).unwrap_or(0));
-    let found = find_service(state, vip, protocol, port)?;
+    let found = find_service(state, &handles.host.local_ports, (vip, protocol, port))?;
     let bucket = bucket_of(state, client, found.criterion).index();
     let Some(assigned) = state.modules.get(&found.module).and_then(|m| m.assignment.get(bucket)) else {
         return Err(invalid(
@@ -91,7 +91,7 @@ fn answer(
         agree: verdicts.map(|v| v.decided == v.program),
         decided: verdicts.map(|v| v.decided.name().into()),
         program: verdicts.map(|v| v.program.name().into()),
-        why: why(state, assigned) + flow_tracking_note(handles, SocketAddr::new(vip.ip, port), protocol),
+        why: why(state, assigned) + flow_tracking_note(handles, found.key),
         answered_by: handles.cluster.me().0,
     })
 }
@@ -99,18 +99,25 @@ fn answer(
 struct ServiceMatch {
     module: farm_core::model::ModuleName,
     criterion: Criterion,
+    key: ServiceKey,
 }
 
 fn find_service(
     state: &ClusterState,
-    vip: VirtualIp,
-    protocol: Protocol,
-    port: u16,
+    local_ports: &OwnPorts,
+    (vip, protocol, port): (VirtualIp, Protocol, u16),
 ) -> Result<ServiceMatch, Status> {
     for (name, module) in &state.modules {
-        if let Some(settings) = module.services.get(&(vip, protocol, port)) {
-            return Ok(ServiceMatch { module: name.clone(), criterion: settings.criterion });
+        let Some(key) = module.service_at(vip, protocol, port) else { continue };
+        if key.2.is_range() && state.own_ports(local_ports).contains(&(protocol, port)) {
+            let fact = fact!(
+                "own_port_excluded",
+                "no service at {at}: a range never includes the ports of Farm",
+                at = vip.at(port)
+            );
+            return Err(invalid("unknown_service", fact, "farmctl service list"));
         }
+        return Ok(ServiceMatch { module: name.clone(), criterion: module.services[&key].criterion, key });
     }
     let fact = fact!("no_service_at", "no service at {at}", at = vip.at(port));
     Err(invalid("unknown_service", fact, "farmctl service list"))
@@ -166,11 +173,11 @@ fn verdicts(
 }
 
 /// Describes how established connections are recognized if the service has no socket on this node.
-fn flow_tracking_note(handles: &Handles, service: SocketAddr, protocol: Protocol) -> &'static str {
+fn flow_tracking_note(handles: &Handles, service: ServiceKey) -> &'static str {
     let socketless = &handles.host.socketless;
     if socketless.trouble().is_some() {
         "; connections without a socket on this node are cut when their clients are moved to another node (farmctl cluster status)"
-    } else if socketless.has(&farm_traffic::service(service, protocol)) {
+    } else if socketless.has(&farm_traffic::service(service)) {
         "; no socket on this node serves it, so the filter remembers the connections that it accepted"
     } else {
         ""

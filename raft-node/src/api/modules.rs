@@ -22,7 +22,7 @@ use tonic::{Code, Status};
 
 use super::changes::{catch_up, check_vip_available, done, named_or_all, propose_current, submit};
 use super::refuse::{self, invalid, status};
-use super::{files, mirrors, standby};
+use super::{exposure, files, mirrors, standby};
 use crate::handles::Handles;
 use crate::health::events::merge_journals;
 
@@ -126,7 +126,8 @@ async fn propose_files(
         Err(found) => return Ok(findings(found)),
     };
     let before = current_definition(handles, &snapshot.state, &name)?;
-    let changes: Vec<v1::ModuleChange> = diff(before.as_ref(), &definition).into_iter().map(change).collect();
+    let mut changes: Vec<v1::ModuleChange> =
+        diff(before.as_ref(), &definition).into_iter().map(change).collect();
     // Evaluated again after the probes below, because the cluster may get its first data key in the meantime.
     let command = || {
         let packed = definition.files.pack();
@@ -143,6 +144,7 @@ async fn propose_files(
     for vip in vips.difference(&known) {
         check_vip_available(handles, *vip).await?;
     }
+    changes.extend(exposure::changes(handles, &definition).await);
     let answer = v1::ModuleApplyResponse { changes, ..v1::ModuleApplyResponse::default() };
     if dry_run || answer.changes.is_empty() {
         return Ok(answer);

@@ -163,6 +163,10 @@ impl PeerHandler for PeerApi {
         request: v1::ProbeDraftRequest,
     ) -> Result<v1::ProbedServer, Status> {
         let draft = parse_draft(&request.module, &request.files)?;
+        if request.only_ports {
+            let ports = self.report.modules.listeners_in_ranges(&draft).await;
+            return Ok(v1::ProbedServer { ports, ..Default::default() });
+        }
         let snapshot = self.snapshot();
         let applied = snapshot.state.modules.get(&draft.name);
         Ok(self.report.modules.probe(&draft, applied, &request.disable_unit).await)

@@ -1,15 +1,17 @@
 //! Tries the health checks and the ports of a definition that has not been applied. It never runs a program of the draft, because
 //! the console asks while the administrator is still typing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use farm_core::Fact;
 use farm_core::model::{Module, Protocol, Service};
 use farm_core::resource::Verdict;
+use farm_core::service::Listener;
 use farm_host::cgroup::Cgroup;
-use farm_host::check::{Holder, holder};
+use farm_host::check::{Holder, holder, holders};
 use farm_host::sockets::SockDiag;
 use farm_host::systemd;
 use farm_module::{Check, Definition, What};
@@ -46,20 +48,67 @@ impl Modules {
         v1::ProbedServer { checks: join_all(draft.checks.iter().map(try_check)).await, ..found }
     }
 
+    /// The listeners in the ranges of `draft`: its own, and those that it exposes.
+    pub async fn listeners_in_ranges(&self, draft: &Definition) -> Vec<v1::ProbedPort> {
+        let mut ports = Vec::new();
+        for protocol in [Protocol::Tcp, Protocol::Udp] {
+            let services = draft.services.iter().map(|(service, _)| service);
+            let ranges: Vec<&Service> =
+                services.filter(|s| s.protocol == protocol && s.port.is_range()).collect();
+            let Some(first) = ranges.first() else { continue };
+            let Ok(listeners) = listeners_with_holders(protocol).await else {
+                ports.push(probed_port(first, first.port.first(), PortUse::Unknown, String::new()));
+                continue;
+            };
+            let own = Cgroup::at(&self.group_of(draft)).processes().unwrap_or_default();
+            for service in ranges {
+                let reached = listeners.iter().filter(|(listener, holder)| {
+                    let port = listener.at.port();
+                    let is_farm = holder.as_ref().is_some_and(|holder| holder.pid == std::process::id());
+                    service.port.contains(port)
+                        && listener.covers(SocketAddr::new(service.vip.ip, port))
+                        && !is_farm
+                });
+                let by_port: BTreeMap<u16, Option<&Holder>> =
+                    reached.map(|(listener, holder)| (listener.at.port(), holder.as_ref())).collect();
+                ports.extend(by_port.into_iter().map(|(port, holder)| match holder {
+                    Some(holder) if own.contains(&holder.pid) || is_watched(draft, holder) => {
+                        probed_port(service, port, PortUse::Own, String::new())
+                    }
+                    _ => probed_port(
+                        service,
+                        port,
+                        PortUse::Exposed,
+                        holder.map(|holder| holder.name.clone()).unwrap_or_default(),
+                    ),
+                }));
+            }
+        }
+        ports
+    }
+
+    /// The control group of the module; empty if it has none.
+    fn group_of(&self, draft: &Definition) -> PathBuf {
+        let group =
+            self.root.get().and_then(|root| Cgroup::existing(&format!("{root}/modules/{}", draft.name)).ok());
+        group.map(|group| group.path().to_owned()).unwrap_or_default()
+    }
+
     async fn ports_and_units(&self, draft: &Definition, applied: Option<&Module>) -> v1::ProbedServer {
         let (mut ports, mut holders) = (Vec::new(), BTreeSet::new());
         for (service, _) in &draft.services {
-            let (state, holder) = match is_bound(service).await {
-                Ok(true) => self.user_of(service, draft, applied).await,
+            let Some(port) = service.port.single() else { continue };
+            let (state, holder) = match is_bound(service, port).await {
+                Ok(true) => self.user_of(service, port, draft, applied).await,
                 Ok(false) => (PortUse::Free, None),
                 Err(_) => (PortUse::Unknown, None),
             };
             holders.extend(holder.as_ref().map(|holder| holder.unit.clone()));
             let holder =
                 holder.map(|holder| format!("{} (pid {})", holder.name, holder.pid)).unwrap_or_default();
-            let v1::Service { vip, protocol, port, .. } = service.to_wire();
-            ports.push(v1::ProbedPort { vip, protocol, port, state: state.into(), holder });
+            ports.push(probed_port(service, port, state, holder));
         }
+        ports.extend(self.listeners_in_ranges(draft).await);
         let is_new_mirror = draft.replicate.is_some() && applied.is_none();
         let units = if systemd::manages() {
             competing_units(draft, holders, is_new_mirror).await
@@ -73,21 +122,20 @@ impl Modules {
     async fn user_of(
         &self,
         service: &Service,
+        port: u16,
         draft: &Definition,
         applied: Option<&Module>,
     ) -> (PortUse, Option<Holder>) {
-        let Service { vip, protocol, port, .. } = *service;
+        let Service { vip, protocol, .. } = *service;
         let is_up = matches!(self.place(&draft.name), Some(("UP" | "PRIM" | "ALONE", _)));
         // The application may run outside of the module's control group, for example in a container.
-        if is_up && applied.is_some_and(|module| module.services.contains_key(&(vip, protocol, port))) {
+        if is_up && applied.is_some_and(|module| module.services.contains_key(&service.key())) {
             return (PortUse::Own, None);
         }
         if protocol == Protocol::Udp {
             return (PortUse::Taken, None);
         }
-        let group =
-            self.root.get().and_then(|root| Cgroup::existing(&format!("{root}/modules/{}", draft.name)).ok());
-        let group = group.map(|group| group.path().to_owned()).unwrap_or_default();
+        let group = self.group_of(draft);
         match tokio::task::spawn_blocking(move || holder(&[port], &group)).await.ok().flatten() {
             Some(holder) if is_watched(draft, &holder) => (PortUse::Own, None),
             // A listener on another address does not compete with the module.
@@ -141,9 +189,27 @@ async fn try_check(check: &Check) -> v1::ProbedCheck {
     }
 }
 
-/// Whether a socket would already receive the clients of `service`.
-async fn is_bound(service: &Service) -> Result<bool, farm_host::Error> {
-    let (mut diag, ports) = (SockDiag::open()?, BTreeSet::from([service.port]));
+fn probed_port(service: &Service, port: u16, state: PortUse, holder: String) -> v1::ProbedPort {
+    let v1::Service { vip, protocol, .. } = service.to_wire();
+    v1::ProbedPort { vip, protocol, port: port.into(), state: state.into(), holder }
+}
+
+/// All sockets that take new clients. One of the kernel has no holder.
+async fn listeners_with_holders(
+    protocol: Protocol,
+) -> Result<Vec<(Listener, Option<Holder>)>, farm_host::Error> {
+    let listeners = SockDiag::open()?.bound_where(protocol, false, |_| true).await?;
+    let addresses = listeners.iter().map(|listener| listener.at).collect();
+    let found = tokio::task::spawn_blocking(move || holders(protocol, &addresses)).await.unwrap_or_default();
+    Ok(listeners
+        .into_iter()
+        .map(|listener| (listener, found.iter().find(|holder| holder.at == listener.at).cloned()))
+        .collect())
+}
+
+/// Whether a socket would already receive the clients of `service`, which has this single port.
+async fn is_bound(service: &Service, port: u16) -> Result<bool, farm_host::Error> {
+    let (mut diag, ports) = (SockDiag::open()?, BTreeSet::from([port]));
     let bound = match service.protocol {
         Protocol::Tcp => diag.listeners(&ports).await?,
         Protocol::Udp => diag.receivers(&ports).await?,

@@ -69,6 +69,9 @@ struct How {
     /// How long the daemon is frozen [default: 10s; at most 2m]
     #[arg(long = "for", value_parser = limit, value_name = "TIME")]
     length: Option<Duration>,
+    /// A port to measure in the services that have a range of ports or all ports
+    #[arg(long, value_parser = crate::values::port, value_name = "N")]
+    port: Option<u16>,
     /// Run the drill
     #[arg(long)]
     yes: bool,
@@ -94,8 +97,8 @@ pub async fn run(drill: Drill, global: &Global, out: &mut Output<'_>) -> Result<
     let path = how.report.unwrap_or_else(|| format!("farm-drill-{}.txt", stamp()).into());
     let mut file = create_report(&path).map_err(|error| Problem::unwritable(&path, &error))?;
     let mirrors = MirrorView::all(&before).filter(|mirror| mirror.agreed.primary == plan.name);
-    let restarted = mirrors.flat_map(|mirror| services(&before, mirror.name)).collect();
-    let services = services(&before, &request.module);
+    let restarted = mirrors.flat_map(|mirror| services(&before, mirror.name, how.port)).collect();
+    let services = services(&before, &request.module, how.port);
     let (here, away): (Vec<SocketAddr>, Vec<SocketAddr>) =
         services.into_iter().partition(|at| probe::is_here(*at));
     let mut probes = Vec::new();
@@ -156,13 +159,16 @@ async fn order(
     daemon.call(ORDINARY, async |mut c| c.drill(request).await).await
 }
 
-/// The TCP services to measure.
-fn services(status: &v1::StatusResponse, module: &str) -> Vec<SocketAddr> {
+/// The TCP services to measure. A range is measured only at `port`, because most of its ports have no listener.
+fn services(status: &v1::StatusResponse, module: &str, port: Option<u16>) -> Vec<SocketAddr> {
     let modules = status.modules.iter().filter_map(|m| m.module.as_ref());
     let meant = modules.filter(|m| module.is_empty() || m.name == module);
     let services = meant.flat_map(|m| &m.services).filter(|s| s.protocol() == v1::Protocol::Tcp);
-    let at = services
-        .filter_map(|s| Some(SocketAddr::new(s.vip.parse::<IpAddr>().ok()?, u16::try_from(s.port).ok()?)));
+    let port_of = |service: &v1::Service| match u16::try_from(service.port).ok()? {
+        0 => port.filter(|port| farm_view::port_range(service).contains(&u32::from(*port))),
+        single => Some(single),
+    };
+    let at = services.filter_map(|s| Some(SocketAddr::new(s.vip.parse::<IpAddr>().ok()?, port_of(s)?)));
     at.take(SERVICES_MAX).collect()
 }
 

@@ -110,7 +110,7 @@ impl Report {
             text.push_str(&format!("  {at}: not measured, because this machine has the address itself\n"));
         }
         if self.clients.is_empty() && self.here.is_empty() {
-            text.push_str("  not measured, because there is no TCP service\n");
+            text.push_str("  not measured, because there is no TCP service with a single port; name a port of a range with --port\n");
         }
         if !self.here.is_empty() {
             text.push_str("  To measure it, run farmctl on a client: see farmctl drill --help.\n");

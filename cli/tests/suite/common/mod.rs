@@ -83,6 +83,7 @@ fn module() -> v1::ModuleStatus {
         vip: "192.0.2.100".into(),
         protocol: protocol.into(),
         port,
+        ports: String::new(),
         criterion: v1::Criterion::SourceAddress.into(),
         vlan: String::new(),
     };

@@ -81,7 +81,10 @@ object! {
     ServiceSetting: Deserialize {
         module: String = Shape::Text,
         vip: String = Shape::Text,
-        port: u32 = PORT,
+        /// Required, unless `ports` is given.
+        port: Option<u32> = PORT,
+        /// A range such as `30000-30999`, `all`, or ports and ranges with commas between them.
+        ports: String = Shape::Text,
         vlan: String = Shape::Text,
         /// `tcp` by default.
         protocol: Option<i32> = v1::Protocol::SHAPE,
@@ -92,22 +95,28 @@ object! {
     }
 }
 
-impl From<ServiceSetting> for v1::ServiceAddRequest {
-    fn from(setting: ServiceSetting) -> Self {
-        let ServiceSetting { module, vip, port, vlan, protocol, criterion, mode } = setting;
+impl TryFrom<ServiceSetting> for v1::ServiceAddRequest {
+    type Error = Problem;
+
+    fn try_from(setting: ServiceSetting) -> Result<Self> {
+        let ServiceSetting { module, vip, port, ports, vlan, protocol, criterion, mode } = setting;
+        let port = port
+            .or((!ports.is_empty()).then_some(0))
+            .ok_or_else(|| Problem::bad_request("port is required"))?;
         let protocol = protocol.unwrap_or(v1::Protocol::Tcp.into());
         let criterion = criterion.unwrap_or(v1::Criterion::SourceAddress.into());
-        let service = Some(v1::Service { vip, protocol, port, criterion, vlan });
-        Self { module, service, mode: mode.unwrap_or(v1::Mode::Directed.into()) }
+        let service = Some(v1::Service { vip, protocol, port, ports, criterion, vlan });
+        Ok(Self { module, service, mode: mode.unwrap_or(v1::Mode::Directed.into()) })
     }
 }
 
 pub(super) async fn add_service(call: Call, setting: ServiceSetting) -> Result<Json<v1::Done>> {
-    rpc!(call.client, service_add, setting.into()).map(Json::new)
+    let request: v1::ServiceAddRequest = setting.try_into()?;
+    rpc!(call.client, service_add, request).map(Json::new)
 }
 
 pub(super) async fn remove_service(call: Call, setting: ServiceSetting) -> Result<Json<v1::Done>> {
-    let v1::ServiceAddRequest { module, service, .. } = setting.into();
+    let v1::ServiceAddRequest { module, service, .. } = setting.try_into()?;
     rpc!(call.client, service_remove, v1::ServiceRemoveRequest { module, service }).map(Json::new)
 }
 
@@ -131,7 +140,7 @@ impl OwnerQuery {
         let same_family = service.vip.contains(':') == self.client.contains(':');
         same_family
             && self.vip.is_none_or(|vip| service.vip.parse() == Ok(vip))
-            && self.port.is_none_or(|port| port == service.port)
+            && self.port.is_none_or(|port| farm_view::port_range(service).contains(&port))
             && self.protocol.is_none_or(|protocol| protocol == service.protocol)
             && self.vlan.as_ref().is_none_or(|vlan| *vlan == service.vlan)
     }
@@ -151,8 +160,8 @@ pub(super) async fn owner(call: Call, query: OwnerQuery) -> Result<Json<v1::Expl
             "client_port is required, because the service is balanced by source-port",
         ));
     }
-    let (v1::Service { vip, protocol, port, vlan, .. }, OwnerQuery { client, client_port, .. }) =
-        (service, query);
+    let port = query.port.unwrap_or(*farm_view::port_range(&service).end());
+    let (v1::Service { vip, protocol, vlan, .. }, OwnerQuery { client, client_port, .. }) = (service, query);
     rpc!(call.client, explain, v1::ExplainRequest { client, client_port, vip, protocol, port, vlan })
         .map(Json::new)
 }

@@ -188,10 +188,10 @@ routes! {
         require(&["weights"]);
     /// Adds a service to a module without files, and creates the module if necessary.
     POST "/modules/{module}/services" add_service: service_add => modules::add_service,
-        require(&["vip", "port"]);
+        require(&["vip"]);
     /// Removes a service from a module without files.
     DELETE "/modules/{module}/services" remove_service: service_remove => modules::remove_service,
-        require(&["vip", "port"]), without(&["criterion", "mode"]);
+        require(&["vip"]), without(&["criterion", "mode"]);
     /// Explains which server serves a client.
     GET "/modules/{module}/owner" explain_owner: explain => modules::owner, require(&["client"]);
     /// Streams the events of a module, from all nodes by default.

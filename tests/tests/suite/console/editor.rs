@@ -327,7 +327,7 @@ fn without_scripts_a_module_is_edited_removed_and_imported() -> Result<()> {
     browser.click("Add a port")?;
     browser.fill("Port (2)", "http")?;
     browser.click("Check the draft")?;
-    browser.await_text("Enter one number from 1 to 65535")?;
+    browser.await_text("Enter ports from 1 to 65535")?;
     browser.fill("Port (2)", "9102")?;
     browser.click("Test on all servers")?;
     browser.await_text("Port 9102 is free on node1 and node2")?;

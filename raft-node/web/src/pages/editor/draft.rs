@@ -250,6 +250,7 @@ impl Draft {
 
 /// With a second virtual IP, each service has to name its own.
 fn add_vip(settings: &mut SettingsText) {
+    let is_whole = settings.list("service").is_empty() && !settings.list("vip").is_empty();
     if let [only] = settings.list("vip")[..] {
         let address = settings.get(&only.key("address")).unwrap_or_default().to_owned();
         for service in settings.list("service") {
@@ -257,7 +258,7 @@ fn add_vip(settings: &mut SettingsText) {
         }
     }
     settings.push("vip", &[("address", "")]);
-    if settings.list("vip").len() > 1 || settings.list("service").is_empty() {
+    if !is_whole && (settings.list("vip").len() > 1 || settings.list("service").is_empty()) {
         add_service(settings);
     }
 }

@@ -53,7 +53,8 @@ impl Setting {
             (TablePath::Listed("vip", _), "address") | (TablePath::Listed("service", _), "port")
         );
         let source = text.macro_of(&key).filter(|_| is_shared).unwrap_or_else(|| key.clone());
-        let value = if is_list(&key) {
+        let is_port_list = key.name == "port" && source == key && !text.texts(&key).is_empty();
+        let value = if is_list(&key) || is_port_list {
             text.texts(&key).join(", ")
         } else {
             text.get(&source).unwrap_or(default).into()
@@ -225,7 +226,7 @@ fn numbered(label: String, table: TablePath) -> String {
 fn service(t: Texts, text: &SettingsText, table: TablePath, vips: &[Row]) -> Row {
     let field = |key, label| Setting::new(text, table.key(key), numbered(label, table), "");
     let mut row = vec![
-        field("port", t.port()),
+        field("port", t.port()).hint(t.port_hint()),
         field("protocol", t.protocol()).among([("tcp", "TCP".into()), ("udp", "UDP".into())]),
     ];
     if vips.len() > 1 || text.get(&table.key("vip")).is_some() {

@@ -66,6 +66,7 @@ impl View<'_> {
                     PortUse::Free => (line(Tone::Up, &t.port_free(port, nodes), "")),
                     PortUse::Own => (line(Tone::Up, &t.port_own(port, nodes), "")),
                     PortUse::Taken => (line(Tone::Wait, &t.port_taken(port, nodes), holder)),
+                    PortUse::Exposed => (line(Tone::Wait, &t.port_exposed(port, nodes), holder)),
                     PortUse::Unknown | PortUse::Unspecified => (line(Tone::Stop, &t.untested(port, nodes), "")),
                 }
             }

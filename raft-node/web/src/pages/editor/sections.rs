@@ -30,10 +30,12 @@ impl View<'_> {
                 Some(self.probed_units()),
             );
         }
+        let (vips, services) = (&self.fields.vips, &self.fields.services);
+        let is_farm = self.draft.settings.get(&TablePath::Root.key("kind")) == Some("farm");
         let content = html! {
-            @for rows in [&self.fields.vips, &self.fields.services] {
-                @for row in rows { (self.row("address", row, rows.len() > 1)) }
-            }
+            @for row in vips { (self.row("address", row, vips.len() > 1)) }
+            @for row in services { (self.row("address", row, services.len() > 1 || !is_farm)) }
+            @if !is_farm && !vips.is_empty() && services.is_empty() { p.soft { (self.t.whole_address()) } }
             div.buttons {
                 button.button name="do" value="add service" formaction=(self.at("address")) { (self.t.add_port()) }
                 button.button name="do" value="add vip" formaction=(self.at("address")) { (self.t.add_vip()) }

@@ -35,7 +35,14 @@ crate::language::texts! {
     not_an_address = "Enter an IPv4 or IPv6 address, without a port or a prefix length.",
         "Saisissez une adresse IPv4 ou IPv6, sans port ni longueur de préfixe.";
     port = "Port", "Port";
-    not_a_port = "Enter one number from 1 to 65535.", "Saisissez un seul nombre, de 1 à 65535.";
+    port_hint = "One port, a range such as 30000-30999, several of those with commas, or all.",
+        "Un port, une plage comme 30000-30999, plusieurs séparés par des virgules, ou all.";
+    not_a_port = "Enter ports from 1 to 65535, and the lower one of a range first.",
+        "Saisissez des ports de 1 à 65535, en commençant une plage par le plus petit.";
+    whole_address = "Without a port, the active server gets all TCP and UDP ports, except those of Farm.",
+        "Sans port, le serveur actif reçoit tous les ports TCP et UDP, sauf ceux de Farm.";
+    port_exposed(port, nodes) = "Clients can reach another program on port {port} on {nodes}.",
+        "Les clients peuvent joindre un autre programme sur le port {port} de {nodes}.";
     protocol = "Protocol", "Protocole";
     on_vip = "On the address", "Sur l’adresse";
     add_port = "Add a port", "Ajouter un port";

@@ -50,7 +50,7 @@ pub(super) fn addresses(module: &v1::Module) -> String {
 }
 
 fn address(service: &v1::Service) -> String {
-    let v1::Service { vip, port, .. } = service;
+    let (vip, port) = (&service.vip, farm_view::ports(service));
     let protocol = if service.protocol() == v1::Protocol::Udp { "/udp" } else { "" };
     if vip.contains(':') { format!("[{vip}]:{port}{protocol}") } else { format!("{vip}:{port}{protocol}") }
 }
@@ -82,7 +82,9 @@ async fn owner(client: &Client, visit: &Visit, module: &v1::Module) -> Option<u6
     let is_by_address = |service: &&v1::Service| {
         service.criterion() != v1::Criterion::SourcePort && service.vip.contains(':') == address.is_ipv6()
     };
-    let v1::Service { vip, protocol, port, vlan, .. } = module.services.iter().find(is_by_address)?.clone();
+    let service = module.services.iter().find(is_by_address)?;
+    let (port, v1::Service { vip, protocol, vlan, .. }) =
+        (*farm_view::port_range(service).end(), service.clone());
     let request =
         v1::ExplainRequest { client: address.to_string(), client_port: 0, vip, protocol, port, vlan };
     // The owner is known without the slow query of the filter.
