@@ -34,6 +34,7 @@ mod networks;
 mod notify;
 mod obstacles;
 mod packet;
+mod ports;
 mod reach;
 mod recover;
 mod refusals;
