@@ -38,6 +38,6 @@ pub use process::{PROCESSES, Process, Scope, What};
 pub use replicate::{EngineKind, Replicate};
 pub use rule::{RULES, Rule};
 pub use standby::On;
-pub use template::{MIRROR_TEMPLATES, TEMPLATES, template, template_for};
+pub use template::{MIRROR_TEMPLATES, STANDBY_TEMPLATES, TEMPLATES, template, template_for};
 pub use text::{text, toml_fact, unreadable_line};
 pub use traffic::TrafficTables;

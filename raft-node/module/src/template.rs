@@ -12,6 +12,9 @@ pub const TEMPLATES: [&str; 6] = ["nginx", "apache", "tomcat", "haproxy", "servi
 /// The names of the templates for mirrors. They are not valid until the operator has set `private_network`.
 pub const MIRROR_TEMPLATES: [&str; 5] = ["postgresql", "mariadb", "samba", "kvm", "mirror"];
 
+/// The names of the templates for standby modules.
+pub const STANDBY_TEMPLATES: [&str; 1] = ["address"];
+
 /// Path in the module, and text.
 type Texts = &'static [(&'static str, &'static str)];
 
@@ -61,6 +64,7 @@ pub fn template(name: &str) -> Option<Files> {
         "samba" => (files!("samba": "module.toml", "bin/start_prim", "bin/stop_prim"), UNIT),
         "kvm" => (files!("kvm": "module.toml", "bin/start_prim", "bin/stop_prim"), &[]),
         "mirror" => (files!("mirror": "module.toml", "bin/start_prim", "bin/stop_prim"), UNIT),
+        "address" => (files!("address": "module.toml"), &[]),
         _ => return None,
     };
     let file = |(path, text): &(&str, &str)| {
@@ -97,6 +101,16 @@ mod tests {
                 String::from_utf8_lossy(settings).replace("_network = false", "_network = true").into_bytes();
             assert!(Definition::parse("shop", files).unwrap().replicate.is_some(), "{name}");
         }
+    }
+
+    #[test]
+    fn the_address_template_is_valid_also_with_its_examples_enabled() {
+        let mut files = template("address").unwrap();
+        assert!(!Definition::parse("shop", files.clone()).unwrap().has_application());
+        let settings = &mut files.0.get_mut(SETTINGS).unwrap().bytes;
+        *settings =
+            String::from_utf8_lossy(settings).replace("\n# ", "\n## ").replace("\n#", "\n").into_bytes();
+        assert_eq!(Definition::parse("shop", files).unwrap().checks.len(), 1);
     }
 
     #[test]

@@ -11,7 +11,9 @@ use farm_core::model::{Module, ModuleName, Outline, Readiness, Revision, Role, V
 use farm_core::state::ClusterState;
 use farm_core::{Problem, fact};
 use farm_host::syntax::{is_python, mistake};
-use farm_module::{Definition, Effect, FILES, Files, Finding, MIRROR_TEMPLATES, TEMPLATES, diff};
+use farm_module::{
+    Definition, Effect, FILES, Files, Finding, MIRROR_TEMPLATES, STANDBY_TEMPLATES, TEMPLATES, diff,
+};
 use farm_proto::v1;
 use farm_supervisor::Verb;
 use farm_telemetry::journal::KEPT;
@@ -379,7 +381,12 @@ pub(super) async fn history(
 
 pub(super) fn templates() -> v1::ModuleTemplatesResponse {
     v1::ModuleTemplatesResponse {
-        templates: TEMPLATES.iter().chain(MIRROR_TEMPLATES.iter()).map(ToString::to_string).collect(),
+        templates: TEMPLATES
+            .iter()
+            .chain(&MIRROR_TEMPLATES)
+            .chain(&STANDBY_TEMPLATES)
+            .map(ToString::to_string)
+            .collect(),
     }
 }
 

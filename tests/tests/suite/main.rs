@@ -25,6 +25,7 @@ mod https;
 mod incidents;
 mod installation;
 mod jumbo;
+mod keepalived;
 mod keys;
 mod logs;
 mod members;

@@ -78,7 +78,7 @@ pub enum Module {
         dry_run: bool,
     },
     /// Create the directory of a new module from a template: nginx, apache, tomcat, haproxy,
-    /// service, container; for a mirror: postgresql, mariadb, samba, kvm, mirror
+    /// service, container; for one active server: address; for a mirror: postgresql, mariadb, samba, kvm, mirror
     New {
         /// Name of the module, and of the directory
         #[arg(value_parser = module_name)]

@@ -51,7 +51,7 @@ fn text(draft: &Draft) -> &str {
 
 #[test]
 fn an_untouched_form_returns_the_same_bytes() {
-    for name in TEMPLATES.into_iter().chain(MIRROR_TEMPLATES) {
+    for name in TEMPLATES.into_iter().chain(MIRROR_TEMPLATES).chain(farm_module::STANDBY_TEMPLATES) {
         let mut files = template(name).unwrap();
         for (path, bytes) in [
             ("dos", &b"a\r\nb\r\n"[..]),

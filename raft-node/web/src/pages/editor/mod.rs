@@ -24,7 +24,7 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::middleware::from_fn;
 use draft::{Draft, from_wire};
-use farm_module::{MIRROR_TEMPLATES, TEMPLATES};
+use farm_module::{MIRROR_TEMPLATES, STANDBY_TEMPLATES, TEMPLATES};
 use farm_proto::v1;
 use maud::{Markup, html};
 use review::Review;
@@ -227,6 +227,7 @@ fn frame(visit: &Visit, content: &Markup) -> Page {
         } @else {
             (ui::title(t.0, &title, ""))
             (templates(visit, &t.farm_templates(), TEMPLATES.into_iter().chain([EMPTY, SAFEKIT])))
+            (templates(visit, &t.standby_templates(), STANDBY_TEMPLATES))
             (templates(visit, &t.mirror_templates(), MIRROR_TEMPLATES))
         }
         form #editor method="post" action=(visit.here()) data-check=(visit.here()) data-draft=(key) data-derived autocomplete="off" {

@@ -6,6 +6,7 @@ crate::language::texts! {
     new_module = "New module", "Nouveau module";
     edit(name) = "Edit {name}", "Modifier {name}";
     farm_templates = "Farm: runs on all servers, which share the clients", "Ferme : fonctionne sur tous les serveurs, qui se partagent les clients";
+    standby_templates = "Standby: one server has all clients, while the others are ready", "Standby : un serveur reçoit tous les clients, les autres sont prêts";
     mirror_templates = "Mirror: runs on one server, while a second one keeps a copy of its data",
         "Miroir : fonctionne sur un serveur, tandis qu’un second conserve une copie de ses données";
     virtual_machine = "Virtual machine", "Machine virtuelle";
@@ -263,6 +264,7 @@ impl Texts {
             "samba" => "Samba".into(),
             "kvm" => self.virtual_machine(),
             "mirror" => self.mirrored_service(),
+            "address" => self.vip(),
             EMPTY => self.empty(),
             SAFEKIT => self.safekit(),
             name => name.into(),
