@@ -119,9 +119,9 @@ def pack(world):
         packed += bytes([i + 1, vip["module"], MODES[vip["mode"]], vip["link"]]) + bytes(6)
         vips.append((vip["link"], high, low, packed))
     services = []
-    for service in world["services"]:
+    for counter, service in enumerate(world["services"]):
         key = (service["vip"] + 1) << 24 | service["protocol"] << 16 | service["port"]
-        services.append((0, 0, key, struct.pack("<IB3x", key, CRITERIA[service["criterion"]])))
+        services.append((0, 0, key, struct.pack("<IBB2x", key, CRITERIA[service["criterion"]], counter)))
     macs, grid = [], [[bytes(32)] * NODES for _ in range(LINKS)]
     for node in world["nodes"]:
         mac = mac_bytes(node["mac"])

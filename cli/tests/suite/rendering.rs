@@ -117,6 +117,11 @@ fn an_application_that_is_not_up_shows_with_its_node() {
     {
         assert!(screen.contains(line), "{screen}");
     }
+    assert!(screen.contains("web 33.3% not served"), "node3 still has its share: {screen}");
+    let shares = &mut status.modules[0].shares;
+    let third = shares.pop().unwrap();
+    shares[0].buckets += third.buckets;
+    let screen = squeezed(&render::screen(&status, false));
     assert!(screen.contains("web up on 1 of 3 192.0.2.100:80/tcp"), "{screen}");
 }
 

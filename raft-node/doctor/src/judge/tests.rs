@@ -215,7 +215,7 @@ fn a_node_that_is_well_has_nothing_to_mend() {
 fn the_number_of_the_kernel_decides_nothing() {
     let old = Ok("5.14.0-503.el9.x86_64".to_owned());
     assert_eq!(bad(&Facts { kernel: old.clone(), ..well() }), [], "it took the filter");
-    let refused = Err("the kernel refused the filter: Permission denied".into());
+    let refused = Ok(Err("the kernel refused the filter: Permission denied".into()));
     let found = bad(&Facts { kernel: old, filter: refused, ..well() });
     assert_eq!((found.len(), found[0].check, found[0].level), (1, "filter", Level::Fault), "{found:?}");
 }
