@@ -87,6 +87,9 @@ pub fn life(life: &v1::ModuleLife) -> String {
 /// All modules: a line for each, and below it one for each node.
 #[must_use]
 pub fn module_list(status: &v1::StatusResponse) -> String {
+    if !status.member {
+        return super::status::alone(status, false);
+    }
     if status.modules.is_empty() {
         return "There are no modules yet.\n  next: farmctl module new NAME --template nginx\n".into();
     }

@@ -101,7 +101,7 @@ impl ServiceRules {
             for statements in rules.filter_map(|rule| rule["expr"].as_array()) {
                 if bodies(statements, "match").all(|body| walk.matched(body) != Matches::No) {
                     translated |= translates(statements, has_nat);
-                    selective |= selects(statements);
+                    selective |= selects(walk, statements);
                 }
             }
         }
@@ -128,11 +128,15 @@ fn translates(statements: &[Value], has_nat: bool) -> bool {
     by_iptables || has_any(statements, &["dnat", "redirect", "tproxy"])
 }
 
-/// Whether a rule accepts only some sources, or limits a rate. A ban of single sources leaves all others alike.
-fn selects(statements: &[Value]) -> bool {
+/// Whether a rule accepts only some sources, or limits a rate. A ban of single sources leaves all others alike, but a ban
+/// of networks may include the source of a peer's attempt.
+fn selects(walk: Walk<'_>, statements: &[Value]) -> bool {
     let refuses = has_any(statements, &["drop", "reject"]);
-    let is_allow_list =
-        |body: &Value| body["left"]["payload"]["field"] == "saddr" && !(refuses && body["op"] == "==");
+    let is_network = |element: &Value| element.get("prefix").or(element.get("range")).is_some();
+    let is_ban = |body: &Value| {
+        refuses && body["op"] == "==" && !walk.elements(&body["right"]).iter().flatten().any(is_network)
+    };
+    let is_allow_list = |body: &Value| body["left"]["payload"]["field"] == "saddr" && !is_ban(body);
     let limits = has_any(statements, &["limit", "ct count", "meter", "set"]);
     bodies(statements, "match").any(is_allow_list)
         || (limits && (refuses || has_any(statements, &["accept"])))
@@ -520,6 +524,9 @@ mod tests {
         assert_eq!(for_web("accept", json!([on("eth*"), web, refuse])), blocked);
         assert_eq!(for_web("accept", json!([on("eth1"), web, refuse])), open);
         assert_eq!(for_web("accept", json!([from("ip", "=="), web, refuse])), open, "a ban");
+        let mut bogons = from("ip", "==");
+        bogons["match"]["right"] = json!({"prefix": {"addr": "198.18.0.0", "len": 15}});
+        assert_eq!(for_web("accept", json!([bogons, refuse])), selective);
         assert_eq!(for_web("accept", json!([from("ip6", "!="), web, refuse])), open, "the other family");
         assert_eq!(for_web("accept", json!([from("ip", "!="), web, refuse])), selective);
         assert_eq!(for_web("drop", json!([from("ip", "=="), web, {"accept": null}])), selective);

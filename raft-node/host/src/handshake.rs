@@ -26,7 +26,7 @@ pub struct Attempt {
     pub mac: Mac,
     /// The MAC of the other host.
     pub to: Mac,
-    /// An address of this host, and a port.
+    /// The source, whose answers must arrive at this host.
     pub from: SocketAddr,
     /// The service, of the family of `from`.
     pub service: SocketAddr,
@@ -42,13 +42,10 @@ impl Attempt {
         let sequence = u32::from_be_bytes(random()?);
         let next = sequence.wrapping_add(1);
         send(&socket, self.ifindex, &self.frame(sequence, SYN)?)?;
-        let Ok(flags) = tokio::time::timeout(wait, answer(&tap, next)).await else { return Ok(false) };
-        let accepted = flags? & (SYN | ACK | RST) == SYN | ACK;
-        if accepted {
-            // Otherwise the other host would keep the half-open connection for a minute.
-            send(&socket, self.ifindex, &self.frame(next, RST)?)?;
-        }
-        Ok(accepted)
+        let flags = tokio::time::timeout(wait, answer(&tap, next)).await.unwrap_or(Ok(0));
+        // Also without an answer: the other host would keep the half-open connection, and a drain open, for a minute.
+        send(&socket, self.ifindex, &self.frame(next, RST)?)?;
+        Ok(flags? & (SYN | ACK | RST) == SYN | ACK)
     }
 
     fn frame(&self, sequence: u32, flags: u8) -> io::Result<Vec<u8>> {

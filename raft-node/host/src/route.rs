@@ -1,6 +1,12 @@
-//! Whether answers can leave the local networks.
+//! The routes of answers.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+
+use futures::TryStreamExt;
+use netlink_packet_route::route::{RouteAttribute, RouteMessage};
+use rtnetlink::RouteMessageBuilder;
+
+use crate::Netlink;
 
 /// Whether the kernel has a route from the local address `from` to distant hosts; `None` if this host lacks the address.
 ///
@@ -13,4 +19,27 @@ pub fn has_default(from: IpAddr) -> Option<bool> {
         IpAddr::V6(_) => Ipv6Addr::new(0x3fff, 0, 0, 0, 0, 0, 0, 1).into(),
     };
     Some(UdpSocket::bind((from, 0)).ok()?.connect((distant, 9)).is_ok())
+}
+
+/// Runs `work` while the packets from the local address `from` to the host `to` go through the neighbour `via`. Returns `None`
+/// if the kernel refuses the route or prefers another one, for example because of a policy rule.
+pub async fn with_detour<T>(
+    from: IpAddr,
+    to: IpAddr,
+    via: IpAddr,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let bits = if to.is_ipv4() { 32 } else { 128 };
+    let host = || RouteMessageBuilder::<IpAddr>::new().destination_prefix(to, bits).ok();
+    let (detour, lookup) =
+        (host()?.gateway(via).ok()?.build(), host()?.source_prefix(from, bits).ok()?.build());
+    let netlink = Netlink::open().ok()?;
+    let routes = netlink.handle(farm_core::Fact::default).ok()?.route();
+    routes.add(detour.clone()).replace().execute().await.ok()?;
+    let is_taken = |found: &RouteMessage| found.attributes.contains(&RouteAttribute::Gateway(via.into()));
+    let found = std::pin::pin!(routes.get(lookup).execute()).try_next().await.ok().flatten();
+    let result = if found.as_ref().is_some_and(is_taken) { Some(work.await) } else { None };
+    // A route that stays affects only an address that no client has, and the next call replaces it.
+    let _ = routes.del(detour).execute().await;
+    result
 }

@@ -1,6 +1,6 @@
 //! Status shows whether clients are served, also when leases, probes and health checks all pass.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -186,6 +186,26 @@ fn servers_that_all_fail_alike_keep_their_clients() -> Result<()> {
     let clients = call(&farm, Place::Client, 50)?;
     await_red(&farm, "connections_failing", &["node1", "node2", "node3"])?;
     ensure!(farm.status(ONE)?.epoch == epoch, "something moved");
+    farm.nodes().try_for_each(|node| reopen(&farm, node, "inet"))?;
+    await_green(&farm)?;
+    clients.stop().map(drop)
+}
+
+/// The address of a peer belongs to one server only, so most attempts need a borrowed source.
+#[test]
+#[ignore = "slow"]
+fn peers_confirm_a_failure_of_a_service_that_balances_by_address() -> Result<()> {
+    let farm = Farm::up("served-addr", Mode::Directed)?;
+    let service = Service::tcp(FIRST_VIP, 8090);
+    let listen = |node| farm.namespace(node).run(|| Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8090))?));
+    let _listeners = farm.nodes().map(listen).collect::<Result<Vec<_>>>()?;
+    farm.add_service(service, "source-address")?;
+    farm.nodes().try_for_each(|node| shut(&farm, node, "inet", "output", "tcp sport 8090 drop"))?;
+    let sources = SynStream::clients(Place::Client, Family::V4, 60);
+    let clients = SynStream { from: Place::Client, sources, service: service.at, rate: 50 }.start(&farm)?;
+    await_red(&farm, "connections_failing", &["node1", "node2", "node3"])?;
+    // The answers reach the peers, but not the clients, like those to a flood with forged sources.
+    shut(&farm, Place::Client, "inet", "input", "tcp sport 8090 drop")?;
     farm.nodes().try_for_each(|node| reopen(&farm, node, "inet"))?;
     await_green(&farm)?;
     clients.stop().map(drop)

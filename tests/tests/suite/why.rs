@@ -105,8 +105,8 @@ fn an_outage_is_told_while_it_lasts_and_with_its_length_afterwards() -> Result<(
     );
     dead.iter().try_for_each(|node| farm.power_on(*node).map(drop))?;
     farm.await_owned_by(&ALL)?;
-    let lines = await_story(&farm, dead[0], WEB_MODULE, &format!("Clients: {WEB_MODULE} not served for "))?;
-    ensure_line(&lines, "Now: ", "resolved after ")
+    let lines = await_story(&farm, dead[0], WEB_MODULE, "Now: resolved after ")?;
+    ensure_line(&lines, "Clients: ", &format!("{WEB_MODULE} not served for "))
 }
 
 #[test]

@@ -18,7 +18,8 @@ const TRANSIT: Span = Span::millis(500);
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PeerWatch {
     forwarded: VecDeque<BootTime>,
-    quiet_since: Option<BootTime>,
+    watched_since: Option<BootTime>,
+    received_at: Option<BootTime>,
 }
 
 impl PeerWatch {
@@ -31,9 +32,16 @@ impl PeerWatch {
         if self.forwarded.len() > SAMPLES {
             self.forwarded.pop_front();
         }
-        if counts.received > 0 || self.quiet_since.is_none() {
-            self.quiet_since = Some(now);
+        self.watched_since.get_or_insert(now);
+        if counts.received > 0 {
+            self.received_at = Some(now);
         }
+    }
+
+    /// Whether the sample taken at `now` had packets from the peer.
+    #[must_use]
+    pub fn has_received(&self, now: BootTime) -> bool {
+        self.received_at == Some(now)
     }
 
     /// The age of the oldest of the last three samples with packets for the peer.
@@ -45,7 +53,7 @@ impl PeerWatch {
     /// For how long nothing has come from the peer.
     #[must_use]
     pub fn quiet(&self, now: BootTime) -> Span {
-        self.quiet_since.map_or(Span::ZERO, |at| now.since(at))
+        self.received_at.or(self.watched_since).map_or(Span::ZERO, |at| now.since(at))
     }
 }
 

@@ -12,6 +12,9 @@ const PAUSE: Span = Span::seconds(10);
 const DOUBLINGS_MAX: u32 = 5;
 /// Failures are forgotten after this time without one.
 const FORGIVEN: Span = Span::seconds(600);
+/// After its own failure, a server waits so long before it takes the clients of another. If all have failed alike, the others
+/// recover within that time too.
+const RECOVERY: Span = Span::seconds(3);
 
 /// What a server says about its modules with each renewal. Each bit stands for the module with that slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -77,6 +80,12 @@ impl Standing {
         if self.failure.is_some() {
             self.last = now;
         }
+    }
+
+    /// Whether its last failure is long enough ago.
+    #[must_use]
+    pub fn has_recovered(&self, now: BootTime) -> bool {
+        self.failures == 0 || now.since(self.last) >= RECOVERY
     }
 
     /// Why this server offers to give up its clients, and since when.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use farm_common::tally::ServiceCounts;
 use farm_core::id::NodeId;
-use farm_core::service::{Fault, Obstacle, ServiceWatch, Standing, Standings};
+use farm_core::model::Criterion;
+use farm_core::service::{Fault, Obstacle, ServiceWatch, Standing, Standings, probe_source};
 use farm_core::time::{BootTime, Span};
 
 use crate::world::{World, service};
@@ -133,5 +134,23 @@ fn one_failing_server_gives_up_its_clients_if_a_peer_is_sound() {
         world.run(3_000);
         let accepting: Vec<u64> = world.accepting().keys().map(|id| id.0).collect();
         assert_eq!(accepting, owners, "{said:?}\n{}", world.tail());
+    }
+}
+
+#[test]
+fn every_peer_has_a_source_in_a_bucket_of_every_server() {
+    let mut world = World::new(3, farm_common::layout::BUCKETS);
+    world.service_add();
+    world.run(3_000);
+    let (mut state, key) = (world.state(), service(80).key());
+    for criterion in [Criterion::SourceAddress, Criterion::SourcePort, Criterion::SourceNetwork] {
+        state.modules.values_mut().for_each(|module| _ = module.services.insert(key, criterion.into()));
+        let assignment = &state.module_of(key.0).unwrap().1.assignment;
+        for (sender, target) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
+            let source = probe_source(&state, NodeId(sender), NodeId(target), key).unwrap();
+            let bucket = farm_core::table::bucket_of(&state, source.from, criterion);
+            assert_eq!(assignment[bucket.index()].current, Some(NodeId(target)), "{criterion:?}");
+            assert!(!source.is_borrowed() || criterion != Criterion::SourcePort);
+        }
     }
 }

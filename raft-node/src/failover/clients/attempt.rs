@@ -6,9 +6,10 @@ use std::time::Duration;
 use farm_consensus::{Cluster, Peers};
 use farm_core::id::NodeId;
 use farm_core::model::{Node, Protocol, Role, ServiceKey};
-use farm_core::service::probe_source;
+use farm_core::service::{ProbeSource, probe_source};
 use farm_core::state::ClusterState;
 use farm_host::handshake::Attempt;
+use farm_host::route::with_detour;
 use farm_proto::v1;
 use farm_traffic::HostView;
 use futures::future::join_all;
@@ -18,27 +19,38 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
 /// Peers that try at once. The second one covers a fault of the first.
 const PEERS: usize = 2;
 
-/// Whether a peer gets an answer from one of the `ports` of `service` on this server; `None` if none can try.
+/// Whether a peer gets an answer from one of the `ports` of `service` on this server; `None` if none can try. A switch may drop
+/// a borrowed source, so such an attempt fails only if packets with foreign sources have just come from that peer (`forwards`).
 pub(super) async fn ask_peers(
     cluster: &Cluster,
     peers: &Peers,
     state: &ClusterState,
     service: ServiceKey,
     ports: &[u16],
+    forwards: impl Fn(NodeId) -> bool,
 ) -> Option<bool> {
     let me = cluster.me();
-    let can_try = |n: &&Node| {
-        n.id != me
-            && n.role == Role::Server
-            && cluster.absence(n.id).is_none()
-            && probe_source(state, n.id, me, service).is_some()
+    let is_peer = |n: &&Node| n.id != me && n.role == Role::Server && cluster.absence(n.id).is_none();
+    let with_source = |n: &Node| Some((n.id, probe_source(state, n.id, me, service)?));
+    let mut sources: Vec<_> = state.nodes.values().filter(is_peer).filter_map(with_source).collect();
+    sources.sort_by_key(|(_, source)| source.is_borrowed());
+    let request = |port: &u16| v1::TryServiceRequest { vip: service.0.to_string(), port: (*port).into() };
+    let ask = |(id, source): (NodeId, ProbeSource)| {
+        let can_fail = forwards(id);
+        async move {
+            let attempt = async {
+                let answers = join_all(ports.iter().map(|port| peers.try_service(id, request(port)))).await;
+                answers.into_iter().filter_map(|answer| answer.ok()?.answered).max()
+            };
+            if !source.is_borrowed() {
+                return attempt.await;
+            }
+            let answered = with_detour(service.0.ip, source.from.ip(), source.own, attempt).await??;
+            (answered || can_fail).then_some(answered)
+        }
     };
-    let asked: Vec<NodeId> = state.nodes.values().filter(can_try).map(|n| n.id).take(PEERS).collect();
-    let request = |port: u16| v1::TryServiceRequest { vip: service.0.to_string(), port: port.into() };
-    let attempts: Vec<(NodeId, u16)> =
-        asked.iter().flat_map(|id| ports.iter().map(|port| (*id, *port))).collect();
-    let answers = join_all(attempts.into_iter().map(|(id, port)| peers.try_service(id, request(port)))).await;
-    answers.into_iter().filter_map(|answer| answer.ok()?.answered).max()
+    let attempts: Vec<_> = sources.into_iter().take(PEERS).map(ask).collect();
+    join_all(attempts).await.into_iter().flatten().max()
 }
 
 /// Tries a configured service on `target`; `None` if this server cannot.
@@ -55,7 +67,7 @@ pub async fn try_service(
     let source =
         probe_source(state, me, target, state.module_of(vip)?.1.service_at(vip, Protocol::Tcp, port)?)?;
     let link = host.links().await.ok()?.into_iter().nth(source.link)??;
-    if !link.carrier || !link.addresses.iter().any(|net| net.addr() == source.from.ip()) {
+    if !link.carrier || !link.addresses.iter().any(|net| net.addr() == source.own) {
         return None;
     }
     let service = SocketAddr::new(vip.ip, port);

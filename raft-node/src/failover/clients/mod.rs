@@ -137,11 +137,19 @@ impl Checker {
         for _ in 0..suspects.len().min(PROBES_PER_ROUND) {
             self.turn = self.turn.wrapping_add(1);
             let service = suspects[self.turn % suspects.len()];
+            let forwards = |id| self.peers.get(&id).is_some_and(|watch| watch.has_received(now));
             let Some((ports, are_all)) = facts.get(&service).map(|facts| facts.ports_to_try(service)) else {
                 continue;
             };
-            let answered =
-                attempt::ask_peers(&self.context.cluster, &self.context.peers, state, service, &ports).await;
+            let answered = attempt::ask_peers(
+                &self.context.cluster,
+                &self.context.peers,
+                state,
+                service,
+                &ports,
+                forwards,
+            )
+            .await;
             let is_proof = |answered: &bool| {
                 *answered || (are_all && !(self.reader.rules(&service).selective || may_be_crowded()))
             };
@@ -172,7 +180,7 @@ impl Checker {
             said.insert(
                 module.slot,
                 standing.failure().is_some(),
-                watches.values().all(|watch| watch.is_sound(now)),
+                standing.has_recovered(now) && watches.values().all(|watch| watch.is_sound(now)),
             );
             self.standings.insert(name.clone(), standing);
         }
