@@ -23,6 +23,7 @@ const OMITTED: &[&str] = &[
     "ModuleImportRequest.archive",
     "Revision.content",
     "ScriptRequest.token",
+    "Service.link_address",
     "TieBreak.start_alone_ms",
 ];
 

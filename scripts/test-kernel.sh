@@ -12,7 +12,7 @@ cd "$(dirname "$0")/.."
 KERNELS=(6.1 6.12)
 # Debian 11 stands in for systems without multi-buffer XDP. Its nft 0.9.8 lists rules differently from later versions.
 OLD=(--package nftables --package libnftables1 --package libnftnl11 5.10)
-OLD_TESTS=(guard:: sockets::a_syn_cookie attach::jumbo_ attach::the_same_identity attach::a_detached_link table::explaining)
+OLD_TESTS=(answers:: guard:: sockets::a_syn_cookie attach::jumbo_ attach::the_same_identity attach::a_detached_link table::explaining)
 logs=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$logs"' EXIT
 
@@ -58,7 +58,7 @@ old() {
     for file in sh ip nft ping timeout bpftool; do
         machine+=(--with "$file")
     done
-    scripts/on-kernel.sh "${machine[@]}" --module veth --module nf_tables --module nft_counter "${OLD[@]}" "$program" "${OLD_TESTS[@]}"
+    scripts/on-kernel.sh "${machine[@]}" --module veth --module nf_tables --module nft_socket --module nft_counter "${OLD[@]}" "$program" "${OLD_TESTS[@]}"
 }
 
 # Optimised, as it is installed: else its daemons are too slow for a processor that is emulated.

@@ -2,6 +2,7 @@
 //! immediately.
 
 use std::ffi::CString;
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
@@ -11,10 +12,15 @@ use nix::sys::resource::{RLIM_INFINITY, Resource, setrlimit};
 
 const BPF_PROG_LOAD: libc::c_long = 5;
 const BPF_OBJ_GET: libc::c_long = 7;
+const BPF_PROG_ATTACH: libc::c_long = 8;
+const BPF_PROG_DETACH: libc::c_long = 9;
 const BPF_PROG_TEST_RUN: libc::c_long = 10;
 const BPF_LINK_CREATE: libc::c_long = 28;
 const BPF_LINK_DETACH: libc::c_long = 34;
 const BPF_PROG_TYPE_XDP: u32 = 6;
+const BPF_PROG_TYPE_CGROUP_SOCK_ADDR: u32 = 18;
+/// A group further down may have a program of its own instead.
+const BPF_F_ALLOW_OVERRIDE: u32 = 1;
 const BPF_XDP: u32 = 37;
 /// The program takes frames that lie in several buffers.
 const BPF_F_XDP_HAS_FRAGS: u32 = 1 << 5;
@@ -44,6 +50,26 @@ struct LoadAttr {
     log_buf: u64,
     kern_version: u32,
     prog_flags: u32,
+    prog_name: [u8; 16],
+    prog_ifindex: u32,
+    expected_attach_type: u32,
+}
+
+/// The head of the `BPF_PROG_ATTACH` and `BPF_PROG_DETACH` arm of `union bpf_attr`.
+#[repr(C)]
+struct AttachAttr {
+    target_fd: u32,
+    attach_bpf_fd: u32,
+    attach_type: u32,
+    attach_flags: u32,
+}
+
+/// The type of a program, its flags, and the hook that it is for.
+#[derive(Clone, Copy)]
+struct Kind {
+    prog_type: u32,
+    flags: u32,
+    hook: u32,
 }
 
 /// The head of the `BPF_PROG_TEST_RUN` arm of `union bpf_attr`.
@@ -113,7 +139,7 @@ unsafe fn call<T>(command: libc::c_long, attr: &mut T) -> io::Result<libc::c_lon
 /// # Errors
 /// The kernel refuses it.
 pub fn load_xdp(program: &[u64]) -> io::Result<OwnedFd> {
-    load(program, 0)
+    load(program, Kind { prog_type: BPF_PROG_TYPE_XDP, flags: 0, hook: 0 })
 }
 
 /// The same for frames of any length, also those in several buffers.
@@ -121,24 +147,22 @@ pub fn load_xdp(program: &[u64]) -> io::Result<OwnedFd> {
 /// # Errors
 /// As [`load_xdp`]; it needs Linux 5.18.
 pub fn load_xdp_frags(program: &[u64]) -> io::Result<OwnedFd> {
-    load(program, BPF_F_XDP_HAS_FRAGS)
+    load(program, Kind { prog_type: BPF_PROG_TYPE_XDP, flags: BPF_F_XDP_HAS_FRAGS, hook: 0 })
 }
 
 /// Before Linux 5.11, the programs and maps of all processes of a user count against the caller's `RLIMIT_MEMLOCK`, even for
 /// root. A running daemon alone exceeds the limit of a shell.
-fn load(program: &[u64], prog_flags: u32) -> io::Result<OwnedFd> {
+fn load(program: &[u64], kind: Kind) -> io::Result<OwnedFd> {
     let lift_limit = || setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY).is_ok();
-    match load_once(program, prog_flags) {
-        Err(error) if error.raw_os_error() == Some(libc::EPERM) && lift_limit() => {
-            load_once(program, prog_flags)
-        }
+    match load_once(program, kind) {
+        Err(error) if error.raw_os_error() == Some(libc::EPERM) && lift_limit() => load_once(program, kind),
         loaded => loaded,
     }
 }
 
-fn load_once(program: &[u64], prog_flags: u32) -> io::Result<OwnedFd> {
+fn load_once(program: &[u64], kind: Kind) -> io::Result<OwnedFd> {
     let mut attr = LoadAttr {
-        prog_type: BPF_PROG_TYPE_XDP,
+        prog_type: kind.prog_type,
         insn_cnt: u32::try_from(program.len()).map_err(io::Error::other)?,
         insns: address(program),
         license: address(c"Apache-2.0"),
@@ -146,7 +170,10 @@ fn load_once(program: &[u64], prog_flags: u32) -> io::Result<OwnedFd> {
         log_size: 0,
         log_buf: 0,
         kern_version: 0,
-        prog_flags,
+        prog_flags: kind.flags,
+        prog_name: [0; 16],
+        prog_ifindex: 0,
+        expected_attach_type: kind.hook,
     };
     // SAFETY: the arm fits the command; program and licence outlive the call, which only reads them.
     let fd = unsafe { call(BPF_PROG_LOAD, &mut attr) }?;
@@ -242,4 +269,28 @@ pub(crate) fn detach_link(path: &Path) -> io::Result<()> {
     let mut attr = LinkDetachAttr { link_fd: link.as_raw_fd().cast_unsigned() };
     // SAFETY: the arm fits the command.
     unsafe { call(BPF_LINK_DETACH, &mut attr) }.map(drop)
+}
+
+/// Makes `program` the one at a socket address `hook` of a control group. It stays there when this process ends.
+pub(crate) fn attach_to_group(group: &File, hook: u32, program: &[u64]) -> io::Result<()> {
+    let program = load(program, Kind { prog_type: BPF_PROG_TYPE_CGROUP_SOCK_ADDR, flags: 0, hook })?;
+    let mut attr = AttachAttr {
+        target_fd: group.as_raw_fd().cast_unsigned(),
+        attach_bpf_fd: program.as_raw_fd().cast_unsigned(),
+        attach_type: hook,
+        attach_flags: BPF_F_ALLOW_OVERRIDE,
+    };
+    // SAFETY: the arm fits the command.
+    unsafe { call(BPF_PROG_ATTACH, &mut attr) }.map(drop)
+}
+
+/// Undoes [`attach_to_group`]; nothing happens if there is no program.
+pub(crate) fn detach_from_group(group: &File, hook: u32) -> io::Result<()> {
+    let target_fd = group.as_raw_fd().cast_unsigned();
+    let mut attr = AttachAttr { target_fd, attach_bpf_fd: 0, attach_type: hook, attach_flags: 0 };
+    // SAFETY: the arm fits the command.
+    match unsafe { call(BPF_PROG_DETACH, &mut attr) } {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }

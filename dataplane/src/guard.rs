@@ -17,7 +17,7 @@ use farm_common::flow::PROBE_ID;
 use serde_json::Value;
 use thiserror::Error;
 
-mod listing;
+pub(crate) mod listing;
 
 /// A MAC address.
 pub type Mac = [u8; 6];
@@ -259,7 +259,7 @@ fn elements<T: ToString>(items: &[T]) -> String {
 }
 
 /// Names stand in the ruleset as they are: nothing that nft could read as syntax, and no wildcard.
-fn check_name(name: &str) -> Result<(), GuardError> {
+pub(crate) fn check_name(name: &str) -> Result<(), GuardError> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-@:".contains(c);
     let fits = (1..=31).contains(&name.len()) && name.chars().all(plain);
     if fits { Ok(()) } else { Err(GuardError::Name(name.to_owned())) }
@@ -271,7 +271,7 @@ const TIMEOUT_NOT_RUN: i32 = 126;
 const TIMEOUT_NOT_FOUND: i32 = 127;
 
 /// Runs nft in the network namespace of the calling thread.
-fn nft(arguments: &[&str], input: &str) -> Result<Output, GuardError> {
+pub(crate) fn nft(arguments: &[&str], input: &str) -> Result<Output, GuardError> {
     run("nft", NFT_SECONDS, arguments, input)
 }
 

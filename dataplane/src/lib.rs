@@ -4,6 +4,8 @@
 //! |---|---|
 //! | [`attach`] | load, pin, attach, take up again, verify |
 //! | [`guard`] | the nftables table that keeps a lost filter from opening the virtual IP |
+//! | [`answers`] | the nftables table that gives UDP answers their virtual IP |
+//! | [`source`] | programs that keep the processes of a module on their own server |
 //! | [`sink`] | the rules of publishing a table, as a trait |
 //! | [`table`], [`grace`] | the pinned table through shared memory, and the grace period after a flip |
 //! | [`fake`] | the same in memory |
@@ -16,6 +18,7 @@
 //! Order at start: guard, filter with deadline 0, [`attach::Filter::verify`], sysctls, virtual IP. To stop, the
 //! reverse.
 
+pub mod answers;
 pub mod attach;
 pub mod bpf;
 pub mod bpffs;
@@ -32,6 +35,7 @@ pub mod netns;
 mod object;
 pub mod realtime;
 pub mod sink;
+pub mod source;
 pub mod table;
 
 pub use farm_common::image;

@@ -107,6 +107,15 @@ impl Memory {
         Ok(())
     }
 
+    /// Those of `services` whose flows the filter remembers.
+    ///
+    /// # Errors
+    /// Where the kernel refuses to read a map.
+    pub fn listed_among(&self, services: &BTreeSet<Service>) -> io::Result<BTreeSet<Service>> {
+        let listed = self.listed()?;
+        Ok(services.iter().filter(|service| listed.contains(&key(service))).copied().collect())
+    }
+
     fn listed(&self) -> io::Result<BTreeSet<ServiceKey>> {
         self.elsewhere.keys().map(|key| key.map(|raw| raw.0).map_err(io::Error::other)).collect()
     }

@@ -111,6 +111,14 @@ impl Servers {
         }
         Ok(servers)
     }
+
+    /// The same on all addresses of both families. They leave the source of their answers to the kernel.
+    ///
+    /// # Errors
+    /// The port is taken.
+    pub fn echo_udp_on_all(lab: &Lab, port: u16) -> Result<Self> {
+        Self::echo_udp(lab, SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port))
+    }
 }
 
 impl Drop for Servers {

@@ -37,6 +37,9 @@ pub enum Service {
         /// How packets reach the node that accepts them; the same for all services of a virtual IP
         #[arg(long, default_value = "directed", ignore_case = true)]
         mode: Mode,
+        /// Link of a virtual IP that is in no subnet of the servers [default: their only one]
+        #[arg(long, value_name = "NAME")]
+        interface: Option<String>,
     },
     /// List the services
     List,
@@ -79,13 +82,16 @@ impl Which {
             ports,
             criterion: v1::Criterion::from(criterion).into(),
             vlan: self.vlan.clone().unwrap_or_default(),
+            link_address: None,
         }
     }
 }
 
 pub(crate) async fn run(command: Service, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     match command {
-        Service::Add { which, criterion, mode } => add(&which, criterion, mode, global, out).await,
+        Service::Add { which, criterion, mode, interface } => {
+            add(&which, criterion, mode, interface.unwrap_or_default(), global, out).await
+        }
         Service::List => list(global, out).await,
         Service::Remove { which } => remove(&which, global, out).await,
     }
@@ -95,6 +101,7 @@ async fn add(
     which: &Which,
     criterion: Criterion,
     mode: Mode,
+    interface: String,
     global: &Global,
     out: &mut Output<'_>,
 ) -> Result<Exit, Error> {
@@ -102,7 +109,8 @@ async fn add(
     let said = format!("{} serves {}", which.module, render::service(&service));
     let daemon = Daemon::connect(global).await?;
     let mode = v1::Mode::from(mode).into();
-    let request = v1::ServiceAddRequest { module: which.module.clone(), service: Some(service), mode };
+    let request =
+        v1::ServiceAddRequest { module: which.module.clone(), service: Some(service), mode, interface };
     let answer = daemon.call(ORDINARY, async |mut c| c.service_add(request).await).await?;
     let exit = done(out, &answer, &said)?;
     if !out.json {

@@ -42,7 +42,7 @@ fn difference(listing: &Value, rules: &Rules) -> Option<String> {
     chain_difference(listing).or_else(|| rule_difference(listing)).or_else(|| set_difference(listing, rules))
 }
 
-fn objects<'a>(listing: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Value> {
+pub(crate) fn objects<'a>(listing: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Value> {
     listing["nftables"].as_array().into_iter().flatten().filter_map(move |object| object.get(kind))
 }
 

@@ -1,5 +1,6 @@
 //! The filter in a kernel, and its guard.
 
+mod answers;
 mod askers;
 mod attach;
 mod attach_support;

@@ -101,7 +101,7 @@ impl Wire for Service {
     type Proto = v1::Service;
 
     fn to_wire(&self) -> v1::Service {
-        let ServiceSettings { criterion } = self.settings;
+        let ServiceSettings { criterion, link_address } = self.settings;
         let (port, ports) = text::of_ports(self.port);
         v1::Service {
             vip: self.vip.ip.to_string(),
@@ -110,6 +110,7 @@ impl Wire for Service {
             ports,
             criterion: criterion.to_wire(),
             vlan: text::of_vlan(self.vip.vlan),
+            link_address: link_address.map(|ip| ip.to_string()),
         }
     }
 
@@ -118,7 +119,10 @@ impl Wire for Service {
             vip: text::vip("Service.vip", &p.vip, &p.vlan)?,
             protocol: Protocol::from_wire(p.protocol)?,
             port: text::ports("Service.port", p.port, &p.ports)?,
-            settings: ServiceSettings { criterion: Criterion::from_wire(p.criterion)? },
+            settings: ServiceSettings {
+                criterion: Criterion::from_wire(p.criterion)?,
+                link_address: p.link_address.map(|ip| text::ip("Service.link_address", &ip)).transpose()?,
+            },
         })
     }
 }

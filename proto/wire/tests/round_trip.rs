@@ -126,12 +126,14 @@ fn service() -> impl Strategy<Value = Service> {
     let criterion = select(vec![Criterion::SourceAddress, Criterion::SourcePort, Criterion::SourceNetwork]);
     let ports = (1u16.., select(vec![0, 1, u16::MAX]))
         .prop_map(|(first, more)| format!("{first}-{}", first.saturating_add(more)).parse().unwrap());
-    (vip(), protocol, ports, criterion).prop_map(|(vip, protocol, port, criterion)| Service {
-        vip,
-        protocol,
-        port,
-        settings: ServiceSettings { criterion },
-    })
+    (vip(), protocol, ports, criterion, proptest::option::of(ip())).prop_map(
+        |(vip, protocol, port, criterion, link_address)| Service {
+            vip,
+            protocol,
+            port,
+            settings: ServiceSettings { criterion, link_address },
+        },
+    )
 }
 
 fn rehearsal() -> impl Strategy<Value = SelfTest> {

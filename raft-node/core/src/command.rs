@@ -386,7 +386,15 @@ impl Body {
             Self::ModuleApply { outline, .. } => outline.services.iter().any(|(s, _)| s.port.is_range()),
             _ => false,
         };
+        let has_other_subnet = match self {
+            Self::ServiceAdd { service, .. } => service.settings.link_address.is_some(),
+            Self::ModuleApply { outline, .. } => {
+                outline.services.iter().any(|(s, _)| s.settings.link_address.is_some())
+            }
+            _ => false,
+        };
         let level = FeatureLevel(self.traits().0);
+        let level = if has_other_subnet { level.max(FeatureLevel::ADDRESSES) } else { level };
         if has_range { level.max(FeatureLevel::PORT_RANGES) } else { level }
     }
 }

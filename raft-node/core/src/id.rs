@@ -42,6 +42,8 @@ number!(
 impl FeatureLevel {
     /// Keys for each node, users and API tokens.
     pub const KEYS: Self = Self(3);
+    /// Virtual IPs of other subnets, and the rules for UDP answers and for programs on the servers.
+    pub const ADDRESSES: Self = Self(5);
     /// Mirror modules.
     pub const MIRRORS: Self = Self(4);
     /// Standby modules and priorities.

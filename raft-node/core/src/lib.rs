@@ -62,3 +62,4 @@ pub mod time;
 
 pub use fact::Fact;
 pub use problem::Problem;
+mod vip_link;

@@ -366,13 +366,15 @@ pub type ServiceKey = (VirtualIp, Protocol, Ports);
 pub struct ServiceSettings {
     /// Balancing criterion.
     pub criterion: Criterion,
+    /// For a virtual IP outside the subnets of the servers: an address in the subnet of its link.
+    pub link_address: Option<IpAddr>,
 }
 
 impl ServiceSettings {
     /// The name of a setting that differs in `new`. Settings cannot change while the service exists.
     #[must_use]
     pub fn conflict(&self, new: &Self) -> Option<&'static str> {
-        let Self { criterion } = self;
+        let Self { criterion, link_address: _ } = self;
         (*criterion != new.criterion).then_some("criterion")
     }
 }
@@ -380,14 +382,14 @@ impl ServiceSettings {
 /// The default settings with this criterion.
 impl From<Criterion> for ServiceSettings {
     fn from(criterion: Criterion) -> Self {
-        Self { criterion }
+        Self { criterion, link_address: None }
     }
 }
 
 /// As `module apply` shows them.
 impl fmt::Display for ServiceSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { criterion } = self;
+        let Self { criterion, link_address: _ } = self;
         f.write_str(criterion.name())
     }
 }

@@ -69,7 +69,7 @@ impl<'a> Obstacles<'a> {
                 (Obstacle::Weight, module.weight(node.id).0 == 0),
                 (Obstacle::Application, is_down && is_wanted),
                 (Obstacle::NoLease, absence == Some(&Absence::Idle)),
-                (Obstacle::Network, !module.vips.keys().all(|vip| node.reaches(*vip))),
+                (Obstacle::Network, !module.is_reached_by(node)),
                 (Obstacle::DaemonStopped, node.membership == Membership::Away),
                 (Obstacle::Unreachable, is_member && matches!(absence, Some(Absence::Silent(_)))),
                 (Obstacle::NoMember, matches!(node.membership, Membership::Leaving | Membership::Overruled)),

@@ -179,7 +179,7 @@ impl ClusterState {
         node.role == Role::Server
             && self.takes_part(node)
             && module.weight(node.id).0 > 0
-            && module.vips.keys().all(|vip| node.reaches(*vip))
+            && module.is_reached_by(node)
     }
 
     /// Longest lease that `node` may still hold.

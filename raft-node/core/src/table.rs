@@ -78,7 +78,7 @@ pub struct CounterIndices {
 pub fn counter_indices(state: &ClusterState, me: NodeId) -> Option<CounterIndices> {
     let (table, own) = (render(state, me).ok()?, state.nodes.get(&me)?);
     let index = |key: &ServiceKey| {
-        let vip = table.vip(link_for(own, key.0)?, &Address::from(key.0.ip))?;
+        let vip = table.vip(link_for(state, own, key.0)?, &Address::from(key.0.ip))?;
         let counter = match key.2.single() {
             Some(port) => table.service(vip, protocol_of(key.1), port)?.counter,
             // The first ports of a range may be Farm's own.
@@ -129,7 +129,7 @@ fn render_module(
     indices: &BTreeMap<NodeId, u8>,
 ) -> Result<(), RenderError> {
     for (vip, mode) in &module.vips {
-        let Some(link) = link_for(own, *vip) else { continue };
+        let Some(link) = link_for(state, own, *vip) else { continue };
         let id = builder.vip(vip.ip, module.slot, link, mode_of(*mode), virtual_mac(state.cluster, *vip))?;
         for ((_, protocol, port), settings) in module.services.iter().filter(|((ip, _, _), _)| ip == vip) {
             let (protocol, criterion) = (protocol_of(*protocol), criterion_of(settings.criterion));
@@ -167,8 +167,8 @@ fn hash_key(state: &ClusterState) -> [u64; 2] {
     [low, high]
 }
 
-fn link_for(own: &Node, vip: VirtualIp) -> Option<u8> {
-    own.links.iter().zip(0..).find(|(l, _)| l.covers(vip)).map(|(_, i)| i)
+fn link_for(state: &ClusterState, own: &Node, vip: VirtualIp) -> Option<u8> {
+    own.links.iter().zip(0..).find(|(l, _)| state.is_on(vip, l)).map(|(_, i)| i)
 }
 
 /// Which of a node's links lies in the network and the subnets of which of mine; each of its links at most once.

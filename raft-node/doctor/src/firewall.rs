@@ -278,6 +278,8 @@ impl Walk<'_> {
                     continue;
                 }
                 "counter" | "log" | "comment" => continue,
+                // It only changes a set, because no verdict follows.
+                "set" if rule["expr"].as_array()?.last() == Some(statement) => continue,
                 "accept" => Verdict::Ends(Ruling::Accepted),
                 "drop" | "reject" => Verdict::Ends(Ruling::Dropped),
                 "return" => Verdict::Returns,

@@ -32,6 +32,7 @@ pub mod links;
 pub mod multicast;
 pub mod neighbour;
 pub mod pause;
+pub mod policy;
 pub mod probe;
 pub mod processes;
 pub mod quota;

@@ -163,6 +163,26 @@ impl SockDiag {
         protocol: Protocol,
         wanted: impl Fn(SocketAddr) -> bool,
     ) -> Result<Vec<Socket>, Error> {
+        self.select(protocol, |socket| wanted(socket.local)).await
+    }
+
+    /// The sockets whose peer is at one of `addresses`, sorted.
+    ///
+    /// # Errors
+    /// As [`SockDiag::tcp`].
+    pub async fn connected_to(
+        &mut self,
+        protocol: Protocol,
+        addresses: &BTreeSet<IpAddr>,
+    ) -> Result<Vec<Socket>, Error> {
+        self.select(protocol, |socket| addresses.contains(&socket.remote.ip())).await
+    }
+
+    async fn select(
+        &mut self,
+        protocol: Protocol,
+        wanted: impl Fn(&Socket) -> bool,
+    ) -> Result<Vec<Socket>, Error> {
         let mut found = BTreeSet::new();
         let (number, states) = match protocol {
             Protocol::Tcp => (IPPROTO_TCP, tcp_states()),
@@ -172,7 +192,7 @@ impl SockDiag {
         for family in [AF_INET, AF_INET6] {
             let mut answers = self.dump(request(family, number, &states))?;
             while let Some(answer) = answers.next().await {
-                found.extend(socket(&response(answer.payload)?.header).filter(|s| wanted(s.local)));
+                found.extend(socket(&response(answer.payload)?.header).filter(&wanted));
             }
         }
         Ok(found.into_iter().collect())

@@ -1,7 +1,7 @@
 //! Virtual IPs and services.
 
 use core::net::IpAddr;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use farm_core::event::protocol_name;
 use farm_core::id::FeatureLevel;
@@ -9,6 +9,7 @@ use farm_core::model::{
     Criterion, Mode, ModuleKind, NoVlan, Ports, Protocol, Service, ServiceSettings, VirtualIp, Vlan,
     is_unicast, services_overlap,
 };
+use farm_core::state::ClusterState;
 use farm_core::{Problem, fact, limits};
 
 use crate::finding::write_as;
@@ -18,6 +19,7 @@ use crate::reader::{At, Reader, Table};
 struct Declared {
     vip: VirtualIp,
     mode: Mode,
+    interface: Option<String>,
     line: u32,
 }
 
@@ -28,11 +30,35 @@ pub struct TrafficTables {
     pub(crate) vips: Vec<VirtualIp>,
     /// For each service, the index of its table. It is empty if the services are implied.
     pub(crate) services: Vec<usize>,
+    /// The interfaces that are named for them.
+    pub(crate) interfaces: BTreeMap<VirtualIp, String>,
     /// Some ports are written or implied in a way that earlier versions cannot read.
     has_port_sets: bool,
 }
 
 impl TrafficTables {
+    /// Gives each of `services` the link of its virtual IP in `state`.
+    ///
+    /// # Errors
+    /// A named interface does not fit, or several links could be meant.
+    pub fn place(&self, state: &ClusterState, services: &mut [(Service, Mode)]) -> Result<(), Problem> {
+        let (needed, level) = (FeatureLevel::ADDRESSES, state.level);
+        if !self.interfaces.is_empty() && level < needed {
+            let fact = fact!(
+                "vip_interface_needs_level",
+                "the key interface of [[vip]] needs feature level {needed}, but the cluster uses {level}: finish the upgrade, or remove the key",
+                needed,
+                level
+            );
+            return Err(Problem::new("level_not_final", fact, "farmctl cluster finalize"));
+        }
+        for (service, _) in services {
+            let interface = self.interfaces.get(&service.vip).map(String::as_str);
+            service.settings.link_address = state.link_address(service.vip, interface)?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn ensure_supported(&self, level: FeatureLevel) -> Result<(), Problem> {
         let needed = FeatureLevel::PORT_RANGES;
         if !self.has_port_sets || level >= needed {
@@ -78,6 +104,7 @@ pub(crate) fn read<'t>(
     // With a virtual IP that was not understood, nothing can be said about services that name none.
     let whole = vips.len() == all;
     let mut tables = TrafficTables { vips: vips.iter().map(|v| v.vip).collect(), ..TrafficTables::default() };
+    tables.interfaces = vips.iter().filter_map(|v| Some((v.vip, v.interface.clone()?))).collect();
     // Where one server has all clients, the address can belong to it like any other.
     if services.is_empty() && kind.is_some_and(|kind| kind != ModuleKind::Farm) {
         tables.has_port_sets = !vips.is_empty();
@@ -114,6 +141,7 @@ fn read_vip<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> Option<Declare
     let modes = [("directed", Mode::Directed), ("flood", Mode::Flood)];
     let mode = reader.choice(&mut table, "mode", &modes);
     let mode = if named { mode } else { Some(Mode::Directed) };
+    let interface = reader.text(&mut table, "interface").map(|name| name.value);
     reader.finish(table);
     let ip = ip?;
     if !is_unicast(ip.value) {
@@ -130,7 +158,7 @@ fn read_vip<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> Option<Declare
         return None;
     }
     let vlan = vlan.ok()?.unwrap_or(Vlan::NONE);
-    Some(Declared { vip: VirtualIp { ip: ip.value, vlan }, mode: mode?, line })
+    Some(Declared { vip: VirtualIp { ip: ip.value, vlan }, mode: mode?, interface, line })
 }
 
 fn read_address<'t>(
@@ -219,7 +247,7 @@ fn read_settings<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>) -> Option<S
     let named = table.contains("criterion");
     let criteria = [Criterion::SourceAddress, Criterion::SourcePort, Criterion::SourceNetwork];
     let criterion = reader.choice(table, "criterion", &criteria.map(|c| (c.name(), c)));
-    Some(ServiceSettings { criterion: if named { criterion? } else { Criterion::default() } })
+    Some(if named { criterion? } else { Criterion::default() }.into())
 }
 
 /// The virtual IP that a service means: by its address and VLAN, as far as they are named.

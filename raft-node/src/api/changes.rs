@@ -278,7 +278,11 @@ pub(super) async fn profile_set(
 }
 
 /// Checks that a new virtual IP is a valid host address, and probes the network to make sure that it is unused.
-pub(super) async fn check_vip_available(handles: &Handles, vip: VirtualIp) -> Result<(), Status> {
+pub(super) async fn check_vip_available(
+    handles: &Handles,
+    vip: VirtualIp,
+    location: VirtualIp,
+) -> Result<(), Status> {
     let snapshot = handles.cluster.snapshot();
     if snapshot.state.modules.values().any(|m| m.vips.contains_key(&vip)) {
         return Ok(());
@@ -294,7 +298,21 @@ pub(super) async fn check_vip_available(handles: &Handles, vip: VirtualIp) -> Re
         );
         return Err(invalid("vip_not_unicast", fact, "farmctl service add --help"));
     }
-    let holder = handles.host.holder_of(vip, PROBE_WAIT).await.map_err(|error| {
+    if location != vip
+        && let Some(interface) = handles.host.interface_in_subnet_of(vip.ip).await
+    {
+        let fact = fact!(
+            "vip_on_other_interface",
+            "{vip} is in the subnet of {interface}, which is not a service interface for it; see [interfaces] in farmd.toml",
+            vip,
+            interface
+        );
+        return Err(status(
+            tonic::Code::FailedPrecondition,
+            &farm_core::Problem::new("vip_uncovered", fact, "farmctl node list"),
+        ));
+    }
+    let holder = handles.host.holder_of(vip, location.ip, PROBE_WAIT).await.map_err(|error| {
         let fact =
             fact!("vip_probe_failed", "cannot ask the network whether {vip} is in use: {error}", vip, error);
         invalid("probe_failed", fact, "ip -brief link")

@@ -123,10 +123,11 @@ async fn propose_files(
     let pair = definition.replicate.as_ref().map(|settings| {
         snapshot.state.pair(&name, settings.nodes.as_slice().as_flattened(), settings.prefer.as_deref())
     });
-    let outline = match outline(&definition, &snapshot.state, pair.transpose().map_err(refused)?) {
+    let mut outline = match outline(&definition, &snapshot.state, pair.transpose().map_err(refused)?) {
         Ok(outline) => outline,
         Err(found) => return Ok(findings(found)),
     };
+    definition.traffic.place(&snapshot.state, &mut outline.services).map_err(refused)?;
     let before = current_definition(handles, &snapshot.state, &name)?;
     let mut changes: Vec<v1::ModuleChange> =
         diff(before.as_ref(), &definition).into_iter().map(change).collect();
@@ -140,11 +141,10 @@ async fn propose_files(
     snapshot.state.dry_run(&command()).map_err(refused)?;
     before.iter().try_for_each(|before| definition.ensure_can_replace(before)).map_err(refused)?;
     mirrors::preflight::check(handles, &snapshot.state, &definition, &command()).await.map_err(refused)?;
-    let known: BTreeSet<VirtualIp> =
-        snapshot.state.modules.get(&name).map(|m| m.vips.keys().copied().collect()).unwrap_or_default();
-    let vips: BTreeSet<VirtualIp> = definition.services.iter().map(|(service, _)| service.vip).collect();
-    for vip in vips.difference(&known) {
-        check_vip_available(handles, *vip).await?;
+    let vips: BTreeSet<(VirtualIp, VirtualIp)> =
+        outline.services.iter().map(|(s, _)| (s.vip, s.location())).collect();
+    for (vip, location) in vips {
+        check_vip_available(handles, vip, location).await?;
     }
     changes.extend(exposure::changes(handles, &definition).await);
     let answer = v1::ModuleApplyResponse { changes, ..v1::ModuleApplyResponse::default() };

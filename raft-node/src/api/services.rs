@@ -13,7 +13,13 @@ use crate::handles::Handles;
 
 pub(super) async fn add(handles: &Handles, request: v1::ServiceAddRequest) -> Result<v1::Done, Status> {
     let cure = "farmctl service add --help";
-    let services = parse_services(request.service, cure)?;
+    let mut services = parse_services(request.service, cure)?;
+    let interface = Some(request.interface.as_str()).filter(|name| !name.is_empty());
+    for service in &mut services {
+        let link_address = handles.cluster.snapshot().state.link_address(service.vip, interface);
+        service.settings.link_address =
+            link_address.map_err(|problem| status(tonic::Code::FailedPrecondition, &problem))?;
+    }
     let mode = parsed(Mode::from_wire(request.mode), cure)?;
     let add = |service: &Service| Body::ServiceAdd {
         module: ModuleName(request.module.clone()),
@@ -24,7 +30,7 @@ pub(super) async fn add(handles: &Handles, request: v1::ServiceAddRequest) -> Re
     // Skip the network probe if the cluster would refuse a command anyway.
     try_all(handles, &bodies).map_err(|problem| status(tonic::Code::FailedPrecondition, &problem))?;
     if let Some(service) = services.first() {
-        check_vip_available(handles, service.vip).await?;
+        check_vip_available(handles, service.vip, service.location()).await?;
     }
     propose_all(handles, bodies).await
 }

@@ -101,6 +101,10 @@ impl farm_supervisor::Network for ModuleNetwork {
         self.lease.is_valid()
     }
 
+    fn set_groups(&self, module: &ModuleName, groups: Vec<std::path::PathBuf>) {
+        self.host.hosted.set_groups(module, groups);
+    }
+
     fn add_addresses<'a>(&'a self, module: &'a ModuleName) -> BoxFuture<'a, ()> {
         Box::pin(self.host.hosted.prepare(module))
     }

@@ -163,6 +163,7 @@ impl Member {
         member.start_traffic(&setup.config, host, announcements);
         member.start_failover(observations, (feedback, inputs), announce);
         if setup.config.role == Role::Server {
+            member.start_host_tasks();
             member.start_prober(probes);
         }
         member.start_tie_break();
@@ -267,6 +268,22 @@ impl Member {
             results,
         };
         self.tasks.spawn_urgent(prober.run());
+    }
+
+    /// Starts what applications expect of a virtual IP beyond the filter.
+    fn start_host_tasks(&self) {
+        let Handles { cluster, journal, host, .. } = &*self.handles;
+        let task = farm_traffic::HostTask {
+            me: cluster.me(),
+            states: cluster.states(),
+            view: host.clone(),
+            journal: journal.clone(),
+            stop: self.stop.subscribe(),
+        };
+        let (alarm, alarms) = mpsc::channel(ALARMS_MAX);
+        self.tasks.spawn(farm_traffic::watch_host(alarm));
+        self.tasks.spawn(farm_traffic::follow_udp_services(task.clone(), alarms));
+        self.tasks.spawn(farm_traffic::follow_local_clients(task));
     }
 
     fn start_tie_break(&self) {

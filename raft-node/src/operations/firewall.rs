@@ -145,7 +145,7 @@ async fn module_rules(
 /// Opens the services to all clients, but only on their virtual IPs.
 fn service_rules(node: &Node, module: &Module) -> Rules {
     let rules = node.links.iter().map(|link| {
-        let services = module.services.keys().filter(|(vip, ..)| link.covers(*vip));
+        let services = module.services.keys().filter(|(vip, ..)| module.is_on(*vip, link));
         let rules = services.map(|(vip, protocol, port)| Rule {
             side: Side::Destination,
             address: vip.ip.to_string(),

@@ -42,6 +42,9 @@ pub trait Network: Send + Sync {
     /// Whether this node has a lease now.
     fn has_lease(&self) -> bool;
 
+    /// Names the control groups of `module`, whose processes always reach its virtual IPs on this node.
+    fn set_groups(&self, module: &ModuleName, groups: Vec<PathBuf>);
+
     /// Adds the virtual IPs of `module`, and returns when its application can listen on them.
     fn add_addresses<'a>(&'a self, module: &'a ModuleName) -> BoxFuture<'a, ()>;
 

@@ -45,7 +45,10 @@ impl Modules {
                 Err(error) => unit.failed = error.to_string(),
             }
         }
-        v1::ProbedServer { checks: join_all(draft.checks.iter().map(try_check)).await, ..found }
+        v1::ProbedServer {
+            checks: join_all(draft.checks.iter().map(|check| try_check(check, draft))).await,
+            ..found
+        }
     }
 
     /// The listeners in the ranges of `draft`: its own, and those that it exposes.
@@ -172,9 +175,10 @@ async fn competing_units(
     units
 }
 
-async fn try_check(check: &Check) -> v1::ProbedCheck {
+async fn try_check(check: &Check, draft: &Definition) -> v1::ProbedCheck {
     let found =
-        check_network(&check.probe, body_pattern(check).as_ref(), check.timeout.min(CHECK_TIMEOUT)).await;
+        check_network(&check.probe, draft, body_pattern(check).as_ref(), check.timeout.min(CHECK_TIMEOUT))
+            .await;
     let (result, detail) = match found.map(verdict) {
         Some(Verdict::Good) => (ProbeResult::Passing, Fact::default()),
         Some(Verdict::Bad(why)) => (ProbeResult::Failing, why),

@@ -1,17 +1,19 @@
 //! `farmd cleanup`: removes what a killed daemon has left in the kernel. A clean shutdown leaves nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use farm_core::{Problem, fact};
+use farm_dataplane::answers::AnswerTable;
 use farm_dataplane::attach;
 use farm_dataplane::guard::Guard;
+use farm_host::policy::Policy;
 use farm_host::{Netlink, address};
 
 use crate::HostError;
 use crate::sysctls::Sysctls;
 
-/// Removes the filter, the virtual IPs and the guard, and restores the sysctls.
+/// Removes the filter, the virtual IPs with their rules and the guard, and restores the sysctls.
 ///
 /// # Errors
 /// If something cannot be removed. The virtual IPs then remain blocked.
@@ -32,6 +34,8 @@ pub async fn cleanup(pin_dir: &Path, table: &str, socket: &Path) -> Result<(), P
 async fn remove(pin_dir: &Path, table: &str) -> Result<(), HostError> {
     attach::remove(pin_dir)?;
     let Some(rules) = Guard::left_behind(table)? else { return Ok(()) };
+    AnswerTable::beside(table).ensure(&BTreeSet::new())?;
+    Policy::open(table)?.set(&BTreeSet::new(), &BTreeMap::new()).await?;
     let netlink = Netlink::open()?;
     for vip in rules.vips {
         address::remove_virtual(&netlink, vip).await?;

@@ -35,7 +35,8 @@ pub fn carried(
     let mut carried = BTreeMap::new();
     for (name, module) in &state.modules {
         for (vip, mode) in &module.vips {
-            let Some((link, port)) = node.links.iter().enumerate().find(|(_, l)| l.covers(*vip)) else {
+            let Some((link, port)) = node.links.iter().enumerate().find(|(_, l)| module.is_on(*vip, l))
+            else {
                 continue;
             };
             carried.insert(

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
+use farm_common::flow::protocol;
 use farm_common::memory::Stage;
 use farm_core::controller::DrainState;
 use farm_core::id::{Epoch, NodeId};
 use farm_core::model::{BUCKETS, BucketSet, BucketState, Module, ModuleName, Phase};
 use farm_core::state::ClusterState;
-use farm_dataplane::memory::Remembered;
+use farm_dataplane::memory::{Remembered, Service};
 use farm_host::sockets::{SockDiag, Socket, State};
 
 use crate::census;
@@ -87,7 +88,13 @@ pub async fn survey(
         at,
     };
     let Some(module) = state.modules.get(name) else { return Ok(left) };
+    // The filter also remembers connections that have a socket, if other ports of their range are translated.
+    let mut flows = flows.clone();
     for (socket, bucket) in tcp(diag, me, state, module).await? {
+        let service = Service { at: socket.local, protocol: protocol::TCP };
+        for stage in [Stage::Opening, Stage::Open, Stage::Closing] {
+            flows.remove(&Remembered { service, client: socket.remote, stage });
+        }
         left.sockets += 1;
         match socket.state {
             State::SynReceived => left.requests.insert(bucket),
@@ -104,7 +111,7 @@ pub async fn survey(
         left.sockets += 1;
         left.datagrams.insert(bucket);
     }
-    for (udp, stage, bucket) in remembered(flows, me, state, module) {
+    for (udp, stage, bucket) in remembered(&flows, me, state, module) {
         left.sockets += 1;
         match stage {
             _ if udp => left.datagrams.insert(bucket),

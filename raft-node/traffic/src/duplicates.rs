@@ -97,9 +97,11 @@ impl Watcher {
     fn ask(&self, link: &LinkInfo, claims: &Claims) -> Result<(), farm_host::Error> {
         let state = self.state.borrow().clone();
         let vips = state.state.modules.values().flat_map(|m| m.vips.keys());
-        let ours = vips.filter(|vip| vip.vlan == self.vlan).map(|vip| vip.ip);
-        let mut here = ours.filter(|ip| link.addresses.iter().any(|net| net.contains(ip)));
-        here.try_for_each(|ip| claims.ask(link.mac, ip))
+        let is_here =
+            |vip: &&VirtualIp| link.addresses.iter().any(|net| net.contains(&state.state.locate(**vip).ip));
+        vips.filter(|vip| vip.vlan == self.vlan)
+            .filter(is_here)
+            .try_for_each(|vip| claims.ask(link.mac, vip.ip))
     }
 
     fn record_claim(&self, link: &LinkInfo, claim: &Claim) {

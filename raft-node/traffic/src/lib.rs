@@ -1,10 +1,11 @@
 //! Applies the agreed state to this node's kernel: table, guard, virtual IPs and drains.
 //!
-//! Tasks owned: [`Follower::run`] (state → filter and host), [`report_drains`] and [`Spreads::run`]. All are level-triggered
-//! and cancel-safe: interrupted work is repeated with the next state.
+//! Tasks owned: [`Follower::run`] (state → filter and host), [`report_drains`], [`Spreads::run`], [`follow_udp_services`] and
+//! [`follow_local_clients`]. All are level-triggered and cancel-safe: interrupted work is repeated with the next state.
 #![forbid(unsafe_code)]
 
 mod announcements;
+mod answers;
 mod census;
 mod cleanup;
 mod counters;
@@ -17,12 +18,15 @@ mod filter;
 mod guarding;
 mod hosted;
 mod link_changes;
+mod local_clients;
 mod network;
 mod settings;
 mod socketless;
 mod spread;
 mod sysctls;
 mod tallies;
+mod task;
+mod translations;
 mod unattached;
 mod view;
 mod watch;
@@ -32,6 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use announcements::Announcements;
+pub use answers::follow_udp_services;
 pub use cleanup::cleanup;
 pub use counters::counters;
 pub use desired::{Carried, carried, handed_over, is_local, lease_state, routes, stand_in};
@@ -49,12 +54,15 @@ use farm_telemetry::journal::Journal;
 pub use filter::FilterHost;
 use guarding::{GuardWorker, JobResult};
 pub use link_changes::LinkChanges;
+pub use local_clients::follow_local_clients;
 pub use network::{LinkMismatch, check_links};
 pub use settings::{LinkConfig, Settings};
 pub use socketless::{SocketlessServices, service, watch_sockets};
 pub use spread::{Spread, Spreads};
 pub use tallies::{Counts, Tallies};
+pub use task::HostTask;
 use tokio::sync::{mpsc, watch as tokio_watch};
+pub use translations::Translations;
 pub use unattached::{Unattached, no_filter};
 pub use view::HostView;
 pub use watch::{Alarm, watch as watch_host};
@@ -226,6 +234,7 @@ impl Follower {
         let refused = self.make_ready(state, &wanted).await?;
         if !self.resumed {
             self.resumed = true;
+            self.host.view().resumed.send_replace(true);
             self.lease.give(Order::Inherited);
         }
         if state.epoch != self.published {

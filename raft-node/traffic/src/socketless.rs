@@ -3,8 +3,7 @@
 //!
 //! Detected by asking the kernel for listening sockets (sock_diag), and for connections that remain: an application that
 //! ends accepts no new ones, but its old ones are here. A listener on the same port here, such as a container runtime's
-//! user-space proxy, hides what address translation redirects before it; so do connections from before the translation
-//! began, until the last of them has ended.
+//! user-space proxy, gets no client if the address is translated before it ([`crate::translations`]).
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -26,6 +25,7 @@ use farm_telemetry::journal::Journal;
 use tokio::sync::watch;
 
 use crate::desired::carried;
+use crate::translations::Translations;
 
 /// Interval between scans. Applications start and stop at any time, and the filter learns a flow from its next frame.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -60,6 +60,8 @@ impl SocketlessError {
 /// The result of the last scan, shared with other tasks.
 #[derive(Debug)]
 pub struct SocketlessServices {
+    /// What the firewall rules say about the services.
+    pub translations: Translations,
     pins: PathBuf,
     last_scan: Mutex<LastScan>,
 }
@@ -74,7 +76,7 @@ impl SocketlessServices {
     /// Starts empty. The filter that is pinned at `pins` keeps the flows that it remembers.
     #[must_use]
     pub fn new(pins: PathBuf) -> Self {
-        Self { pins, last_scan: Mutex::default() }
+        Self { translations: Translations::default(), pins, last_scan: Mutex::default() }
     }
 
     /// Whether no socket of this node serves it.
@@ -108,7 +110,10 @@ impl SocketlessServices {
     /// Finds the services in `served` that have no socket here, and makes the filter remember their flows. Returns the
     /// services that lost their sockets, and those that regained one.
     async fn scan(&self, served: &BTreeSet<Service>) -> Result<[BTreeSet<Service>; 2], SocketlessError> {
-        let now = without_socket(served).await?;
+        let mut now = without_socket(served).await?;
+        let listed = Memory::open(&self.pins)?.listed_among(served)?;
+        let translated = self.translations.among(&(served - &now), &listed).await?;
+        now.extend(translated);
         Memory::open(&self.pins)?.remember(&now)?;
         let before = std::mem::replace(&mut self.last_scan().services, now.clone());
         Ok([&now - &before, &(&before - &now) & served])

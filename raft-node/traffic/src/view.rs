@@ -1,6 +1,7 @@
 //! The shared view of the filter and the host, for status, explain and probes.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
@@ -27,6 +28,10 @@ pub struct HostView {
     config: Vec<LinkConfig>,
     pin_dir: PathBuf,
     mode: XdpMode,
+    /// The name of the guard, which also tells this daemon's other tables and rules from those of another one.
+    pub(crate) guard_table: String,
+    /// Set when the state has caught up with what an earlier daemon left in the kernel.
+    pub(crate) resumed: tokio::sync::watch::Sender<bool>,
     pub(crate) sound: AtomicBool,
     /// An `RwLock`, because `explain` holds it for a long time while it loads its probe.
     filter: RwLock<Option<Filter>>,
@@ -60,6 +65,8 @@ impl HostView {
             config: settings.links.clone(),
             pin_dir: settings.pin_dir.clone(),
             mode: settings.xdp_mode,
+            guard_table: settings.guard_table.clone(),
+            resumed: tokio::sync::watch::Sender::new(false),
             sound: AtomicBool::new(true),
             filter: RwLock::new(None),
             local_ports: settings.local_ports.clone(),
@@ -155,17 +162,22 @@ impl HostView {
         self.filter().as_ref().map_or_else(|| Ok(Vec::new()), Filter::askers)
     }
 
-    /// Describes the local device or the host on the link that already uses `vip`; `None` if it is free.
+    /// Describes the local device or the host that already uses `vip`, on the link of `location`; `None` if it is free.
     ///
     /// # Errors
     /// If the kernel cannot be queried, or the probe cannot be sent.
-    pub async fn holder_of(&self, vip: VirtualIp, wait: Duration) -> Result<Option<Fact>, farm_host::Error> {
+    pub async fn holder_of(
+        &self,
+        vip: VirtualIp,
+        location: IpAddr,
+        wait: Duration,
+    ) -> Result<Option<Fact>, farm_host::Error> {
         if let Some(device) = address::held_elsewhere(&self.netlink, vip.ip).await? {
             return Ok(Some(fact!("vip_held_here", "configured on {device} of this node", device)));
         }
         let all = self.service_links().await?.into_iter().zip(&self.config);
         let there: Vec<_> = all.filter(|(_, config)| config.vlan == vip.vlan).map(|(link, _)| link).collect();
-        let Some(link) = links::covering(&there, vip.ip) else { return Ok(None) };
+        let Some(link) = links::covering(&there, location) else { return Ok(None) };
         let holder = probe::address_in_use(link.ifindex, link.mac, vip.ip, wait).await?;
         Ok(holder.map(|mac| {
             fact!(
@@ -175,6 +187,11 @@ impl HostView {
                 link = link.name
             )
         }))
+    }
+
+    /// Any interface of this host whose subnet contains `ip`.
+    pub async fn interface_in_subnet_of(&self, ip: IpAddr) -> Option<String> {
+        links::find_covering(&self.netlink, ip).await.ok()?.map(|link| link.name)
     }
 
     /// The configured service interfaces, in the order of the configuration.

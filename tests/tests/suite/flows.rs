@@ -115,25 +115,33 @@ fn fragmented(prefix: &str, mode: Mode, vip: IpAddr) -> Result<()> {
 #[test]
 #[ignore = "slow"]
 fn connections_to_a_namespace_behind_the_node_survive_a_change() -> Result<()> {
-    published("flows-dnat-d", Mode::Directed, FIRST_VIP)
+    published("flows-dnat-d", Mode::Directed, FIRST_VIP, false)
 }
 
 #[test]
 #[ignore = "slow"]
 fn connections_to_a_namespace_behind_the_node_survive_a_change_in_flood_mode() -> Result<()> {
-    published("flows-dnat-f", Mode::Flood, FIRST_VIP)
+    published("flows-dnat-f", Mode::Flood, FIRST_VIP, false)
 }
 
 #[test]
 #[ignore = "slow"]
 fn connections_to_a_namespace_behind_the_node_survive_a_change_of_ipv6() -> Result<()> {
-    published("flows-dnat-6", Mode::Directed, FIRST_VIP6)
+    published("flows-dnat-6", Mode::Directed, FIRST_VIP6, false)
+}
+
+/// As Docker publishes a port by default.
+#[test]
+#[ignore = "slow"]
+fn connections_to_a_namespace_survive_a_change_although_the_node_listens_too() -> Result<()> {
+    published("flows-dnat-h", Mode::Directed, FIRST_VIP, true)
 }
 
 /// No socket of a node shows these connections.
-fn published(prefix: &str, mode: Mode, vip: IpAddr) -> Result<()> {
+fn published(prefix: &str, mode: Mode, vip: IpAddr, with_listener: bool) -> Result<()> {
     let farm = Farm::up(prefix, mode)?;
     let service = Service::tcp(vip, PUBLISHED);
+    let _listeners = with_listener.then(|| Servers::echo_tcp(&farm, service.at)).transpose()?;
     let _published = publish(&farm, service)?;
     let open = |client| Talk::open(&farm, Place::Client, client, service.at);
     let talks: Vec<Talk> = clients(vip).take(usize::from(CHATS)).map(open).collect::<Result<_>>()?;
@@ -190,6 +198,10 @@ fn connections_that_ended_unseen_do_not_delay_a_change() -> Result<()> {
     let talks: Vec<Talk> = clients(FIRST_VIP).take(usize::from(CHATS)).map(open).collect::<Result<_>>()?;
     ensure!(talks.iter().any(|talk| talk.node == TWO), "void: node2 held no connection");
 
+    // Open connections keep their translation.
+    for node in farm.nodes() {
+        shell::run(farm.command(node, "nft")?.args(["flush", "chain", "ip", "published", "in"]))?;
+    }
     let listeners = Servers::echo_tcp(&farm, service.at)?;
     await_sockets(&farm, service, "sockets_here")?;
     drop(talks);

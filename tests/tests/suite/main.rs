@@ -1,6 +1,7 @@
 //! End to end: real daemons in network namespaces.
 
 mod access;
+mod address;
 mod announce;
 mod api;
 mod backup;

@@ -206,9 +206,9 @@ fn a_cluster_refuses_what_cannot_be_served() -> Result<()> {
     let farm = Farm::bare("refusing", 1)?;
     farm.run_farm()?;
     let vip = FIRST_VIP.to_string();
-    refused(&farm, ONE, &add("web", "192.0.2.7"), "vip_uncovered")?;
+    refused(&farm, ONE, &[&add("web", "192.0.2.7")[..], &["--interface", "eth9"]].concat(), "vip_uncovered")?;
     refused(&farm, ONE, &add("web", "10.77.0.11"), "vip_is_node_address")?;
-    refused(&farm, ONE, &add("web", "fd00::1"), "vip_uncovered")?;
+    refused(&farm, ONE, &[&add("web", "fd00::1")[..], &["--vlan", "7"]].concat(), "vip_uncovered")?;
     for reserved in ["10.77.0.0", "10.77.0.255"] {
         refused(&farm, ONE, &add("web", reserved), "vip_not_unicast")?;
     }

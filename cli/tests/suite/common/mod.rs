@@ -84,6 +84,7 @@ fn module() -> v1::ModuleStatus {
         protocol: protocol.into(),
         port,
         ports: String::new(),
+        link_address: None,
         criterion: v1::Criterion::SourceAddress.into(),
         vlan: String::new(),
     };

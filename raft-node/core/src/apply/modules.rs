@@ -175,7 +175,7 @@ impl ClusterState {
                 "farmctl service add --help",
             )
         })?;
-        self.check_vip(vip)?;
+        self.check_vip(vip, service.location())?;
         if let Some((owner, module)) = self.module_of(vip) {
             ensure(owner == name, || {
                 let fact = fact!(
@@ -188,16 +188,19 @@ impl ClusterState {
             })?;
             check_same_vip(module, service, mode)?;
         }
-        self.check_covered(name, vip)?;
+        self.check_covered(name, service)?;
         self.check_room(vip)?;
         self.check_retired(service)
     }
 
     /// A node serves a module whole or not at all: one must reach the clients of all its virtual IPs.
-    fn check_covered(&self, name: &ModuleName, vip: VirtualIp) -> Result<(), Problem> {
-        let others = self.modules.get(name).into_iter().flat_map(|m| m.vips.keys());
-        let all: Vec<VirtualIp> = others.copied().chain([vip]).collect();
-        let serves = |n: &Node| n.role == Role::Server && all.iter().all(|vip| n.reaches(*vip));
+    fn check_covered(&self, name: &ModuleName, service: &Service) -> Result<(), Problem> {
+        let (vip, module) = (service.vip, self.modules.get(name));
+        let serves = |n: &Node| {
+            n.role == Role::Server
+                && n.reaches(service.location())
+                && module.is_none_or(|m| m.is_reached_by(n))
+        };
         ensure(self.nodes.values().any(serves), || {
             let fact = fact!(
                 "vips_on_no_server",
@@ -210,7 +213,7 @@ impl ClusterState {
         })
     }
 
-    fn check_vip(&self, vip: VirtualIp) -> Result<(), Problem> {
+    fn check_vip(&self, vip: VirtualIp, location: VirtualIp) -> Result<(), Problem> {
         let ip = vip.ip;
         ensure(is_unicast(ip), || {
             let fact =
@@ -227,7 +230,7 @@ impl ClusterState {
             return Err(Problem::new("vip_is_node_address", fact, "farmctl node list"));
         }
         self.ensure_untied(ip)?;
-        ensure(self.nodes.values().any(|n| n.reaches(vip)), || {
+        ensure(self.nodes.values().any(|n| n.reaches(location)), || {
             let fact =
                 fact!("vip_in_no_subnet", "{vip} is in no subnet of a member's service interfaces", vip);
             Problem::new("vip_uncovered", fact, "farmctl node list")

@@ -56,8 +56,8 @@ pub fn probe_source(
     let (_, module) = state.module_of(vip)?;
     let criterion = module.services.get(&service)?.criterion;
     let (link, own) =
-        state.nodes.get(&sender)?.links.iter().enumerate().find(|(_, link)| link.covers(vip))?;
-    let there = state.nodes.get(&target)?.links.iter().find(|link| link.covers(vip))?;
+        state.nodes.get(&sender)?.links.iter().enumerate().find(|(_, link)| module.is_on(vip, link))?;
+    let there = state.nodes.get(&target)?.links.iter().find(|link| module.is_on(vip, link))?;
     let mut addresses = own.addresses.iter().map(|(ip, _)| *ip).filter(|ip| ip.is_ipv4() == vip.ip.is_ipv4());
     let ip = addresses.find(|ip| there.covers(VirtualIp { ip: *ip, vlan: own.vlan }))?;
     let is_accepted = |from: &SocketAddr| {

@@ -25,4 +25,5 @@ mod settled;
 mod standby;
 mod survival;
 mod transcript;
+mod vip_link;
 mod world;

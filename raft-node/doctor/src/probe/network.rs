@@ -44,7 +44,7 @@ pub struct Peer {
 
 /// Whether a connection to a TCP port can be opened; else why not.
 pub async fn port_open(ip: IpAddr, port: u16) -> Looked<Result<(), Fact>> {
-    let to = Target { host: Host::Address(ip), port };
+    let to = Target { host: Host::Address(ip), port, own: Vec::new() };
     match check::tcp(&to, CONNECT).await {
         Finding::Good => Ok(Ok(())),
         Finding::Bad(why) => Ok(Err(why)),

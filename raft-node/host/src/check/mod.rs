@@ -44,6 +44,8 @@ pub struct Target {
     pub host: Host,
     /// The TCP port.
     pub port: u16,
+    /// Addresses that mean this host, even while its other programs reach them elsewhere ([`crate::policy`]).
+    pub own: Vec<IpAddr>,
 }
 
 /// A host.

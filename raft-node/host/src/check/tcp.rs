@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use farm_core::{Fact, fact};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 use super::{Finding, Found, Host, Limit, Target, bad, name, unreachable};
@@ -27,7 +27,7 @@ pub(super) async fn connect(to: &Target, limit: Limit) -> Found<TcpStream> {
     };
     let mut failures = Vec::new();
     for (tried, ip) in addresses.iter().enumerate() {
-        match connect_to(*ip, to.port, limit.share(addresses.len() - tried)).await {
+        match connect_to(SocketAddr::new(*ip, to.port), &to.own, limit.share(addresses.len() - tried)).await {
             Ok(stream) => return Ok(stream),
             Err(finding) => failures.push(finding),
         }
@@ -35,9 +35,17 @@ pub(super) async fn connect(to: &Target, limit: Limit) -> Found<TcpStream> {
     Err(together(to, failures))
 }
 
-async fn connect_to(ip: IpAddr, port: u16, limit: Limit) -> Found<TcpStream> {
-    let to = SocketAddr::new(ip, port);
-    let open = async { TcpStream::connect(to).await.map_err(|error| unreachable(to, &error)) };
+async fn open(to: SocketAddr, own: &[IpAddr]) -> std::io::Result<TcpStream> {
+    let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if own.contains(&to.ip()) {
+        // This fails if the address is not on this host, and then nothing can be asked here.
+        let _ = socket.bind(SocketAddr::new(to.ip(), 0));
+    }
+    socket.connect(to).await
+}
+
+async fn connect_to(to: SocketAddr, own: &[IpAddr], limit: Limit) -> Found<TcpStream> {
+    let open = async { open(to, own).await.map_err(|error| unreachable(to, &error)) };
     let stream =
         limit.of(open, || fact!("target_timed_out", "no answer from {to} within {limit}", to, limit)).await?;
     if is_own(&stream) {

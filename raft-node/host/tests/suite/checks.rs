@@ -26,7 +26,7 @@ fn bad(text: impl Into<farm_core::Fact>) -> Finding {
 }
 
 fn target(host: &str, port: u16) -> Target {
-    Target { host: Host::from(host), port }
+    Target { host: Host::from(host), port, own: Vec::new() }
 }
 
 async fn tcp(host: &str, port: u16, limit: Duration) -> Finding {

@@ -6,6 +6,7 @@ mod discovery;
 mod links;
 mod namespace;
 mod pause;
+mod policy;
 mod processes;
 mod scripts;
 mod silence;

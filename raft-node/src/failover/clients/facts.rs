@@ -56,6 +56,11 @@ impl FactReader {
         self.routes.iter().filter(|(_, routed)| **routed).map(|(vip, _)| vip.to_string()).collect()
     }
 
+    /// For each service whose rules were read, whether they may translate it.
+    pub(super) fn translations(&self) -> impl Iterator<Item = (ServiceKey, bool)> {
+        self.rules.iter().map(|(service, rules)| (*service, rules.translated))
+    }
+
     pub(super) fn rules(&self, service: &ServiceKey) -> ServiceRules {
         self.rules.get(service).copied().unwrap_or(ServiceRules::UNKNOWN)
     }
@@ -68,7 +73,7 @@ impl FactReader {
         (own, own_ports): (&Node, &OwnPorts),
         services: &BTreeSet<ServiceKey>,
     ) -> Result<BTreeMap<ServiceKey, LocalFacts>, farm_host::Error> {
-        self.read_rules(own, services).await;
+        self.read_rules(state, own, services).await;
         self.read_routes(peers, state, own.id, services).await;
         let mut facts = BTreeMap::new();
         for protocol in [Protocol::Tcp, Protocol::Udp] {
@@ -93,7 +98,7 @@ impl FactReader {
         Ok(facts)
     }
 
-    async fn read_rules(&mut self, own: &Node, services: &BTreeSet<ServiceKey>) {
+    async fn read_rules(&mut self, state: &ClusterState, own: &Node, services: &BTreeSet<ServiceKey>) {
         while let Ok(alarm) = self.alarms.try_recv() {
             self.rules_changed |= alarm == Alarm::Ruleset;
         }
@@ -102,7 +107,7 @@ impl FactReader {
         if services.is_empty() || !due || age < cost * RULES_SHARE {
             return;
         }
-        let packets: Vec<Arrival> = services.iter().map(|service| arrival(own, *service)).collect();
+        let packets: Vec<Arrival> = services.iter().map(|service| arrival(state, own, *service)).collect();
         let start = Instant::now();
         let rules = farm_doctor::service_rules(packets).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "cannot read the firewall rules");
@@ -137,11 +142,11 @@ impl FactReader {
     }
 }
 
-fn arrival(own: &Node, (vip, protocol, ports): ServiceKey) -> Arrival {
+fn arrival(state: &ClusterState, own: &Node, (vip, protocol, ports): ServiceKey) -> Arrival {
     let protocol = match protocol {
         Protocol::Tcp => farm_doctor::Protocol::Tcp,
         Protocol::Udp => farm_doctor::Protocol::Udp,
     };
-    let interface = own.links.iter().find(|link| link.covers(vip)).map(|link| link.name.clone());
+    let interface = own.links.iter().find(|link| state.is_on(vip, link)).map(|link| link.name.clone());
     Arrival { protocol, to: vip.ip, ports: (ports.first(), ports.last()), interface }
 }

@@ -82,6 +82,7 @@ impl Checker {
         let own_ports = state.own_ports(&self.context.host.local_ports);
         let facts =
             self.reader.read(&self.context.peers, state, (own, &own_ports), &open).await.unwrap_or_default();
+        self.context.host.socketless.translations.note(self.reader.translations());
         // The counters are read after the facts, so that the next sample has only what happened under these facts.
         let counts = self.context.host.sample(state, own.id).unwrap_or_default();
         let now = farm_lease::now();

@@ -58,7 +58,7 @@ impl Resolution {
         due.truncate(VIPS_MAX);
         let mut found = Vec::new();
         for (vip, peer) in due {
-            if !matches!(host.holder_of(vip, ANSWER_TIMEOUT).await, Ok(None)) {
+            if !matches!(host.holder_of(vip, state.locate(vip).ip, ANSWER_TIMEOUT).await, Ok(None)) {
                 self.answered_at = Some(Instant::now());
                 continue;
             }

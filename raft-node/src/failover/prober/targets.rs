@@ -55,7 +55,7 @@ pub fn targets(state: &ClusterState, me: NodeId) -> Targets {
     for node in state.nodes.values().filter(serves) {
         let local = state.modules.values().filter(|m| is_local(node, m));
         for (vip, mode) in local.flat_map(|m| &m.vips) {
-            let covers = |link: &&Link| link.covers(*vip);
+            let covers = |link: &&Link| state.is_on(*vip, link);
             let here = own.links.iter().position(|link| covers(&link));
             let (Some(link), Some(there)) = (here, node.links.iter().find(covers)) else { continue };
             let Some(from) = source_address(&own.links[link], there, vip.ip.is_ipv4()) else { continue };
@@ -77,7 +77,7 @@ pub fn link_faults(state: &ClusterState, me: NodeId, now: &[Option<LinkInfo>]) -
     let Some(own) = state.nodes.get(&me) else { return Fact::default() };
     let local = || state.modules.values().filter(|m| is_local(own, m));
     let carries = |link: &Link, ipv4| {
-        local().flat_map(|m| m.vips.keys()).any(|vip| vip.ip.is_ipv4() == ipv4 && link.covers(*vip))
+        local().flat_map(|m| m.vips.keys()).any(|vip| vip.ip.is_ipv4() == ipv4 && state.is_on(*vip, link))
     };
     let wrong = own.links.iter().zip(now).filter_map(|(link, now)| {
         let needed = [true, false].into_iter().filter(|ipv4| carries(link, *ipv4));

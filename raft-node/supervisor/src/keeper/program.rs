@@ -40,6 +40,7 @@ impl Keeper {
             systemd::group(self.context.settings.cgroup.as_deref(), root, &self.name).map_err(failed)?;
         let log_group = Cgroup::open(&format!("{root}/logs")).map_err(failed)?;
         let check_group = Cgroup::open(&format!("{root}/checks/{}", self.name)).map_err(failed)?;
+        self.context.network.set_groups(&self.name, vec![group.path().into(), check_group.path().into()]);
         // The lease thread has real-time priority anyway. The weight protects the rest of the daemon.
         if !group.set_weight(WEIGHT).map_err(failed)? {
             tracing::debug!(module = %self.name, "cgroup2 does not control the CPU on this machine");

@@ -125,9 +125,9 @@ impl Checker {
             | Probe::Http { .. }
             | Probe::Ping(_)
             | Probe::Interface(_)
-            | Probe::Address(_)) => {
-                check_network(probe, self.body.as_ref(), limit).await.expect("a check of the network")
-            }
+            | Probe::Address(_)) => check_network(probe, &self.context.definition, self.body.as_ref(), limit)
+                .await
+                .expect("a check of the network"),
             Probe::Program(name) => check::program(&self.program(name), limit).await,
             Probe::Module(name) => self.module(name),
             Probe::Lease if self.context.network.has_lease() => Finding::Good,
@@ -169,9 +169,15 @@ pub(crate) fn body_pattern(check: &Check) -> Option<regex::bytes::Regex> {
 /// Runs a check that needs only the network; `None` for other checks.
 pub(crate) async fn check_network(
     probe: &Probe,
+    module: &farm_module::Definition,
     body: Option<&regex::bytes::Regex>,
     limit: Duration,
 ) -> Option<Finding> {
+    let target = |at: &farm_module::Target| check::Target {
+        host: at.host.as_str().into(),
+        port: at.port,
+        own: module.services.iter().map(|(service, _)| service.vip.ip).collect(),
+    };
     Some(match probe {
         Probe::Tcp(at) => check::tcp(&target(at), limit).await,
         Probe::Http { at, path, status: (first, last), body: _ } => {
@@ -182,10 +188,6 @@ pub(crate) async fn check_network(
         Probe::Address(ip) => check::address(*ip, Some(&AskOn::ItsLink), limit).await,
         Probe::Program(_) | Probe::Module(_) | Probe::Lease => return None,
     })
-}
-
-fn target(at: &farm_module::Target) -> check::Target {
-    check::Target { host: at.host.as_str().into(), port: at.port }
 }
 
 /// The length of a check's detail in the status and in events: a few lines of a terminal.

@@ -92,6 +92,8 @@ object! {
         criterion: Option<i32> = v1::Criterion::SHAPE,
         /// `directed` by default.
         mode: Option<i32> = v1::Mode::SHAPE,
+        /// The link of an address that is in no subnet of the servers, if several are possible.
+        interface: String = Shape::Text,
     }
 }
 
@@ -99,14 +101,14 @@ impl TryFrom<ServiceSetting> for v1::ServiceAddRequest {
     type Error = Problem;
 
     fn try_from(setting: ServiceSetting) -> Result<Self> {
-        let ServiceSetting { module, vip, port, ports, vlan, protocol, criterion, mode } = setting;
+        let ServiceSetting { module, vip, port, ports, vlan, protocol, criterion, mode, interface } = setting;
         let port = port
             .or((!ports.is_empty()).then_some(0))
             .ok_or_else(|| Problem::bad_request("port is required"))?;
         let protocol = protocol.unwrap_or(v1::Protocol::Tcp.into());
         let criterion = criterion.unwrap_or(v1::Criterion::SourceAddress.into());
-        let service = Some(v1::Service { vip, protocol, port, ports, criterion, vlan });
-        Ok(Self { module, service, mode: mode.unwrap_or(v1::Mode::Directed.into()) })
+        let service = Some(v1::Service { vip, protocol, port, ports, criterion, vlan, link_address: None });
+        Ok(Self { module, service, mode: mode.unwrap_or(v1::Mode::Directed.into()), interface })
     }
 }
 
