@@ -141,7 +141,7 @@ splits: setup-test ## every way to split a cluster, and the table of their outco
 verify: setup-verify ## format, dependencies, lints, documentation; changes nothing
 	$(CARGO) fmt --all --check
 	$(CARGO) fmt --check --manifest-path dataplane/ebpf/Cargo.toml
-	shellcheck -x $(filter-out $(UNLINTED),$(wildcard scripts/*.sh))
+	shellcheck -x $(filter-out $(UNLINTED),$(wildcard scripts/*.sh)) raft-node/module/src/safekit/safekit.sh
 	$(CARGO) deny --locked check bans licenses sources
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" $(CARGO) doc --locked --workspace --no-deps

@@ -2,14 +2,16 @@
 
 use std::ffi::{OsStr, OsString};
 
-use clap::{Args, Subcommand};
-use farm_proto::v1::{ScriptRequest, ScriptVerb};
+use clap::{Args, Subcommand, ValueEnum};
+use farm_proto::json::word;
+use farm_proto::v1::{self, ScriptRequest, ScriptVerb};
 
 use crate::client::{Daemon, ORDINARY};
 use crate::error::{Error, Problem};
 use crate::exit::Exit;
 use crate::global::Global;
 use crate::output::Output;
+use crate::values::module_name;
 
 /// The variable with the token that the daemon gives its scripts.
 const TOKEN: &str = "FARM_TOKEN";
@@ -47,9 +49,39 @@ pub enum Script {
     Checkloop,
     /// Reset the count of automatic restarts
     Resetloop,
+    /// Report the result of a check with the key monitor
+    Set {
+        /// The resource, as in module show: monitor.queue
+        resource: String,
+        /// The result
+        health: Health,
+        /// The reason, unless it is up
+        #[command(flatten)]
+        reason: Line,
+    },
+    /// Print the state of the module on this node, such as "UP ready", or that of one resource
+    State {
+        /// The resource; its state is init, up, down, unknown, or off if its check is disabled
+        resource: Option<String>,
+        /// Another module on this node
+        #[arg(long, value_parser = module_name)]
+        module: Option<String>,
+    },
+}
+
+/// The result of a check.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum Health {
+    /// It passes
+    Up,
+    /// It fails
+    Down,
+    /// It cannot be made
+    Unknown,
 }
 
 pub(crate) async fn run(script: Script, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+    let mut resource = String::new();
     let (verb, text) = match script {
         Script::Log(line) => (ScriptVerb::Log, line.text()),
         Script::Error(line) => (ScriptVerb::Error, line.text()),
@@ -59,15 +91,47 @@ pub(crate) async fn run(script: Script, global: &Global, out: &mut Output<'_>) -
         Script::Incloop => (ScriptVerb::Incloop, String::new()),
         Script::Checkloop => (ScriptVerb::Checkloop, String::new()),
         Script::Resetloop => (ScriptVerb::Resetloop, String::new()),
+        Script::Set { resource: name, health, reason } => {
+            resource = name;
+            let verb = match health {
+                Health::Up => ScriptVerb::Up,
+                Health::Down => ScriptVerb::Down,
+                Health::Unknown => ScriptVerb::Unknown,
+            };
+            (verb, reason.text())
+        }
+        Script::State { resource: name, module } => {
+            resource = name.unwrap_or_default();
+            (ScriptVerb::State, module.unwrap_or_default())
+        }
     };
-    let request = ScriptRequest { token: token()?.into(), verb: verb.into(), text };
+    let request =
+        ScriptRequest { token: token()?.into(), verb: verb.into(), text, resource: resource.clone() };
     let daemon = Daemon::connect(global).await?;
     let answer = daemon.call(ORDINARY, async |mut c| c.script(request).await).await?;
     let asks = matches!(verb, ScriptVerb::Incloop | ScriptVerb::Checkloop);
-    if out.json {
-        out.json(&answer)?;
+    match &answer.life {
+        Some(life) => out.show(&answer, || state(life, &resource) + "\n")?,
+        None if out.json => out.json(&answer)?,
+        None => {}
     }
     Ok(if asks && answer.limit_reached { Exit::Refused } else { Exit::Done })
+}
+
+fn state(life: &v1::ModuleLife, resource: &str) -> String {
+    match life.resources.iter().find(|known| known.name == resource) {
+        Some(resource) if resource.off => "off".into(),
+        Some(resource) => word::<v1::ResourceState>(resource.state),
+        // A module that was just applied has not reported its state yet.
+        None if life.place() == v1::Place::Unspecified => "WAIT transient".into(),
+        None => {
+            format!(
+                "{} {}",
+                word::<v1::Place>(life.place).to_uppercase(),
+                word::<v1::LifeStatus>(life.status)
+            )
+        }
+    }
 }
 
 fn token() -> Result<Vec<u8>, Problem> {

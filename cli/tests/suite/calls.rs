@@ -215,7 +215,7 @@ answers! {
     module_swap(ModuleSwapRequest) -> PrimaryChange = mirror::change("");
     module_force(ModuleForceRequest) -> PrimaryChange = mirror::change("node2 is outdated");
     module_verify(ModuleVerifyRequest) -> ModuleVerifyResponse = v1::ModuleVerifyResponse { node: "node1".into(), previous: None };
-    script(ScriptRequest) -> ScriptResponse = v1::ScriptResponse { limit_reached: true, loops: 3 };
+    script(ScriptRequest) -> ScriptResponse = v1::ScriptResponse { limit_reached: true, loops: 3, life: None };
     explain(ExplainRequest) -> ExplainResponse = explained(r);
     counters(CountersRequest) -> CountersResponse = counters();
     notify_test(NotifyTestRequest) -> NotifyTestResponse =

@@ -142,6 +142,7 @@ impl World {
             kind: ModuleKind::Standby,
             services: Vec::new(),
             weights: BTreeMap::new(),
+            other_weight: None,
             drain: None,
             application: true,
             pair: None,

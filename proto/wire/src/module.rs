@@ -30,6 +30,7 @@ pub fn module_to_wire(name: &ModuleName, module: &Module) -> v1::Module {
             .map(|(key, settings)| Service::new(*key, *settings).to_wire())
             .collect(),
         weights: module.weights.iter().map(weight_to_wire).collect(),
+        other_weight: module.other_weight.map(|weight| weight.0.into()),
         assignment: Some(v1::Assignment { groups: groups(&module.assignment) }),
         slot: module.slot.into(),
         drain_ms: module.drain.map(Span::as_millis),
@@ -79,6 +80,7 @@ impl Wire for Outline {
             kind: self.kind.to_wire(),
             services: self.services.iter().map(service).collect(),
             weights: self.weights.iter().map(weight_to_wire).collect(),
+            other_weight: self.other_weight.map(|weight| weight.0.into()),
             drain_ms: self.drain.map(Span::as_millis),
             application: self.application,
             pair: self.pair.as_ref().map(Wire::to_wire),
@@ -96,6 +98,7 @@ impl Wire for Outline {
             kind: ModuleKind::from_wire(p.kind)?,
             services: p.services.into_iter().map(service).collect::<Result<_, WireError>>()?,
             weights: p.weights.into_iter().map(parse_weight).collect::<Result<_, _>>()?,
+            other_weight: parse_other_weight(p.other_weight)?,
             drain: p.drain_ms.map(|ms| Span::millis(ms.min(Span::MAX_MILLIS))),
             application: p.application,
             pair: p.pair.map(Wire::from_wire).transpose()?,
@@ -120,6 +123,7 @@ pub(super) fn parse_module(p: v1::Module) -> Result<(ModuleName, Module), WireEr
         vips: p.vips.into_iter().map(parse_vip).collect::<Result<_, _>>()?,
         services: services.into_iter().map(|s| (s.key(), s.settings)).collect(),
         weights: p.weights.into_iter().map(parse_weight).collect::<Result<_, _>>()?,
+        other_weight: parse_other_weight(p.other_weight)?,
         drain: p.drain_ms.map(|ms| Span::millis(ms.min(Span::MAX_MILLIS))),
         definition: p.definition.map(parse_definition).transpose()?,
         mirror: p.mirror.map(Wire::from_wire).transpose()?,
@@ -136,6 +140,10 @@ fn parse_vip(p: v1::VirtualIp) -> Result<(VirtualIp, Mode), WireError> {
 
 pub(super) fn parse_weight(p: v1::NodeWeight) -> Result<(NodeId, Weight), WireError> {
     Ok((text::node("NodeWeight.node", p.node)?, Weight(text::u16("NodeWeight.weight", p.weight)?)))
+}
+
+fn parse_other_weight(weight: Option<u32>) -> Result<Option<Weight>, WireError> {
+    weight.map(|weight| text::u16("other_weight", weight).map(Weight)).transpose()
 }
 
 /// Buckets in the same state as one bitmap: thousands of buckets are in a handful of states.

@@ -457,8 +457,10 @@ pub struct Module {
     pub vips: BTreeMap<VirtualIp, Mode>,
     /// Services.
     pub services: BTreeMap<ServiceKey, ServiceSettings>,
-    /// Weights that were set; others have [`Weight::DEFAULT`].
+    /// Weights that were set; others have `other_weight`.
     pub weights: BTreeMap<NodeId, Weight>,
+    /// `None` means [`Weight::DEFAULT`].
+    pub other_weight: Option<Weight>,
     /// Drain timeout: how long connections may stay on their previous node after a planned change; `None` if not set.
     pub drain: Option<Span>,
     /// Its definition, if it was created by `module apply`.
@@ -483,6 +485,7 @@ impl Module {
             vips: BTreeMap::new(),
             services: BTreeMap::new(),
             weights: BTreeMap::new(),
+            other_weight: None,
             drain: None,
             definition: None,
             mirror: None,
@@ -512,7 +515,7 @@ impl Module {
     /// Relative share of `node`.
     #[must_use]
     pub fn weight(&self, node: NodeId) -> Weight {
-        self.weights.get(&node).copied().unwrap_or(Weight::DEFAULT)
+        self.weights.get(&node).copied().or(self.other_weight).unwrap_or(Weight::DEFAULT)
     }
 
     /// Whether clients may be sent to `node`. One without an application of its own is served by all.
@@ -568,8 +571,10 @@ pub struct Outline {
     pub kind: ModuleKind,
     /// Services, with the delivery modes of their virtual IPs.
     pub services: Vec<(Service, Mode)>,
-    /// Weights; others have [`Weight::DEFAULT`].
+    /// Weights; others have `other_weight`.
     pub weights: BTreeMap<NodeId, Weight>,
+    /// `None` means [`Weight::DEFAULT`].
+    pub other_weight: Option<Weight>,
     /// Drain timeout; `None` if not set.
     pub drain: Option<Span>,
     /// Whether it has scripts.

@@ -35,6 +35,8 @@ const SYSTEMD_LIMIT: Duration = Duration::from_secs(3);
 pub enum What {
     /// By the name of the command: what `ps -o comm` shows, at most 15 bytes (proc_pid_comm(5)).
     Command(String),
+    /// By patterns for the name of the command and, if given, for the whole command line.
+    Like(Regex, Option<Regex>),
     /// By the whole command line, arguments separated by blanks.
     CommandLine(Regex),
     /// A systemd unit: its main process; where it has none, the unit as a whole counts as one.
@@ -273,7 +275,10 @@ fn judge(spec: &Spec, count: usize) -> Verdict {
 fn describe(what: &What) -> Fact {
     match what {
         What::Command(command) => command.into(),
-        What::CommandLine(regex) => fact!("processes_like", "like {regex}", regex),
+        What::Like(command, Some(line)) => {
+            fact!("processes_like_with", "like {command} with {line}", command, line)
+        }
+        What::CommandLine(regex) | What::Like(regex, None) => fact!("processes_like", "like {regex}", regex),
         What::Unit(unit) => fact!("processes_of", "of {unit}", unit),
     }
 }
@@ -332,6 +337,11 @@ fn matches(what: &What, pid: u32) -> bool {
     match what {
         What::Command(wanted) => {
             *wanted == stat.command && command_line(pid).is_some_and(|line| !line.is_helper())
+        }
+        What::Like(command, arguments) => {
+            let fits =
+                |line: &CommandLine| arguments.as_ref().is_none_or(|regex| regex.is_match(&line.text()));
+            command.is_match(&stat.command) && command_line(pid).is_some_and(|l| fits(&l) && !l.is_helper())
         }
         What::CommandLine(regex) => {
             command_line(pid).is_some_and(|line| regex.is_match(&line.text()) && !line.is_helper())

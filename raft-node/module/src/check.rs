@@ -26,11 +26,13 @@ pub const CHECKS: usize = 64;
 /// Shorter makes no sense beside the leases, and longer makes no sense for a check.
 const INTERVAL: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(24 * 3600);
 const TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(3600);
-const START: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(24 * 3600);
+pub(crate) const START: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(24 * 3600);
 /// Consecutive results.
 const ROW: RangeInclusive<u32> = 1..=1000;
 /// Bytes of a compiled regular expression, as of processes.
 const REGEX_BYTES: usize = 1 << 20;
+/// Arguments of a program.
+const ARGUMENTS: usize = 64;
 /// The one thing that can be asked about the cluster.
 const LEASE: &str = "lease";
 
@@ -47,7 +49,7 @@ struct Kind {
 }
 
 /// The kinds.
-const KINDS: [Kind; 8] = [
+const KINDS: [Kind; 9] = [
     Kind {
         key: "tcp",
         read: |text| target(text).map(Probe::Tcp),
@@ -83,6 +85,12 @@ const KINDS: [Kind; 8] = [
         read: |text| is_file(text).then(|| Probe::Program(text.to_owned())),
         wrong: || fact!("value_not_program", "is not the name of a file in bin/"),
         remedy: || write_as("program", "check_database"),
+    },
+    Kind {
+        key: "monitor",
+        read: |text| is_file(text).then(|| Probe::Monitor { program: text.to_owned(), silence: None }),
+        wrong: || fact!("value_not_program", "is not the name of a file in bin/"),
+        remedy: || write_as("monitor", "watch_queue"),
     },
     Kind {
         key: "module",
@@ -151,8 +159,17 @@ pub enum Probe {
     Address(IpAddr),
     /// A script of the module ends with exit code 0: its name in `bin/`.
     Program(String),
+    /// A script of the module that keeps running has reported a good result.
+    Monitor {
+        /// Its name in `bin/`.
+        program: String,
+        /// It is started again after this time without a result.
+        silence: Option<Duration>,
+    },
     /// Another module is UP on this node.
     Module(ModuleName),
+    /// Another module is UP on some node.
+    ModuleAnywhere(ModuleName),
     /// This node holds its lease: it is in contact with a majority, or continues without one, and may accept clients.
     Lease,
 }
@@ -171,7 +188,8 @@ impl Probe {
             Self::Interface(_) => "interface",
             Self::Address(_) => "address",
             Self::Program(_) => "program",
-            Self::Module(_) => "module",
+            Self::Monitor { .. } => "monitor",
+            Self::Module(_) | Self::ModuleAnywhere(_) => "module",
             Self::Lease => "cluster",
         }
     }
@@ -179,8 +197,13 @@ impl Probe {
     /// Whether it tests the application itself rather than a dependency.
     const fn is_own(&self) -> bool {
         match self {
-            Self::Tcp(_) | Self::Http { .. } | Self::Program(_) => true,
-            Self::Ping(_) | Self::Interface(_) | Self::Address(_) | Self::Module(_) | Self::Lease => false,
+            Self::Tcp(_) | Self::Http { .. } | Self::Program(_) | Self::Monitor { .. } => true,
+            Self::Ping(_)
+            | Self::Interface(_)
+            | Self::Address(_)
+            | Self::Module(_)
+            | Self::ModuleAnywhere(_)
+            | Self::Lease => false,
         }
     }
 }
@@ -192,6 +215,8 @@ pub struct Check {
     pub name: String,
     /// What it tests.
     pub probe: Probe,
+    /// The arguments of its program, if it has one.
+    pub arguments: Vec<String>,
     /// The time from the end of one run to the start of the next.
     pub interval: Duration,
     /// The timeout of one run.
@@ -204,7 +229,7 @@ pub struct Check {
     pub action: Action,
     /// The grace period after `start_both`: failures are ignored until the check has passed once.
     pub start_within: Duration,
-    /// Where a standby module makes it, if that is [`When::Up`].
+    /// Where a standby module or a mirror makes it, if that is [`When::Up`].
     pub on: On,
 }
 
@@ -247,13 +272,15 @@ pub(crate) fn fit(reader: &mut Reader<'_>, check: &Check, line: u32, definition:
                 reader.found.line(line, fact, fact!("use_loopback", "use 127.0.0.1"));
             }
         }
-        Probe::Program(name) => {
+        Probe::Program(name) | Probe::Monitor { program: name, .. } => {
+            let key = check.probe.kind();
             let path = format!("{BIN}{name}");
             match files.0.get(&path) {
                 None => {
                     let fact = fact!(
-                        "check_program_missing",
-                        "[[check]] program = {name}: there is no {path}",
+                        "check_script_missing",
+                        "[[check]] {key} = {name}: there is no {path}",
+                        key,
                         name = format!("{name:?}"),
                         path
                     );
@@ -265,8 +292,9 @@ pub(crate) fn fit(reader: &mut Reader<'_>, check: &Check, line: u32, definition:
                 }
                 Some(file) if !file.executable => {
                     let fact = fact!(
-                        "check_program_not_executable",
-                        "[[check]] program = {name}: {path} is not executable",
+                        "check_script_not_executable",
+                        "[[check]] {key} = {name}: {path} is not executable",
+                        key,
                         name = format!("{name:?}"),
                         path
                     );
@@ -275,7 +303,7 @@ pub(crate) fn fit(reader: &mut Reader<'_>, check: &Check, line: u32, definition:
                 Some(_) => {}
             }
         }
-        Probe::Module(name) if *name == definition.name => {
+        Probe::Module(name) | Probe::ModuleAnywhere(name) if *name == definition.name => {
             let fact = fact!(
                 "check_of_itself",
                 "[[check]] module = {name} is the module itself",
@@ -286,6 +314,7 @@ pub(crate) fn fit(reader: &mut Reader<'_>, check: &Check, line: u32, definition:
         Probe::Tcp(_)
         | Probe::Http { .. }
         | Probe::Module(_)
+        | Probe::ModuleAnywhere(_)
         | Probe::Lease
         | Probe::Ping(_)
         | Probe::Interface(_)
@@ -307,8 +336,12 @@ pub(crate) fn text(check: &Check) -> Fact {
             }
         }
         Probe::Ping(ip) | Probe::Address(ip) => ip.to_string().into(),
-        Probe::Interface(name) | Probe::Program(name) => name.into(),
+        Probe::Interface(name) => name.into(),
+        Probe::Program(name) | Probe::Monitor { program: name, .. } => {
+            check.arguments.iter().fold(name.clone(), |line, argument| format!("{line} {argument:?}")).into()
+        }
         Probe::Module(name) => name.to_string().into(),
+        Probe::ModuleAnywhere(name) => fact!("check_module_anywhere", "{name} on any node", name),
         Probe::Lease => "lease".into(),
     };
     let time = |time| humantime::format_duration(time);
@@ -323,7 +356,10 @@ pub(crate) fn text(check: &Check) -> Fact {
         "{what} every {interval}, at most {timeout}, rise {rise}, fall {fall}, {when}, otherwise {action}",
         what,
         interval = time(check.interval),
-        timeout = time(check.timeout),
+        timeout = match check.probe {
+            Probe::Monitor { silence: None, .. } => "∞".into(),
+            _ => time(check.timeout).to_string(),
+        },
         rise = check.damping.rise,
         fall = check.damping.fall,
         when,
@@ -342,7 +378,8 @@ fn read_one<'t>(
     let own = probe.as_ref().is_some_and(Probe::is_own);
     let (interval, timeout) = (Duration::from_secs(1), Duration::from_secs(1));
     let interval = reader.duration(&mut table, "interval", INTERVAL, "1s").unwrap_or(interval);
-    let timeout = reader.duration(&mut table, "timeout", TIMEOUT, "1s").unwrap_or(timeout);
+    let limit = reader.duration(&mut table, "timeout", TIMEOUT, "1s");
+    let timeout = limit.unwrap_or(timeout);
     let rise = reader.number(&mut table, "rise", ROW).map_or(1, |n| n.value);
     let fall = reader.number(&mut table, "fall", ROW).map_or(2, |n| n.value);
     let action = reader.choice(&mut table, "action", &Action::ALL);
@@ -361,12 +398,14 @@ fn read_one<'t>(
     let when = when.unwrap_or(if waits || !own { When::Always } else { When::Up });
     let start = Duration::from_secs(30);
     let start_within = reader.duration(&mut table, "start_within", START, "30s").unwrap_or(start);
+    let (probe, arguments) = read_options(reader, &mut table, probe, limit);
     let on = read_on(reader, &mut table, kind);
     reader.finish(table);
     let damping = Damping { rise, fall };
     let check = name.clone().zip(probe).map(|(name, probe)| Check {
         name: name.value,
         probe,
+        arguments,
         interval,
         timeout,
         damping,
@@ -376,6 +415,30 @@ fn read_one<'t>(
         on,
     });
     (check, name)
+}
+
+/// The keys `arguments` and `anywhere`. Returns the complete probe, and its arguments.
+fn read_options<'t>(
+    reader: &mut Reader<'t>,
+    table: &mut Table<'t>,
+    probe: Option<Probe>,
+    timeout: Option<Duration>,
+) -> (Option<Probe>, Vec<String>) {
+    let kind = probe.as_ref().map(Probe::kind);
+    for (key, kinds) in [("arguments", &["program", "monitor"][..]), ("anywhere", &["module"])] {
+        if let Some(kind) = kind.filter(|kind| table.contains(key) && !kinds.contains(kind)) {
+            let fact = fact!("check_key_misplaced", "[[check]] {key} cannot be used with {kind}", key, kind);
+            reader.found.line(table.line, fact, fact!("remove_key", "remove {key}", key));
+        }
+    }
+    let arguments = reader.list(table, "arguments", 0..=ARGUMENTS, r#"["--queue", "orders"]"#);
+    let anywhere = reader.flag(table, "anywhere").is_some_and(|flag| flag.value);
+    let probe = probe.map(|probe| match probe {
+        Probe::Monitor { program, .. } => Probe::Monitor { program, silence: timeout },
+        Probe::Module(name) if anywhere => Probe::ModuleAnywhere(name),
+        probe => probe,
+    });
+    (probe, arguments.into_iter().map(|argument| argument.value).collect())
 }
 
 fn read_probe<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>) -> Option<Probe> {

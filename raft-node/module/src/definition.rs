@@ -25,6 +25,9 @@ use crate::tree::{self, BIN};
 /// By default, restarts are counted over a day.
 const LOOP_INTERVAL: Span = Span::seconds(24 * 3600);
 
+/// The key in `[weights]` for all nodes that are not named.
+pub(crate) const OTHERS: &str = "*";
+
 /// What a node does with a module when it boots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Boot {
@@ -107,12 +110,16 @@ pub struct Definition {
     pub env: BTreeMap<String, String>,
     /// How scripts are run.
     pub scripts: Scripts,
+    /// The program of `bin/` that is run instead of every script, with the name of the script as its first argument.
+    pub wrapper: Option<String>,
     /// Services, and how frames reach their virtual IP.
     pub services: Vec<(Service, Mode)>,
     /// How the services are written.
     pub traffic: TrafficTables,
-    /// Weights by node; others have [`Weight::DEFAULT`].
+    /// Weights by node; others have `other_weight`.
     pub weights: BTreeMap<String, Weight>,
+    /// `None` means [`Weight::DEFAULT`].
+    pub other_weight: Option<Weight>,
     /// Priorities by node; others have [`Priority::DEFAULT`].
     pub priorities: BTreeMap<String, Priority>,
     /// `[priorities]` is there. Older versions refuse it also if it is empty.
@@ -145,7 +152,10 @@ impl Definition {
         let mut definition = Self::empty(name, ModuleKind::Farm);
         let watches = text(&files, &mut found)
             .and_then(|text| settings::read(&text, &files, &mut definition, &mut found));
-        tree::check_scripts(&files, definition.kind, watches, &mut found);
+        match &definition.wrapper {
+            Some(wrapper) => tree::check_wrapper(&files, wrapper, &mut found),
+            None => tree::check_scripts(&files, definition.kind, watches, &mut found),
+        }
         definition.files = files;
         found.or(Some(definition))
     }
@@ -162,9 +172,11 @@ impl Definition {
             visibility: None,
             env: BTreeMap::new(),
             scripts: Scripts::default(),
+            wrapper: None,
             services: Vec::new(),
             traffic: TrafficTables::default(),
             weights: BTreeMap::new(),
+            other_weight: None,
             priorities: BTreeMap::new(),
             has_priorities: false,
             failback: false,
@@ -193,6 +205,7 @@ impl Definition {
         }
         self.ensure_standby_supported(level)?;
         self.traffic.ensure_supported(level)?;
+        self.ensure_keys_supported(level)?;
         let needed = Visibility::LEVEL;
         if self.visibility.is_none() || level >= needed {
             return Ok(());
@@ -228,7 +241,7 @@ impl Definition {
     pub fn units(&self) -> Vec<String> {
         let units = self.processes.iter().filter_map(|process| match &process.what {
             What::Unit(unit) => Some(unit.clone()),
-            What::Command(..) | What::Regex(..) => None,
+            What::Command(..) | What::CommandRegex(..) | What::Regex(..) => None,
         });
         units.collect::<BTreeSet<_>>().into_iter().collect()
     }

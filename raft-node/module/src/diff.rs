@@ -11,7 +11,7 @@ use crate::check;
 use crate::definition::{Boot, Definition, Scripts};
 use crate::files::File;
 use crate::finding::SETTINGS;
-use crate::process::{Process, Scope, What};
+use crate::process::{APPEARS_WITHIN, Process, Scope, What};
 use crate::replicate::Replicate;
 use crate::rule::Rule;
 use crate::standby::On;
@@ -74,6 +74,8 @@ pub fn diff(old: Option<&Definition>, new: &Definition) -> Vec<Change> {
     let rules = |d: &Definition| d.rules.iter().map(|r| (r.name.clone(), rule_text(r))).collect();
     changes.watched(|name| fact!("diff_rule", "rule {name}", name), &rules(before), &rules(new));
     changes.scripts(&before.scripts, &new.scripts);
+    changes
+        .value(Effect::NextRun, "wrapper", (&before.wrapper, &new.wrapper), |name| or_nothing(name.as_ref()));
     changes.env(&before.env, &new.env);
     if let Some(old) = old {
         let [from, to] = [old, new].map(|definition| definition.visibility.unwrap_or_default());
@@ -189,6 +191,10 @@ impl Changes {
                 (None, None) => {}
             }
         }
+        let what = fact!("diff_other_weight", "weight of the other servers");
+        self.value(Effect::AtOnce, what, (&old.other_weight, &new.other_weight), |weight| {
+            or_nothing(weight.map(|weight| weight.0).as_ref())
+        });
         for node in union(&old.weights, &new.weights) {
             let of = |definition: &Definition| definition.weights.get(node).map(|weight| weight.0);
             let what = fact!("diff_weight", "weight of {node}", node);
@@ -310,6 +316,12 @@ fn process_text(process: &Process) -> Fact {
             command = format!("{command:?}"),
             scope = scope(at)
         ),
+        What::CommandRegex(regex, at) => fact!(
+            "process_by_command_regex",
+            "a command like {regex} {scope}",
+            regex = format!("{regex:?}"),
+            scope = scope(at)
+        ),
         What::Regex(regex, at) => fact!(
             "process_by_regex",
             "regex {regex} {scope}",
@@ -318,6 +330,16 @@ fn process_text(process: &Process) -> Fact {
         ),
         What::Unit(unit) => fact!("process_by_unit", "unit {unit}", unit = format!("{unit:?}")),
     };
+    let time = |time| humantime::format_duration(time).to_string();
+    let options = [
+        ("arguments_regex", process.arguments_regex.as_ref().map(|regex| format!("{regex:?}"))),
+        ("start_within", (process.start_within != APPEARS_WITHIN).then(|| time(process.start_within))),
+        ("grace", (!process.grace.is_zero()).then(|| time(process.grace))),
+    ];
+    let what = options.into_iter().fold(what, |what, (key, value)| match value {
+        Some(value) => fact!("process_with_option", "{what}, {key} {value}", what, key, value),
+        None => what,
+    });
     let (least, action) = (process.at_least, process.action.name());
     match process.at_most {
         Some(most) => fact!(
@@ -338,6 +360,7 @@ fn placed(settings: Fact, on: On) -> Fact {
     match on {
         On::Active => settings,
         On::All => fact!("diff_on_all", "{settings}, on all servers", settings),
+        On::Secondary => fact!("diff_on_secondary", "{settings}, on the secondary", settings),
     }
 }
 

@@ -54,7 +54,12 @@ fn unknown(name: &str, macros: &BTreeMap<String, String>) -> Wrong {
     (fact!("macro_unknown", "%{name}% is not a macro of this module ({known})", name, known), remedy)
 }
 
-/// Whether this is a valid name for a macro or a variable: `A-Z 0-9 _`, no digit first.
+/// Whether this is a valid name for a variable: that of a macro, in any case.
+pub(crate) fn is_variable(name: &str) -> bool {
+    is_name(&name.to_ascii_uppercase())
+}
+
+/// Whether this is a valid name for a macro: `A-Z 0-9 _`, no digit first.
 pub(crate) fn is_name(name: &str) -> bool {
     let legal = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
     name.len() <= 63

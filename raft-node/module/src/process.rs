@@ -1,5 +1,6 @@
 //! The processes that a node watches.
 
+use core::time::Duration;
 use std::collections::BTreeSet;
 
 use farm_core::fact;
@@ -7,6 +8,7 @@ use farm_core::model::ModuleKind;
 use regex::RegexBuilder;
 
 use crate::action::Action;
+use crate::check::START;
 use crate::finding::{given_keys, named_twice, wrong_value};
 use crate::reader::{At, Reader, Table};
 use crate::standby::{On, read_on};
@@ -19,7 +21,9 @@ const REGEX_BYTES: usize = 1 << 20;
 const INSTANCES: u32 = 1 << 22;
 
 /// Bytes of a process's name in the kernel (`TASK_COMM_LEN`, proc_pid_comm(5)).
-const COMMAND: usize = 15;
+pub(crate) const COMMAND: usize = 15;
+/// The default of `start_within`.
+pub const APPEARS_WITHIN: Duration = Duration::from_secs(10);
 
 /// Where processes are looked for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -36,6 +40,8 @@ pub enum Scope {
 pub enum What {
     /// Processes with this name of their program.
     Command(String, Scope),
+    /// Processes whose program has a name that matches this regular expression.
+    CommandRegex(String, Scope),
     /// Processes whose command line matches this regular expression.
     Regex(String, Scope),
     /// A unit of systemd.
@@ -49,13 +55,19 @@ pub struct Process {
     pub name: String,
     /// What is looked for.
     pub what: What,
+    /// Narrows a search by name: the command line must match this regular expression too.
+    pub arguments_regex: Option<String>,
+    /// How long it may take to appear after the start script has ended.
+    pub start_within: Duration,
+    /// The time after the start script in which it may also end and appear again.
+    pub grace: Duration,
     /// The minimum number of instances.
     pub at_least: u32,
     /// The maximum number of instances.
     pub at_most: Option<u32>,
     /// What happens if the number is out of range.
     pub action: Action,
-    /// Where a standby module watches it.
+    /// Where a standby module or a mirror watches it.
     pub on: On,
 }
 
@@ -102,12 +114,18 @@ fn read_one<'t>(
         reader.found.line(*line, fact, fact!("fix_process_bounds", "raise at_most, or lower at_least"));
     }
     let action = reader.choice(&mut table, "action", &Action::OF_APPLICATION).unwrap_or_default();
+    let arguments_regex = read_arguments_regex(reader, &mut table, what.as_ref());
+    let start_within = reader.duration(&mut table, "start_within", START, "10s").unwrap_or(APPEARS_WITHIN);
+    let grace = reader.duration(&mut table, "grace", START, "1m").unwrap_or_default();
     let on = read_on(reader, &mut table, kind);
     reader.finish(table);
     let at_most = at_most.map(|most| most.value);
     let process = name.clone().zip(what).map(|(name, what)| Process {
         name: name.value,
         what,
+        arguments_regex,
+        start_within,
+        grace,
         at_least,
         at_most,
         action,
@@ -134,9 +152,9 @@ pub(crate) fn check_name(reader: &mut Reader<'_>, head: &str, name: &At<String>)
 }
 
 fn read_what<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>) -> Option<What> {
-    let keys = ["command", "regex", "unit"];
+    let keys = ["command", "command_regex", "regex", "unit"];
     let given: Vec<&str> = keys.into_iter().filter(|key| table.contains(key)).collect();
-    let [command, regex, unit] = keys.map(|key| reader.text(table, key));
+    let [command, command_regex, regex, unit] = keys.map(|key| reader.text(table, key));
     let scope_given = table.contains("scope");
     let scopes = [("module", Scope::Module), ("host", Scope::Host)];
     let scope = reader.choice(table, "scope", &scopes).unwrap_or_default();
@@ -144,7 +162,7 @@ fn read_what<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>) -> Option<What>
         let given = given_keys(&given);
         let fact = fact!(
             "process_kinds",
-            "[[process]] needs exactly one of command, regex and unit; it has {given}",
+            "[[process]] needs exactly one of command, command_regex, regex and unit; it has {given}",
             given
         );
         reader.found.line(
@@ -180,15 +198,32 @@ fn read_what<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>) -> Option<What>
         let remedy = fact!("shorten_command", "write its first {most} bytes, or use regex", most = COMMAND);
         reader.found.line(command.line, fact, remedy);
     }
-    if let Some(regex) = &regex {
-        check_regex(reader, regex);
+    if let Some(regex) = regex.as_ref().or(command_regex.as_ref()) {
+        check_regex(reader, given[0], regex);
     }
     let command = command.map(|text| What::Command(text.value, scope));
+    let command = command.or(command_regex.map(|text| What::CommandRegex(text.value, scope)));
     let regex = regex.map(|text| What::Regex(text.value, scope));
     command.or(regex).or(unit.map(|text| What::Unit(text.value)))
 }
 
-fn check_regex(reader: &mut Reader<'_>, regex: &At<String>) {
+fn read_arguments_regex<'t>(
+    reader: &mut Reader<'t>,
+    table: &mut Table<'t>,
+    what: Option<&What>,
+) -> Option<String> {
+    let key = "arguments_regex";
+    let regex = reader.text(table, key)?;
+    check_regex(reader, key, &regex);
+    if matches!(what, Some(What::Regex(..) | What::Unit(_))) {
+        let fact =
+            fact!("arguments_regex_misplaced", "[[process]] arguments_regex needs command or command_regex");
+        reader.found.line(regex.line, fact, fact!("remove_key", "remove {key}", key));
+    }
+    Some(regex.value)
+}
+
+fn check_regex(reader: &mut Reader<'_>, key: &str, regex: &At<String>) {
     let fact = match RegexBuilder::new(&regex.value).size_limit(REGEX_BYTES).build() {
         Ok(_) if regex.value.is_empty() => fact!("regex_empty", "matches everything"),
         Ok(_) => return,
@@ -199,7 +234,7 @@ fn check_regex(reader: &mut Reader<'_>, regex: &At<String>) {
         }
     };
     let start: String = regex.value.chars().take(60).collect();
-    let fact = wrong_value("[[process]] regex", &format!("{start:?}"), fact);
+    let fact = wrong_value(&format!("[[process]] {key}"), &format!("{start:?}"), fact);
     reader.found.line(regex.line, fact, fact!("see_regex", "see https://docs.rs/regex for the form"));
 }
 

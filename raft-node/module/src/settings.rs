@@ -8,7 +8,7 @@ use farm_core::time::Span;
 use farm_core::{fact, limits};
 
 use crate::check::{self, Check};
-use crate::definition::{Boot, Definition, Scripts, Visibility};
+use crate::definition::{Boot, Definition, OTHERS, Scripts, Visibility};
 use crate::files::Files;
 use crate::finding::Findings;
 use crate::macros;
@@ -54,7 +54,7 @@ pub(crate) fn read(
     definition.kind = kind.unwrap_or(ModuleKind::Farm);
     read_plain(&mut reader, &mut root, definition);
     read_env(&mut reader, &mut root, definition);
-    read_scripts(&mut reader, &mut root, &mut definition.scripts);
+    definition.wrapper = read_scripts(&mut reader, &mut root, &mut definition.scripts);
     (definition.services, definition.traffic) = traffic::read(&mut reader, &mut root, kind);
     read_weights(&mut reader, &mut root, definition);
     standby::read(&mut reader, &mut root, definition, files);
@@ -125,7 +125,7 @@ pub(crate) fn span(duration: Duration) -> Span {
 fn read_env<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition: &mut Definition) {
     let Some(table) = reader.table(root, "env") else { return };
     for (name, text) in reader.texts(table, NAMES) {
-        if !macros::is_name(&name) {
+        if !macros::is_variable(&name) {
             let fact = fact!(
                 "variable_name_invalid",
                 "[env] {name} is not a valid variable name",
@@ -134,7 +134,7 @@ fn read_env<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition: &mut 
             reader.found.line(
                 text.line,
                 fact,
-                fact!("use_variable_characters", "use A-Z, 0-9 and _, no digit first, 63 at most"),
+                fact!("use_shell_characters", "use letters, digits and _, no digit first, 63 at most"),
             );
         } else if name.starts_with("FARM_") {
             let fact = fact!(
@@ -148,8 +148,9 @@ fn read_env<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition: &mut 
     }
 }
 
-fn read_scripts<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, scripts: &mut Scripts) {
-    let Some(mut table) = reader.table(root, "scripts") else { return };
+/// Returns the wrapper.
+fn read_scripts<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, scripts: &mut Scripts) -> Option<String> {
+    let mut table = reader.table(root, "scripts")?;
     let times = [
         ("start_timeout", "5m", &mut scripts.start),
         ("stop_timeout", "5m", &mut scripts.stop),
@@ -164,7 +165,9 @@ fn read_scripts<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, scripts: &mut
     if let Some(files) = reader.number(&mut table, "log_files", LOG_FILES) {
         scripts.log_files = files.value;
     }
+    let wrapper = reader.text(&mut table, "wrapper").map(|name| name.value);
     reader.finish(table);
+    wrapper
 }
 
 fn read_weights<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition: &mut Definition) {
@@ -177,6 +180,11 @@ fn read_weights<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition: &
         return reader.found.line(table.line, fact, remedy);
     }
     for (node, weight) in reader.numbers(table, limits::NODES, &(0..=u32::from(u16::MAX))) {
+        let value = Weight(u16::try_from(weight.value).unwrap_or(u16::MAX));
+        if node == OTHERS {
+            definition.other_weight = Some(value);
+            continue;
+        }
         if !is_name(&node) {
             let fact = fact!(
                 "weight_name_invalid",
@@ -189,7 +197,6 @@ fn read_weights<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition: &
                 fact!("see_node_names", "see the names with: farmctl node list"),
             );
         }
-        let value = u16::try_from(weight.value).unwrap_or(u16::MAX);
-        definition.weights.insert(node, Weight(value));
+        definition.weights.insert(node, value);
     }
 }

@@ -21,21 +21,23 @@ use crate::tree::BIN;
 /// A server looks at its lease ten times a second. After an hour, nobody waits for a failover any more.
 const STOP_AFTER_RANGE: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_secs(3600);
 
-/// Where a process or a check of a standby module with `start_prim` is watched.
+/// Where a process or a check of a mirror, or of a standby module with `start_prim`, is watched.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum On {
     /// On the server that runs `start_prim`.
     #[default]
     Active,
-    /// Wherever `start_both` has run.
+    /// On every server where the module is up.
     All,
+    /// On the servers that run `start_second`.
+    Secondary,
 }
 
 impl Definition {
     /// Whether Farm calls any of its scripts. The program of a check is no such script.
     #[must_use]
     pub fn has_scripts(&self) -> bool {
-        has_scripts(self.kind, &self.files)
+        self.wrapper.is_some() || has_scripts(self.kind, &self.files)
     }
 
     /// Whether it is a standby module that only watches an application which something else has started.
@@ -140,13 +142,19 @@ fn read_priorities<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition
 
 /// The key `on` of a `[[process]]` or a `[[check]]`. It is unknown in other kinds of modules.
 pub(crate) fn read_on<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>, kind: ModuleKind) -> On {
-    let choices = [("active", On::Active), ("all", On::All)];
-    (kind == ModuleKind::Standby).then(|| reader.choice(table, "on", &choices)).flatten().unwrap_or_default()
+    let choices = [("active", On::Active), ("all", On::All), ("secondary", On::Secondary)];
+    matches!(kind, ModuleKind::Standby | ModuleKind::Mirror)
+        .then(|| reader.choice(table, "on", &choices))
+        .flatten()
+        .unwrap_or_default()
 }
 
 /// Without scripts, Farm can restart nothing and has started no process: it waits until the host has recovered.
 pub(crate) fn wait_without_scripts(definition: &mut Definition, files: &Files) {
-    if definition.kind != ModuleKind::Standby || has_scripts(definition.kind, files) {
+    if definition.kind != ModuleKind::Standby
+        || definition.wrapper.is_some()
+        || has_scripts(definition.kind, files)
+    {
         return;
     }
     let wait = |action: &mut Action| {
@@ -160,7 +168,9 @@ pub(crate) fn wait_without_scripts(definition: &mut Definition, files: &Files) {
     }
     for process in &mut definition.processes {
         wait(&mut process.action);
-        if let What::Command(_, scope) | What::Regex(_, scope) = &mut process.what {
+        if let What::Command(_, scope) | What::CommandRegex(_, scope) | What::Regex(_, scope) =
+            &mut process.what
+        {
             *scope = Scope::Host;
         }
     }

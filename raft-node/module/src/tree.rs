@@ -159,8 +159,21 @@ fn check_optional(scripts: &BTreeMap<&str, &File>, found: &mut Findings) {
     }
 }
 
+/// A wrapper decides which scripts it runs, and how.
+pub(crate) fn check_wrapper(files: &Files, name: &str, found: &mut Findings) {
+    let path = format!("{BIN}{name}");
+    match files.0.get(&path) {
+        Some(file) => check_script(name, file, true, found),
+        None => found.file(
+            &path,
+            fact!("wrapper_missing", "the file is missing, but [scripts] wrapper names it"),
+            fact!("add_program", "add {path}, or name a file that is there", path),
+        ),
+    }
+}
+
 /// Whether Farm calls this script of `bin/`. All others are helpers.
-pub(crate) fn is_called(kind: ModuleKind, name: &str) -> bool {
+fn is_called(kind: ModuleKind, name: &str) -> bool {
     Script::of(kind).iter().any(|script| script.name() == name)
 }
 

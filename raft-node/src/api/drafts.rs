@@ -1,22 +1,21 @@
 //! Calls for module files that are not applied yet: the import from SafeKit, and a probe on every server.
 
+use std::net::ToSocketAddrs;
+
 use farm_core::id::NodeId;
 use farm_core::model::Role;
 use farm_core::{Fact, Problem, fact};
 use farm_host::systemd;
-use farm_module::safekit::{self, Imported, Note, Outcome};
-use farm_module::{Definition, File, Files};
+use farm_module::Definition;
+use farm_module::safekit::{self, Imported, Note, Origin, Outcome};
 use farm_proto::v1;
 use futures::future::join_all;
 use tonic::Status;
 
+use super::files;
 use super::modules::findings;
 use super::refuse::{invalid, refused};
-use super::{files, zip};
 use crate::handles::Handles;
-
-/// The configuration in a SafeKit module.
-const USERCONFIG: &str = "conf/userconfig.xml";
 
 pub(super) async fn probe(handles: &Handles, request: v1::ModuleProbeRequest) -> v1::ModuleProbeResponse {
     probe_servers(handles, request, "").await
@@ -93,7 +92,11 @@ pub(super) async fn ask_servers(handles: &Handles, request: &v1::ProbeDraftReque
 }
 
 pub(super) fn import(request: &v1::ModuleImportRequest) -> Result<v1::ModuleImportResponse, Status> {
-    Ok(match safekit::convert(&request.module, &unpack(&request.archive)?) {
+    let source = safekit::unpack(&request.archive)
+        .map_err(|fact| invalid("bad_archive", fact, "farmctl help bad_archive"))?;
+    let resolve = |host: &str| Some((host, 0).to_socket_addrs().ok()?.map(|at| at.ip()).collect());
+    let origin = Origin { name: &request.module, resolve: &resolve };
+    Ok(match safekit::convert(&request.module, &source, &origin) {
         Ok(Imported { files, notes }) => v1::ModuleImportResponse {
             files: files::to_wire(&files),
             notes: notes.into_iter().map(note).collect(),
@@ -101,29 +104,6 @@ pub(super) fn import(request: &v1::ModuleImportRequest) -> Result<v1::ModuleImpo
         },
         Err(found) => v1::ModuleImportResponse { findings: findings(found).findings, ..Default::default() },
     })
-}
-
-/// Accepts a .safe file, a zip file of the module's directory, or the configuration alone.
-fn unpack(upload: &[u8]) -> Result<Files, Status> {
-    let unusable = |fact| invalid("bad_archive", fact, "farmctl help bad_archive");
-    let foreign = || {
-        unusable(fact!(
-            "not_safekit",
-            "this is neither a .safe file with conf/userconfig.xml nor that file itself"
-        ))
-    };
-    if !upload.starts_with(b"PK") {
-        let is_xml = farm_module::text(upload).trim_start().starts_with('<');
-        return is_xml
-            .then(|| Files([(USERCONFIG.into(), File { bytes: upload.into(), executable: false })].into()))
-            .ok_or_else(foreign);
-    }
-    let Files(all) = zip::extract(upload).map_err(unusable)?;
-    let roots = all.keys().filter_map(|path| path.strip_suffix(USERCONFIG));
-    let root = roots.min_by_key(|root| root.len()).ok_or_else(foreign)?.to_owned();
-    Ok(Files(
-        all.into_iter().filter_map(|(path, file)| Some((path.strip_prefix(&root)?.into(), file))).collect(),
-    ))
 }
 
 fn note(Note { file, line, outcome, text }: Note) -> v1::ImportNote {

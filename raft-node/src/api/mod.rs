@@ -34,7 +34,6 @@ mod status;
 mod survival;
 mod tiebreak;
 mod users;
-mod zip;
 
 use std::sync::Arc;
 

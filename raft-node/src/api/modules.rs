@@ -250,6 +250,7 @@ fn outline(
         kind: definition.kind,
         services: definition.services.clone(),
         weights: weights.collect(),
+        other_weight: definition.other_weight,
         drain: definition.drain,
         application: definition.has_application(),
         pair,
@@ -515,5 +516,7 @@ pub(super) async fn script(
             "farmctl script --help",
         )
     })?;
-    handles.modules.said(&request.token, verb).await.map_err(|p| status(Code::PermissionDenied, &p))
+    handles.modules.said(&request.token, verb).await.map_err(|problem| {
+        status(if problem.code == "bad_token" { Code::PermissionDenied } else { Code::NotFound }, &problem)
+    })
 }

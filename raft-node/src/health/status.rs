@@ -7,7 +7,7 @@ use farm_core::code::ConditionCode;
 use farm_core::condition::Absence;
 use farm_core::id::NodeId;
 use farm_core::lease::Timing;
-use farm_core::model::{BucketState, Membership, Module, ModuleName, Node, Phase, Readiness, Role, Weight};
+use farm_core::model::{BucketState, Membership, Module, ModuleName, Node, Phase, Readiness, Role};
 use farm_core::reach::Reachability;
 use farm_core::state::ClusterState;
 use farm_core::time::Span;
@@ -145,7 +145,7 @@ fn module(
     let share = |id: NodeId| v1::Share {
         node: id.0,
         buckets: count(module.assignment.iter().filter(|b| b.current == Some(id)).count()),
-        weight: module.weights.get(&id).copied().unwrap_or(Weight::DEFAULT).0.into(),
+        weight: module.weight(id).0.into(),
     };
     let mut shown = farm_wire::module_to_wire(name, module);
     // The bucket assignment and the ledger are internal to the cluster; clients do not need them.

@@ -159,7 +159,7 @@ async fn competing_units(
 ) -> Vec<v1::ProbedUnit> {
     let own = draft.processes.iter().filter_map(|process| match &process.what {
         What::Unit(unit) => Some(systemd::full_name(unit)),
-        What::Command(..) | What::Regex(..) => None,
+        What::Command(..) | What::CommandRegex(..) | What::Regex(..) => None,
     });
     let mut units = Vec::new();
     for name in &holders | &own.collect() {

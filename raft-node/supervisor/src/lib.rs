@@ -61,7 +61,7 @@ pub enum Call {
     /// A request from an operator.
     Want(Want, oneshot::Sender<Result<(), Problem>>),
     /// A request from one of the module's scripts.
-    Script(Verb, oneshot::Sender<v1::ScriptResponse>),
+    Script(Verb, oneshot::Sender<Result<v1::ScriptResponse, Problem>>),
 }
 
 /// An operator's request for a module.
@@ -221,6 +221,11 @@ impl Modules {
         self.lock().values().map(|kept| kept.life.clone()).collect()
     }
 
+    /// The status of one application on this node.
+    fn life(&self, name: &ModuleName) -> Option<v1::ModuleLife> {
+        self.lock().get(name).map(|kept| kept.life.clone())
+    }
+
     /// The local view of whether a module accepts clients here; `None` until its keeper has determined that.
     #[must_use]
     pub fn readiness(&self, name: &ModuleName) -> Option<Readiness> {
@@ -303,7 +308,7 @@ impl Modules {
     /// Passes a script's request to the keeper that issued `token`.
     ///
     /// # Errors
-    /// `bad_token` if the token belongs to no module.
+    /// `bad_token` if the token belongs to no module, or the keeper's own error.
     pub async fn said(&self, token: &[u8], verb: Verb) -> Result<v1::ScriptResponse, Problem> {
         let refused = || {
             let fact =
@@ -317,7 +322,7 @@ impl Modules {
             .map(|kept| kept.calls.clone());
         let (answer, answered) = oneshot::channel();
         calls.ok_or_else(refused)?.send(Call::Script(verb, answer)).await.map_err(|_| refused())?;
-        answered.await.map_err(|_| refused())
+        answered.await.map_err(|_| refused())?
     }
 
     /// Runs a keeper for every module in the agreed state that has an application.

@@ -8,16 +8,18 @@ use std::time::{Duration, Instant};
 
 use farm_core::life::{Request, Run};
 use farm_core::model::Protocol;
+use farm_core::resource::Verdict;
 use farm_core::{Fact, fact};
 use farm_host::applog;
 use farm_host::cgroup::Cgroup;
-use farm_host::check::{Holder, holder};
+use farm_host::check::{Finding, Holder, holder};
 use farm_host::script::{ENTER, Outcome, Script};
 use farm_host::systemd::full_name;
 use farm_module::{Definition, Scope, What};
 use farm_proto::v1;
 
 use crate::runs::{RunLabels, Runs};
+use crate::supervision::verdict;
 
 /// Long lines are truncated and floods are rate-limited, so that a runaway script cannot exhaust the disk or the CPU.
 pub const LOG_LIMITS: applog::Limits =
@@ -41,6 +43,15 @@ pub enum Verb {
     CheckLoop,
     /// Resets the count of automatic actions.
     ResetLoop,
+    /// A result for the resource of a `monitor` check.
+    Set(String, Verdict),
+    /// Asks for the state of a module on this node.
+    State {
+        /// Empty for the script's own module.
+        module: String,
+        /// A resource that it must have, unless this is empty.
+        resource: String,
+    },
 }
 
 impl Verb {
@@ -48,6 +59,11 @@ impl Verb {
     #[must_use]
     pub fn parse(request: &v1::ScriptRequest) -> Option<Self> {
         let text = || request.text.clone();
+        let resource = request.resource.clone();
+        let why = || match text() {
+            text if text.is_empty() => fact!("monitor_reported", "reported by the program"),
+            text => Fact::foreign(text),
+        };
         Some(match v1::ScriptVerb::try_from(request.verb).ok()? {
             v1::ScriptVerb::Unspecified => return None,
             v1::ScriptVerb::Log => Self::Log(text()),
@@ -58,6 +74,10 @@ impl Verb {
             v1::ScriptVerb::Incloop => Self::CountLoop,
             v1::ScriptVerb::Checkloop => Self::CheckLoop,
             v1::ScriptVerb::Resetloop => Self::ResetLoop,
+            v1::ScriptVerb::Up => Self::Set(resource, Verdict::Good),
+            v1::ScriptVerb::Down => Self::Set(resource, verdict(Finding::Bad(why()))),
+            v1::ScriptVerb::Unknown => Self::Set(resource, verdict(Finding::Unknown(why()))),
+            v1::ScriptVerb::State => Self::State { module: text(), resource },
         })
     }
 }
@@ -95,8 +115,9 @@ impl ScriptRunner {
     /// Runs a script to completion. `Err` describes the failure.
     pub async fn run(self, run: Run, definition: &Definition) -> Result<(), Fact> {
         let name = run.script.name();
-        let program = self.files.join("bin").join(name);
-        if !program.exists() {
+        let wrapper = definition.wrapper.as_deref();
+        let program = self.files.join("bin").join(wrapper.unwrap_or(name));
+        if wrapper.is_none() && !program.exists() {
             return Ok(());
         }
         let starts = run.script.starts_application();
@@ -109,7 +130,7 @@ impl ScriptRunner {
         })?;
         let script = Script {
             program,
-            arguments: run.arguments().map(OsString::from).collect(),
+            arguments: wrapper.map(|_| name).into_iter().chain(run.arguments()).map(OsString::from).collect(),
             environment: self.environment(definition),
             directory: self.files.clone(),
             cgroup: self.cgroup.clone(),
@@ -146,7 +167,7 @@ impl ScriptRunner {
 
     /// Returns the write end of a pipe into the log. The reader is a separate process, so that the application can keep
     /// logging after this daemon exits.
-    fn pump(&self, label: &str, definition: &Definition) -> std::io::Result<std::fs::File> {
+    pub fn pump(&self, label: &str, definition: &Definition) -> std::io::Result<std::fs::File> {
         let (read, write) = std::io::pipe()?;
         let scripts = &definition.scripts;
         let mut pump = std::process::Command::new("/bin/sh");
@@ -169,7 +190,8 @@ impl ScriptRunner {
     pub fn environment(&self, definition: &Definition) -> Vec<(OsString, OsString)> {
         let vips: BTreeSet<String> = definition.services.iter().map(|(s, _)| s.vip.ip.to_string()).collect();
         let vips: Vec<String> = vips.into_iter().collect();
-        let own: [(&str, OsString); 9] = [
+        let farmctl = Some(self.program.with_file_name("farmctl")).filter(|beside| beside.is_file());
+        let own: [(&str, OsString); 11] = [
             ("FARM_MODULE", self.module.clone().into()),
             ("FARM_NODE", self.node.clone().into()),
             ("FARM_ETC", self.files.clone().into()),
@@ -178,6 +200,8 @@ impl ScriptRunner {
             ("FARM_VIPS", vips.join(" ").into()),
             ("FARM_TOKEN", self.token.clone().into()),
             ("FARM_SOCKET", self.socket.clone().into()),
+            ("FARM_CTL", farmctl.map_or("farmctl".into(), Into::into)),
+            ("FARM_CGROUP", self.cgroup.clone().into()),
             ("LC_ALL", "C.UTF-8".into()),
         ];
         let given = definition.env.iter().map(|(name, value)| (name.into(), value.into()));
@@ -240,7 +264,10 @@ pub fn is_watched(definition: &Definition, holder: &Holder) -> bool {
     definition.processes.iter().any(|process| match &process.what {
         What::Unit(unit) => full_name(unit) == holder.unit,
         What::Command(command, Scope::Host) => *command == holder.name,
-        What::Command(_, Scope::Module) | What::Regex(..) => false,
+        What::CommandRegex(pattern, Scope::Host) => {
+            regex::Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(&holder.name))
+        }
+        What::Command(_, Scope::Module) | What::CommandRegex(_, Scope::Module) | What::Regex(..) => false,
     })
 }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use farm_core::id::NodeId;
 use farm_core::lease::Timing;
-use farm_core::model::{Membership, Mode, Module, ModuleName, Node, Readiness, Role, VirtualIp, Weight};
+use farm_core::model::{Membership, Mode, Module, ModuleName, Node, Readiness, Role, VirtualIp};
 use farm_core::state::ClusterState;
 use farm_lease::{LeaseState, Routes};
 
@@ -58,7 +58,7 @@ pub fn carried(
 #[must_use]
 pub fn is_local(node: &Node, module: &Module) -> bool {
     let me = node.id;
-    let weight = module.weights.get(&me).copied().unwrap_or(Weight::DEFAULT);
+    let weight = module.weight(me);
     // The secondary of a mirror has the address too, because only then can probes show that clients would reach it.
     let open = module.readiness(me) == Readiness::Open
         || module.mirror.as_ref().is_some_and(|m| m.is_willing(&node.name));

@@ -42,6 +42,7 @@ mod recover;
 mod refusals;
 mod released;
 mod restart;
+mod safekit;
 mod secrets;
 mod served;
 mod snapshot;

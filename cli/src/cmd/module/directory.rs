@@ -48,6 +48,25 @@ pub(super) fn read(directory: &Path) -> Result<Content, Problem> {
     Ok(content)
 }
 
+/// The files below `bin/` and `conf/` of a SafeKit module, and the other entries of its directory without their content.
+///
+/// # Errors
+/// `unreadable`, `too_large`.
+pub(super) fn read_installed(directory: &Path) -> Result<Vec<ModuleFile>, Problem> {
+    let mut content = Content::default();
+    let failed = |error| Problem::unreadable(directory, &error);
+    for entry in fs::read_dir(directory).map_err(failed)?.take(FILES_MAX / 2) {
+        let name = entry.map_err(failed)?.file_name().to_string_lossy().into_owned();
+        if !["bin", "conf"].contains(&name.as_str()) && !is_foreign(&name) {
+            content.files.push(ModuleFile { path: name, ..ModuleFile::default() });
+        }
+    }
+    for name in ["bin", "conf"].into_iter().filter(|name| directory.join(name).exists()) {
+        content.add(&directory.join(name), &format!("{name}/"))?;
+    }
+    Ok(content.files)
+}
+
 /// A file that was probably meant to be `module.toml`: Windows hides file extensions and ignores case.
 fn similar(directory: &Path) -> Option<OsString> {
     let names = fs::read_dir(directory).ok()?.filter_map(|entry| Some(entry.ok()?.file_name()));
@@ -124,6 +143,11 @@ impl Content {
 /// # Errors
 /// `exists`, or `unwritable`; files that were already written stay.
 pub(super) fn write(directory: &Path, files: &[ModuleFile]) -> Result<(), Problem> {
+    write_masked(directory, files, 0o777)
+}
+
+/// Like [`write()`], but the files have only the permissions in `mask`.
+pub(super) fn write_masked(directory: &Path, files: &[ModuleFile], mask: u32) -> Result<(), Problem> {
     let shown = directory.display();
     let failed = |error: io::Error| {
         let cure = format!("mv {shown} {shown}.old");
@@ -133,15 +157,15 @@ pub(super) fn write(directory: &Path, files: &[ModuleFile]) -> Result<(), Proble
         Problem::new(Exit::Local, "unwritable", format!("cannot write {shown}: {error}"), cure)
     };
     farm_files::create_directory(directory, farm_files::PRIVATE_DIRECTORY).map_err(failed)?;
-    files.iter().try_for_each(|file| write_file(directory, file)).map_err(failed)
+    files.iter().try_for_each(|file| write_file(directory, file, mask)).map_err(failed)
 }
 
-fn write_file(directory: &Path, file: &ModuleFile) -> io::Result<()> {
+fn write_file(directory: &Path, file: &ModuleFile, mask: u32) -> io::Result<()> {
     // With --server, the path comes from another machine.
     if !Path::new(&file.path).components().all(|part| matches!(part, Component::Normal(_))) {
         return Err(io::Error::other(format!("{:?} is outside the module", file.path)));
     }
     let at = directory.join(&file.path);
-    farm_files::create_directories(at.parent().unwrap_or(directory), farm_files::PUBLIC_DIRECTORY)?;
-    farm_files::create(&at, if file.executable { 0o755 } else { 0o644 })?.write_all(&file.content)
+    farm_files::create_directories(at.parent().unwrap_or(directory), farm_files::PUBLIC_DIRECTORY & mask)?;
+    farm_files::create(&at, mask & if file.executable { 0o755 } else { 0o644 })?.write_all(&file.content)
 }

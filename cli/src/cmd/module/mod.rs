@@ -4,6 +4,7 @@ mod apply;
 mod control;
 mod directory;
 mod draft;
+mod import;
 mod log;
 mod mirror;
 mod show;
@@ -52,8 +53,10 @@ pub enum Module {
         disable_unit: Option<String>,
     },
     /// Create the directory of a new module from a SafeKit module, and report what was taken, adapted and left out
+    ///
+    /// No daemon is needed.
     Import {
-        /// A .safe file, or only its userconfig.xml
+        /// A .safe file, the directory of an installed module, or only its userconfig.xml
         file: PathBuf,
         /// Name of the module, and of the directory [default: from the name of the file]
         #[arg(long, value_parser = module_name)]
@@ -195,7 +198,7 @@ pub(crate) async fn run(command: Module, global: &Global, out: &mut Output<'_>) 
         Module::Probe { directory, name, disable_unit } => {
             draft::probe(&directory, name, disable_unit, global, out).await
         }
-        Module::Import { file, name } => draft::import(&file, name, global, out).await,
+        Module::Import { file, name } => import::import(&file, name, out),
         Module::History { module } => apply::history(module, global, out).await,
         Module::List => show::list(global, out).await,
         Module::Show { module } => show::show(&module, global, out).await,

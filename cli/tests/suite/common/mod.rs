@@ -105,6 +105,7 @@ fn module() -> v1::ModuleStatus {
             definition: None,
             mirror: None,
             priorities: Vec::new(),
+            other_weight: None,
             standby: None,
         }),
         standby: None,

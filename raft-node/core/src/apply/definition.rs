@@ -40,6 +40,7 @@ impl ClusterState {
         let module = next.modules.get_mut(name).ok_or_else(|| unknown_module(name))?;
         standby::define(name, module, outline, runs_on(module).is_some())?;
         module.weights.clone_from(&outline.weights);
+        module.other_weight = outline.other_weight;
         module.drain = outline.drain;
         // A client that did not get the answer may retry.
         if newest(module).is_none_or(|revision| revision.content != *content) {

@@ -345,6 +345,7 @@ fn outline(services: &[Service]) -> Outline {
         application: true,
         pair: None,
         priorities: [].into(),
+        other_weight: None,
         standby: None,
     }
 }

@@ -52,6 +52,7 @@ fn outline(state: &ClusterState, servers: [&str; 2], prefer: Option<&str>) -> Ou
         application: true,
         pair: Some(state.pair(&web(), &servers.map(String::from), prefer).unwrap()),
         priorities: BTreeMap::new(),
+        other_weight: None,
         standby: None,
     }
 }

@@ -31,6 +31,7 @@ fn definition(standby: Option<StandbySettings>, priorities: [u16; 3]) -> Body {
         kind: if standby.is_some() { ModuleKind::Standby } else { ModuleKind::Farm },
         services: vec![(service(80), Mode::Directed)],
         weights: BTreeMap::new(),
+        other_weight: None,
         drain: None,
         application: standby.is_some_and(|settings| settings.scripts),
         pair: None,

@@ -365,6 +365,7 @@ impl World {
             application: true,
             pair: None,
             priorities: BTreeMap::new(),
+            other_weight: None,
             standby: None,
         };
         self.propose(Body::ModuleApply { module: module(), outline, content: [1, 2, 3].into() });

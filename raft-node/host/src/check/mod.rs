@@ -110,6 +110,11 @@ pub async fn program(program: &Program, limit: Duration) -> Finding {
     finding(program.check(Limit::new(limit)).await)
 }
 
+/// Runs a program for as long as it takes, with its output in `output`. Returns how it has ended.
+pub async fn monitor(program: &Program, output: io::Result<std::fs::File>) -> Finding {
+    finding(program.keep(output).await)
+}
+
 fn finding(found: Found) -> Finding {
     found.err().unwrap_or(Finding::Good)
 }

@@ -63,6 +63,21 @@ impl Program {
         self.judge(outcome, &output.rest(), limit)
     }
 
+    pub(super) async fn keep(&self, output: io::Result<File>) -> Found {
+        self.sweep(Limit::new(GONE)).await?;
+        let group = Emptied(self.group());
+        let output = output.or_else(|error| {
+            unknown(fact!("script_not_run", "{name} cannot be run: {why}", name = self, why = words(&error)))
+        })?;
+        let limit = Limit::new(Limit::LONGEST);
+        let outcome = self.script(output.into(), limit).run().await;
+        if outcome == Outcome::Exited(0) {
+            // It may continue in the background.
+            let _ = group.0.emptied().await;
+        }
+        self.judge(outcome, "", limit)
+    }
+
     fn group(&self) -> Cgroup {
         Cgroup::at(&self.cgroup)
     }

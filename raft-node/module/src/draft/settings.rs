@@ -5,7 +5,7 @@ use core::fmt;
 use toml_edit::{ArrayOfTables, Document, DocumentMut, Item, Table, TableLike, Value};
 
 /// The keys whose values are written without quotation marks.
-const NUMBERS: [&str; 4] = ["port", "maxloop", "at_least", "at_most"];
+const NUMBERS: [&str; 5] = ["port", "maxloop", "at_least", "at_most", "fall"];
 
 /// A table of `module.toml`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -228,7 +228,9 @@ fn table_mut(document: &mut DocumentMut, path: TablePath) -> Option<&mut dyn Tab
 }
 
 fn value(key: &Key, text: &str) -> Value {
-    if let ("private_network" | "failback", Ok(flag)) = (key.name.as_str(), text.parse::<bool>()) {
+    let is_text = matches!(key.table, TablePath::Named("env" | "macros"));
+    let flag = text.parse::<bool>().ok().filter(|_| !is_text);
+    if let ("private_network" | "failback" | "anywhere", Some(flag)) = (key.name.as_str(), flag) {
         return flag.into();
     }
     if matches!(key.table, TablePath::Listed("service", _)) && key.name == "port" && text.contains(',') {

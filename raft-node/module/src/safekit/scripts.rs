@@ -1,31 +1,19 @@
-//! Copies the scripts and other files. Scripts keep their text, and get the variables and the command that they expect.
+//! Copies the scripts and other files, and adds `bin/safekit`, through which Farm runs the scripts.
 
-use farm_core::fact;
 use farm_core::model::ModuleKind;
+use farm_core::{Fact, fact};
 
-use super::config::{Converted, unsupported};
-use super::{Imported, Note, Outcome, USERCONFIG};
+use super::calls::{self, Remark};
+use super::config::{Converter, PROGRAM};
+use super::{Note, Outcome, USERCONFIG, advice};
 use crate::files::{FILE_BYTES, File, Files};
-use crate::tree::{BIN, is_called, odd};
+use crate::tree::{BIN, odd};
 
-/// The replacement for the `safekit` command, and the verbs that it knows.
-const COMMAND: (&str, &str) = ("bin/safekit", include_str!("safekit.sh"));
-const VERBS: [&str; 9] =
-    ["printi", "printw", "printe", "stop", "restart", "stopstart", "incloop", "checkloop", "resetloop"];
-/// Inserted below the first line of each shell script that Farm calls.
-const VARIABLES: &str = r#"# The variables of SafeKit.
-export SAFE="$FARM_BIN" SAFEUSERBIN="$FARM_BIN" SAFEMODULE="$FARM_MODULE"
-export SAFEUSERCONF="$FARM_ETC/conf" SAFEVAR="$FARM_VAR" SAFEUSERVAR="$FARM_VAR"
-"#;
-/// Scripts that SafeKit calls. Farm calls some of them, depending on the kind of module.
-const HOOKS: [&str; 15] = [
-    "config",
-    "postconfig",
-    "deconfig",
-    "confcheck",
-    "state",
-    "level",
-    "update",
+/// The scripts that run when the state changes.
+const LIFE: [&str; 11] = [
+    "prestart",
+    "poststop",
+    "transition",
     "start_both",
     "stop_both",
     "start_prim",
@@ -35,114 +23,146 @@ const HOOKS: [&str; 15] = [
     "start_sec",
     "stop_sec",
 ];
+/// Those that SafeKit runs when the module is configured.
+const CONFIGURATION: [&str; 2] = ["config", "postconfig"];
+/// Those of commands that Farm does not have.
+const NOT_CALLED: [&str; 5] = ["deconfig", "confcheck", "state", "level", "update"];
 const WINDOWS: [&str; 5] = ["ps1", "cmd", "bat", "vbs", "exe"];
 /// Limit on the notes about the lines of one script.
-const LINES: usize = 20;
+const LINES: usize = 50;
 
-pub(super) fn convert(source: &Files, kind: ModuleKind, runs_scripts: bool, imported: &mut Imported) {
-    let source = source.clone().as_saved_on_unix();
-    let (Imported { files, notes }, shell_scripts) = (imported, source.shell_scripts());
-    let mut note =
-        |path: &str, line, (outcome, text)| notes.push(Note { file: path.into(), line, outcome, text });
-    for (path, file) in source.0.iter().filter(|(path, _)| *path != USERCONFIG) {
-        if let Some(reason) = exclusion(&source, kind, path, runs_scripts) {
-            note(path, None, (Outcome::LeftOut, reason));
-            continue;
-        }
-        let (copy, converted) = copy(kind, path, file, shell_scripts.contains_key(path.as_str()));
-        files.0.insert(path.clone(), copy);
-        note(path, None, converted);
-        if path.starts_with(BIN) {
-            let text = String::from_utf8_lossy(&file.bytes);
-            for (line, call) in (1..)
-                .zip(text.lines())
-                .filter_map(|(number, line)| Some((number, foreign_call(line)?)))
-                .take(LINES)
-            {
-                note(path, Some(line), unsupported(&call));
+pub(super) fn is_for_windows(path: &str) -> bool {
+    path.rsplit_once('.').is_some_and(|(_, extension)| WINDOWS.contains(&extension.to_lowercase().as_str()))
+}
+
+impl Converter<'_> {
+    pub(super) fn copy_files(&mut self) -> Files {
+        let (source, mut files) = (self.source, Files::default());
+        let shell_scripts = source.shell_scripts();
+        for (path, file) in source.0.iter().filter(|(path, _)| *path != USERCONFIG) {
+            if let Some(reason) = self.exclusion(path, file) {
+                self.note_file(path, None, Outcome::LeftOut, reason);
+                continue;
             }
+            let (outcome, text) = self.use_of(path);
+            self.note_file(path, None, outcome, text);
+            // SafeKit leaves a script without an interpreter line to the shell.
+            let is_hook = path.strip_prefix(BIN).is_some_and(|name| LIFE.contains(&name));
+            let is_shell =
+                shell_scripts.contains_key(path.as_str()) || (is_hook && !file.bytes.starts_with(b"#!"));
+            files.0.insert(path.clone(), self.copy(path, file, is_shell));
         }
+        let has_start =
+            ["start_both", "start_prim"].iter().any(|name| files.0.contains_key(&format!("{BIN}{name}")));
+        if self.runs_scripts && !has_start {
+            let script = if self.has_roles() { "prim" } else { "both" };
+            let text = fact!(
+                "import_no_start",
+                "no script for Linux starts the application; add bin/start_{script} and bin/stop_{script}",
+                script
+            );
+            self.note_file(BIN, None, Outcome::LeftOut, text);
+        }
+        // Without this script, the servers of a standby module have no roles.
+        if self.kind == ModuleKind::Standby {
+            self.generated.push(format!("{BIN}start_prim"));
+        }
+        for path in self.generated.iter().filter(|path| odd(source, path).is_none()) {
+            files.0.entry(path.clone()).or_insert(File { bytes: "#!/bin/sh\n".into(), executable: true });
+        }
+        let program = File { bytes: include_str!("safekit.sh").into(), executable: true };
+        files.0.insert(format!("{BIN}{PROGRAM}"), program);
+        files
     }
-    if files.0.keys().any(|path| path.starts_with(BIN)) {
-        files.0.entry(COMMAND.0.into()).or_insert(File { bytes: COMMAND.1.into(), executable: true });
-    } else if runs_scripts && kind != ModuleKind::Mirror {
-        note(
-            BIN,
-            None,
-            (
-                Outcome::LeftOut,
+
+    fn note_file(&mut self, path: &str, line: Option<u32>, outcome: Outcome, text: Fact) {
+        self.notes.push(Note { file: path.into(), line, outcome, text });
+    }
+
+    /// Why a file is not copied.
+    fn exclusion(&self, path: &str, file: &File) -> Option<Fact> {
+        let of_safekit = [USERCONFIG, "conf/modulekey.", "conf/safeconf.xml"];
+        let is_own = path.starts_with("conf/") && !of_safekit.iter().any(|start| path.starts_with(start));
+        Some(match path.strip_prefix(BIN) {
+            None if !is_own => {
+                fact!("import_not_needed", "only the application's files in bin/ and conf/ are imported")
+            }
+            Some(name) if !self.runs_scripts && (LIFE.contains(&name) || CONFIGURATION.contains(&name)) => {
                 fact!(
-                    "import_no_scripts",
-                    "there are no scripts for Linux; add bin/start_both and bin/stop_both"
-                ),
+                    "import_scripts_off",
+                    "the configuration has no <user>, so SafeKit did not run this script"
+                )
+            }
+            Some(PROGRAM) => fact!(
+                "import_name_taken",
+                "Farm needs this name; rename the file, and import the module again"
             ),
-        );
+            Some(name) if is_for_windows(name) => fact!("import_windows", "this is a program for Windows"),
+            _ if file.bytes.len() > FILE_BYTES => {
+                fact!("package_large_files", "install large files with a package instead")
+            }
+            _ => fact!("path_wrong", "bad path: {why}", why = odd(self.source, path)?),
+        })
     }
-}
 
-/// Why a file is not copied.
-fn exclusion(source: &Files, kind: ModuleKind, path: &str, runs_scripts: bool) -> Option<farm_core::Fact> {
-    let extension = path.rsplit_once('.').map(|(_, extension)| extension.to_lowercase()).unwrap_or_default();
-    let is_own =
-        path.starts_with("conf/") && !path.starts_with(USERCONFIG) && !path.starts_with("conf/modulekey.");
-    Some(match path.strip_prefix(BIN) {
-        None if !is_own => {
-            fact!("import_not_needed", "only the application's files in bin/ and conf/ are imported")
-        }
-        Some(_) if !runs_scripts => {
-            fact!("import_scripts_off", "the configuration has no <user>, so SafeKit did not run this script")
-        }
-        Some(name) if HOOKS.contains(&name) && !is_called(kind, name) => {
-            fact!("import_hook", "Farm does not call this script; do its work by hand if it is needed")
-        }
-        Some(_) if WINDOWS.contains(&extension.as_str()) => {
-            fact!("import_windows", "this is a program for Windows")
-        }
-        _ if source.0[path].bytes.len() > FILE_BYTES => {
-            fact!("package_large_files", "install large files with a package instead")
-        }
-        _ => fact!("path_wrong", "bad path: {why}", why = odd(source, path)?),
-    })
-}
-
-fn copy(kind: ModuleKind, path: &str, file: &File, is_shell: bool) -> (File, Converted) {
-    // An archive from Windows has no modes.
-    let mut copy = File { bytes: file.bytes.clone(), executable: file.executable || path.starts_with(BIN) };
-    let is_called = path.strip_prefix(BIN).is_some_and(|name| is_called(kind, name));
-    let converted = match file.bytes.iter().position(|byte| *byte == b'\n').filter(|_| is_called) {
-        Some(end) if is_shell => {
-            copy.bytes = [&file.bytes[..=end], VARIABLES.as_bytes(), &file.bytes[end + 1..]].concat();
-            (
+    /// When a file that is copied runs.
+    fn use_of(&self, path: &str) -> (Outcome, Fact) {
+        let name = path.strip_prefix(BIN).unwrap_or_default();
+        match name {
+            "start_both" | "stop_both" if self.kind == ModuleKind::Mirror => (
                 Outcome::Adapted,
                 fact!(
-                    "import_script",
-                    "the script now sets SafeKit's variables; bin/safekit replaces the safekit command"
+                    "import_both_restarts",
+                    "this also runs when the server changes between primary and secondary; to keep its application running, move it to a light module"
                 ),
-            )
-        }
-        Some(_) => (
-            Outcome::Adapted,
-            fact!(
-                "import_program",
-                "this is not a shell script, so it gets only Farm's variables, such as FARM_BIN"
             ),
-        ),
-        None => (Outcome::Taken, fact!("import_copied", "the file is copied")),
-    };
-    (copy, converted)
-}
+            "start_sec" | "stop_sec" if self.kind == ModuleKind::Standby => (
+                Outcome::Adapted,
+                fact!(
+                    "import_never_alone",
+                    "this runs on the secondaries only, because a standby module has no state ALONE"
+                ),
+            ),
+            _ if LIFE.contains(&name) => (
+                Outcome::Taken,
+                fact!(
+                    "import_script",
+                    "the script runs with SafeKit's variables and commands; as there, its exit code has no effect"
+                ),
+            ),
+            _ if CONFIGURATION.contains(&name) => (
+                Outcome::Adapted,
+                fact!(
+                    "import_configuration",
+                    "this runs on each server before the first prestart of each revision, and stops the module there if it fails"
+                ),
+            ),
+            _ if NOT_CALLED.contains(&name) => (
+                Outcome::LeftOut,
+                fact!("import_hook", "Farm does not call this script; do its work by hand if it is needed"),
+            ),
+            _ => (Outcome::Taken, fact!("import_copied", "the file is copied")),
+        }
+    }
 
-/// A program of SafeKit that this line uses, and that has no replacement.
-fn foreign_call(line: &str) -> Option<String> {
-    let code = line.replace(['"', '\'', '{', '}'], "");
-    let words = code.split([' ', '\t', ';', '(', ')', '`', '=']).filter(|word| !word.is_empty());
-    let words: Vec<&str> = words.take_while(|word| !word.starts_with('#')).collect();
-    words.iter().enumerate().find_map(|(at, word)| match (*word, words.get(at + 1)) {
-        ("$SAFE/safekit", Some(verb)) if VERBS.contains(verb) => None,
-        ("$SAFE/safekit", Some(verb)) => Some(format!("safekit {verb}")),
-        _ => ["$SAFEBIN", "$SAFE/", "/opt/safekit"]
-            .iter()
-            .any(|start| word.starts_with(start))
-            .then(|| (*word).into()),
-    })
+    fn copy(&mut self, path: &str, file: &File, is_shell: bool) -> File {
+        let mut remarks: Vec<Remark> = Vec::new();
+        let bytes = match file.as_text().filter(|_| is_shell) {
+            Some(text) => calls::relocate(text, &mut remarks).into(),
+            None => file.bytes.clone(),
+        };
+        if !bytes.contains(&0) && (is_shell || path.starts_with(BIN)) {
+            calls::scan(&String::from_utf8_lossy(&bytes), self.module, &mut remarks);
+        }
+        remarks.sort_by_key(|(line, outcome, _)| (*outcome != Outcome::LeftOut, *line));
+        let more = remarks.len().saturating_sub(LINES);
+        for (line, outcome, text) in remarks.into_iter().take(LINES) {
+            self.note_file(path, Some(line), outcome, text);
+        }
+        if more > 0 {
+            self.note_file(path, None, Outcome::LeftOut, advice::more(more));
+        }
+        // An archive from Windows has no modes.
+        File { bytes, executable: file.executable || path.starts_with(BIN) }
+    }
 }

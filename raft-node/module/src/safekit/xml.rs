@@ -1,4 +1,5 @@
-//! The part of XML that `userconfig.xml` uses: elements and attributes. Text is skipped, and no declared entity is expanded.
+//! The part of XML that `userconfig.xml` uses: elements, attributes, and the text of `<failover>`. No declared entity is
+//! expanded.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,33 @@ pub(super) struct Element {
     pub(super) parent: String,
     pub(super) line: u32,
     /// The conversion removes those that it understands, and reports the rest.
-    pub(super) attributes: BTreeMap<String, String>,
+    pub(super) attributes: BTreeMap<String, Value>,
+    /// The text of `<failover>`: each CDATA section, and each piece of text between them.
+    pub(super) sections: Vec<Section>,
+}
+
+pub(super) struct Section {
+    /// Where it begins.
+    pub(super) line: u32,
+    pub(super) text: String,
+    is_cdata: bool,
+}
+
+/// The value of an attribute.
+#[derive(Clone, Default)]
+pub(super) struct Value {
+    /// With its macros replaced.
+    pub(super) plain: String,
+    /// In the notation of `module.toml`, where macros stay editable.
+    pub(super) written: String,
+    /// Each `%NAME%` in it that is not a macro.
+    pub(super) variables: Vec<String>,
+}
+
+impl Value {
+    pub(super) fn literal(text: &str) -> Self {
+        Self { plain: text.into(), written: text.replace('%', "%%"), variables: Vec::new() }
+    }
 }
 
 impl Element {
@@ -27,14 +54,34 @@ impl Element {
         (&self.parent, &self.name)
     }
 
-    pub(super) fn take(&mut self, attribute: &str) -> Option<String> {
-        self.attributes.remove(attribute)
+    /// Takes an attribute with the spaces around its value.
+    pub(super) fn take_exact(&mut self, attribute: &str) -> Value {
+        self.attributes.remove(attribute).unwrap_or_default()
     }
 
-    /// Takes an attribute only if it has one of these values.
-    pub(super) fn take_if(&mut self, attribute: &str, values: &[&str]) -> Option<String> {
-        self.attributes.get(attribute).filter(|value| values.contains(&value.as_str()))?;
-        self.take(attribute)
+    pub(super) fn take(&mut self, attribute: &str) -> Option<Value> {
+        let value = self.attributes.remove(attribute)?;
+        let plain = value.plain.trim();
+        Some(if plain == value.plain { value } else { Value::literal(plain) })
+    }
+
+    pub(super) fn take_plain(&mut self, attribute: &str) -> String {
+        self.take(attribute).unwrap_or_default().plain
+    }
+
+    /// Takes an attribute only if it is one of these words.
+    pub(super) fn take_if(&mut self, attribute: &str, words: &[&'static str]) -> Option<&'static str> {
+        let value = self.attributes.get(attribute)?.plain.trim();
+        let word = *words.iter().find(|word| word.eq_ignore_ascii_case(value))?;
+        self.attributes.remove(attribute);
+        Some(word)
+    }
+
+    fn add_text(&mut self, line: u32, text: &str, is_cdata: bool) {
+        match self.sections.last_mut() {
+            Some(last) if !last.is_cdata && !is_cdata => last.text.push_str(text),
+            _ => self.sections.push(Section { line, text: text.into(), is_cdata }),
+        }
     }
 }
 
@@ -42,13 +89,14 @@ impl Element {
 pub(super) fn parse(text: &str) -> Result<Vec<Element>, (u32, Fact)> {
     let malformed = |line| (line, fact!("import_malformed", "the XML is not well-formed"));
     // Text that was copied from a web page has no-break spaces.
-    let text = text.replace('\u{a0}', " ");
+    let text = text.replace('\u{a0}', " ").replace("\r\n", "\n").replace('\r', "\n");
     let mut reader = Reader::from_str(&text);
     reader.config_mut().allow_dangling_amp = true;
-    let (mut elements, mut open, mut line) = (Vec::new(), Vec::<(String, u32)>::new(), 1);
+    let (mut elements, mut open, mut line) = (Vec::<Element>::new(), Vec::<usize>::new(), 1);
     loop {
         let start = reader.buffer_position() as usize;
         let event = reader.read_event().map_err(|_| malformed(line))?;
+        let rules = open.last().copied().filter(|at| elements[*at].name == "failover");
         match &event {
             Event::Start(_) | Event::Empty(_) if elements.len() == ELEMENTS => {
                 return Err((
@@ -59,12 +107,24 @@ pub(super) fn parse(text: &str) -> Result<Vec<Element>, (u32, Fact)> {
             Event::Start(tag) | Event::Empty(tag) => {
                 let (name, attributes) =
                     name(tag.name().as_ref()).zip(attributes(tag)).ok_or_else(|| malformed(line))?;
-                let parent = open.last().map(|(name, _)| name.clone()).unwrap_or_default();
-                open.extend(matches!(event, Event::Start(_)).then(|| (name.clone(), line)));
-                elements.push(Element { name, parent, line, attributes });
+                let parent = open.last().map(|at| elements[*at].name.clone()).unwrap_or_default();
+                open.extend(matches!(event, Event::Start(_)).then_some(elements.len()));
+                elements.push(Element { name, parent, line, attributes, sections: Vec::new() });
+            }
+            Event::Text(_) | Event::CData(_) | Event::GeneralRef(_) => {
+                let text = match &event {
+                    Event::GeneralRef(entity) => unescape(&format!("&{};", &**entity)),
+                    text => (**text).to_owned(),
+                };
+                if let Some(at) = rules {
+                    elements[at].add_text(line, &text, matches!(event, Event::CData(_)));
+                }
             }
             Event::End(_) => drop(open.pop()),
-            Event::Eof => return open.pop().map_or(Ok(elements), |(_, line)| Err(malformed(line))),
+            Event::Eof => {
+                let unclosed = open.pop().map(|at| elements[at].line);
+                return unclosed.map_or(Ok(elements), |line| Err(malformed(line)));
+            }
             _ => {}
         }
         let read = &text.as_bytes()[start..reader.buffer_position() as usize];
@@ -79,8 +139,9 @@ fn name(name: &str) -> Option<String> {
 }
 
 /// The last one of a name counts.
-fn attributes(tag: &BytesStart<'_>) -> Option<BTreeMap<String, String>> {
-    let pair = |a: Attribute<'_>| Some((name(a.key.as_ref())?, unescape(&a.value)));
+fn attributes(tag: &BytesStart<'_>) -> Option<BTreeMap<String, Value>> {
+    let value = |text: &str| Value::literal(&unescape(&text.replace(['\n', '\t'], " ")));
+    let pair = |a: Attribute<'_>| Some((name(a.key.as_ref())?, value(&a.value)));
     tag.attributes().with_checks(false).map(|attribute| pair(attribute.ok()?)).collect()
 }
 

@@ -156,6 +156,9 @@ fn everything_that_can_be_said_is_read() {
         at_most: Some(4),
         action: Action::Restart,
         on: farm_module::On::Active,
+        arguments_regex: None,
+        start_within: farm_module::APPEARS_WITHIN,
+        grace: Duration::ZERO,
     };
     let unit = Process {
         name: "unit".into(),
@@ -164,6 +167,9 @@ fn everything_that_can_be_said_is_read() {
         at_most: None,
         action: Action::StopStart,
         on: farm_module::On::Active,
+        arguments_regex: None,
+        start_within: farm_module::APPEARS_WITHIN,
+        grace: Duration::ZERO,
     };
     assert_eq!(definition.processes, [watched, unit]);
     check_checks(&definition);

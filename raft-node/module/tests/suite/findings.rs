@@ -113,7 +113,7 @@ fn values_of_the_module_itself() {
                 (
                     6,
                     "[scripts] size is not known",
-                    "known are start_timeout, stop_timeout, force_timeout, log_size, log_files",
+                    "known are start_timeout, stop_timeout, force_timeout, log_size, log_files, wrapper",
                 ),
             ],
         ),
@@ -168,12 +168,12 @@ fn macros_and_variables() {
             ],
         ),
         (
-            "kind = \"farm\"\n[env]\npath = \"x\"\nFARM_NODE = \"x\"\nPORT = 80\nZ = \"\\u0000\"",
+            "kind = \"farm\"\n[env]\nmy-path = \"x\"\nFARM_NODE = \"x\"\nPORT = 80\nZ = \"\\u0000\"",
             &[
                 (
                     3,
-                    "[env] \"path\" is not a valid variable name",
-                    "use A-Z, 0-9 and _, no digit first, 63 at most",
+                    "[env] \"my-path\" is not a valid variable name",
+                    "use letters, digits and _, no digit first, 63 at most",
                 ),
                 (
                     4,
@@ -299,7 +299,7 @@ fn values_of_virtual_ips_and_services() {
 
 #[test]
 fn processes() {
-    let one = "[[process]] needs exactly one of command, regex and unit; it has";
+    let one = "[[process]] needs exactly one of command, command_regex, regex and unit; it has";
     check(&[
         (
             "kind = \"farm\"\n[[process]]\nname = \"a\"",
@@ -448,7 +448,7 @@ const WATCHED: [Case<'_>; 13] = [
         "[[check]]\nname = \"a\"",
         &[(
             2,
-            "[[check]] needs exactly one of tcp, http, ping, interface, address, program, module, cluster; it has none",
+            "[[check]] needs exactly one of tcp, http, ping, interface, address, program, monitor, module, cluster; it has none",
             "keep one, as in tcp = \"80\"",
         )],
     ),
@@ -456,7 +456,7 @@ const WATCHED: [Case<'_>; 13] = [
         "[[check]]\nname = \"a\"\ntcp = \"80\"\nping = \"192.0.2.1\"",
         &[(
             2,
-            "[[check]] needs exactly one of tcp, http, ping, interface, address, program, module, cluster; it has tcp and ping",
+            "[[check]] needs exactly one of tcp, http, ping, interface, address, program, monitor, module, cluster; it has tcp and ping",
             "keep one, as in tcp = \"80\"",
         )],
     ),

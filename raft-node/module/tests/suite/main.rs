@@ -8,3 +8,4 @@ mod ports;
 mod safekit;
 mod saved;
 mod standby;
+mod watchers;

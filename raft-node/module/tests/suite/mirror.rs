@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use farm_core::id::FeatureLevel;
 use farm_module::draft::{SettingsText, TablePath};
-use farm_module::safekit::{Outcome, convert};
+use farm_module::safekit::{Origin, Outcome, convert};
 use farm_module::{Definition, File, Files, Finding, diff};
 
 const SETTINGS: &str = r#"kind = "mirror"
@@ -101,16 +101,15 @@ fn an_imported_mirror_lacks_only_what_safekit_does_not_know() {
 <errd><proc name="postgres" action="restart" class="prim"/></errd>
 <check><tcp ident="a" when="prim"><to addr="192.0.2.10" port="5432"/></tcp></check><user/></service></safe>"#;
     let source = files(("conf/userconfig.xml", config), &[SCRIPTS[0], SCRIPTS[1], "bin/start_both"]);
-    let mut imported = convert("shop", &source).unwrap();
+    let mut imported = convert("shop", &source, &Origin { name: "shop", resolve: &|_| None }).unwrap();
     let left_out = imported.notes.iter().filter(|note| note.outcome == Outcome::LeftOut);
     let left_out: Vec<_> = left_out.map(|note| (&*note.file, note.line)).collect();
-    assert_eq!(left_out, [("conf/userconfig.xml", Some(5)), ("bin/start_both", None)]);
+    assert_eq!(left_out, [("conf/userconfig.xml", Some(5))]);
 
     let file = imported.files.0.get_mut("module.toml").unwrap();
     let mut text = SettingsText::parse(file.as_text().unwrap()).unwrap();
     text.set(&TablePath::Named("replicate").key("size"), "1GiB");
     text.set(&TablePath::Named("replicate").key("private_network"), "true");
-    text.set(&TablePath::Listed("service", 0).key("port"), "5432");
     file.bytes = text.as_str().into();
     let definition = Definition::parse("shop", imported.files).unwrap();
     assert_eq!((definition.processes.len(), definition.checks.len()), (1, 1));

@@ -1,6 +1,9 @@
 //! The import from SafeKit.
 
-use farm_module::safekit::{Imported, Outcome, convert};
+mod meaning;
+mod scripts;
+
+use farm_module::safekit::{Imported, Origin, Outcome, convert};
 use farm_module::{Definition, File, Files, Finding, diff};
 use proptest::prelude::*;
 
@@ -26,21 +29,24 @@ const CONFIG: &str = r#"<?xml version="1.0"?><!DOCTYPE safe>
 <user nicestoptimeout="20"><var name="TEXT" value="5% &amp; &#xe9;"/></user>
 </service></safe>"#;
 
+/// `vip.example` is the only name that has an address.
+fn import_files(files: &[(&str, &str)]) -> Result<Imported, Vec<Finding>> {
+    let files =
+        files.iter().map(|(path, text)| ((*path).into(), File { bytes: (*text).into(), executable: false }));
+    let resolve = |name: &str| (name == "vip.example").then(|| vec![[192, 0, 2, 77].into()]);
+    convert("shop", &Files(files.collect()), &Origin { name: "Shop", resolve: &resolve })
+}
+
 fn import(config: &str) -> Result<Imported, Vec<Finding>> {
-    let start = "#!/bin/sh\r\n\"$SAFE/safekit\" printi hello\r\n# $SAFEBIN/x\r\n${SAFE}/safekit swap\r\n";
-    let files = [
+    let start = "#!/bin/sh\r\n\"$SAFE/safekit\" printi hello\r\n# $SAFEBIN/x\r\n${SAFE}/safekit prim\r\n";
+    import_files(&[
         ("conf/userconfig.xml", config),
         ("bin/start_both", start),
         ("bin/stop_both", "#!/bin/sh\n"),
+        ("bin/loop", "#!/bin/sh\n"),
         ("bin/stop_both.cmd", ""),
         ("conf/modulekey.p12", ""),
-    ];
-    convert(
-        "shop",
-        &Files(
-            files.map(|(path, text)| (path.into(), File { bytes: text.into(), executable: false })).into(),
-        ),
-    )
+    ])
 }
 
 #[test]
@@ -52,8 +58,8 @@ fn a_farm_module_keeps_its_meaning() {
         "192.0.2.10 tcp port 80 is added (source-port, flood)",
         "2001:db8::10 tcp port 80 is added",
         "192.0.2.10 udp port 53 is added (source-address",
-        "node1: not set → 300",
-        "command \"shop\" of the host, at least 2, otherwise restart",
+        "node1: not set → 100",
+        "command \"shop\" of the host, start_within 30s, at least 2, otherwise restart",
         "tcp.a is added (192.0.2.10:80 every 3s, at most 5s",
         "ping.a2 is added (192.0.2.1 every 10s, at most 5s, rise 1, fall 2, when always, otherwise wait",
         "stop_timeout: 5m → 20s",
@@ -76,14 +82,21 @@ fn the_report_names_every_line_and_all_that_is_left_out() {
         .filter(|note| note.outcome == Outcome::LeftOut)
         .map(|note| (&*note.file, note.line.unwrap_or(0)))
         .collect();
-    assert_eq!(left_out[..4], [5, 13, 18, 19].map(|line| ("conf/userconfig.xml", line)));
-    assert_eq!(left_out[4..], [("bin/start_both", 4), ("bin/stop_both.cmd", 0), ("conf/modulekey.p12", 0)]);
+    assert_eq!(left_out[..3], [5, 13, 19].map(|line| ("conf/userconfig.xml", line)));
+    assert_eq!(left_out[3..], [("bin/start_both", 4), ("bin/stop_both.cmd", 0), ("conf/modulekey.p12", 0)]);
 }
 
 #[test]
 fn no_break_spaces_count_as_spaces() {
     let files = |config: &str| import(config).unwrap().files;
     assert_eq!(files(&CONFIG.replace(' ', "\u{a0}")), files(CONFIG));
+}
+
+#[test]
+fn line_ends_change_neither_the_draft_nor_the_lines_of_the_report() {
+    for end in ["\r\n", "\r"] {
+        assert_eq!(import(&CONFIG.replace('\n', end)), import(CONFIG));
+    }
 }
 
 #[test]
@@ -104,6 +117,8 @@ fn what_cannot_be_converted_is_refused_with_its_line() {
         (CONFIG.replace("<lan ", &format!("<{} ", "a".repeat(65))), Some(6), "import_malformed"),
         (CONFIG.replace("<![CDATA[", ""), Some(19), "import_malformed"),
         ("<a>".repeat(1000), Some(1), "import_too_long"),
+        ("<safe><service/>\n<service/></safe>".into(), Some(2), "import_foreign"),
+        (CONFIG.replace("\"192.0.2\"", "\"%Vip%%Vip%\""), Some(8), "import_macros_endless"),
         ("<html/>".into(), None, "import_foreign"),
     ] {
         let found = import(&config).unwrap_err();

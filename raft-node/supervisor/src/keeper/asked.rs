@@ -2,11 +2,11 @@
 
 use farm_core::code::EventCode;
 use farm_core::life::{By, Input, Request};
+use farm_core::model::ModuleName;
 use farm_core::time::UnixTime;
 use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
-use tokio::sync::oneshot;
 
 use super::{ActiveKeeper, event_text, limit};
 use crate::scripts::Verb;
@@ -23,7 +23,8 @@ impl ActiveKeeper {
                 // The client may be gone.
                 let _ = answer.send(taken);
             }
-            Call::Script(verb, answer) => self.on_script_call(verb, answer),
+            // The script may have ended meanwhile.
+            Call::Script(verb, answer) => drop(answer.send(self.on_script_call(verb))),
         }
     }
 
@@ -102,19 +103,25 @@ impl ActiveKeeper {
             return Ok(());
         }
         let names: Vec<&str> = self.supervision.names().collect();
-        let names = if names.is_empty() { fact!("no_checks", "nothing") } else { names.join(", ").into() };
-        let name = &self.keeper.name;
-        let fact = fact!(
-            "unknown_resource",
-            "{name} does not check {resource}; it checks {names}",
-            name,
-            resource = format!("{resource:?}"),
-            names
-        );
-        Err(Problem::new("unknown_resource", fact, format!("farmctl module show {name}")))
+        Err(unknown_resource(&self.keeper.name, resource, &names))
     }
 
-    fn on_script_call(&mut self, verb: Verb, answer: oneshot::Sender<v1::ScriptResponse>) {
+    /// The status of a module on this node, for a script.
+    fn state_of(&self, module: String, resource: &str) -> Result<v1::ModuleLife, Problem> {
+        let name = if module.is_empty() { self.keeper.name.clone() } else { ModuleName(module) };
+        let Some(life) = self.keeper.modules.life(&name) else {
+            let fact = fact!("check_module_absent", "{name} is not on this node", name);
+            return Err(Problem::new("no_application", fact, "farmctl module list"));
+        };
+        let names: Vec<&str> = life.resources.iter().map(|known| known.name.as_str()).collect();
+        if !resource.is_empty() && !names.contains(&resource) {
+            return Err(unknown_resource(&name, resource, &names));
+        }
+        Ok(life)
+    }
+
+    fn on_script_call(&mut self, verb: Verb) -> Result<v1::ScriptResponse, Problem> {
+        let mut life = None;
         match verb {
             Verb::Log(text) => {
                 self.runner().log_line("farmctl", &text, &self.running.definition);
@@ -136,10 +143,38 @@ impl ActiveKeeper {
             }
             Verb::CheckLoop => {}
             Verb::ResetLoop => self.life.reset_loops(),
+            Verb::Set(resource, result) => {
+                if !self.supervision.set(&resource, result) {
+                    let name = &self.keeper.name;
+                    let fact = fact!(
+                        "resource_not_monitor",
+                        "{name} has no check {resource} with the key monitor",
+                        name,
+                        resource = format!("{resource:?}")
+                    );
+                    return Err(Problem::new(
+                        "unknown_resource",
+                        fact,
+                        format!("farmctl module show {name}"),
+                    ));
+                }
+            }
+            Verb::State { module, resource } => life = Some(self.state_of(module, &resource)?),
         }
         let loops = self.life.loops().counted(limit(&self.newest.definition), UnixTime(now_ms()));
         let limit_reached = loops >= self.newest.definition.maxloop;
-        // The script may have ended meanwhile.
-        let _ = answer.send(v1::ScriptResponse { limit_reached, loops });
+        Ok(v1::ScriptResponse { limit_reached, loops, life })
     }
+}
+
+fn unknown_resource(name: &ModuleName, resource: &str, names: &[&str]) -> Problem {
+    let names = if names.is_empty() { fact!("no_checks", "nothing") } else { names.join(", ").into() };
+    let fact = fact!(
+        "unknown_resource",
+        "{name} does not check {resource}; it checks {names}",
+        name,
+        resource = format!("{resource:?}"),
+        names
+    );
+    Problem::new("unknown_resource", fact, format!("farmctl module show {name}"))
 }

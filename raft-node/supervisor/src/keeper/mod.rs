@@ -302,22 +302,23 @@ impl ActiveKeeper {
     fn update_watchers(&mut self) {
         let wanted = self.life.state() != State::STOP || self.life.step().is_some();
         let keeper = &self.keeper;
-        let (files, environment) = (self.newest.files.clone(), self.runner_for(&self.newest));
+        let runner = self.runner_for(&self.newest);
         let definition = self.newest.definition.clone();
         let (group, checks) = (self.group.path().to_owned(), self.check_group.path().to_owned());
         let context = || WatchContext {
             group: group.clone(),
             checks: checks.clone(),
-            environment: environment.environment(&definition),
+            runner: runner.clone(),
             definition: definition.clone(),
-            files: files.clone(),
+            cluster: keeper.context.cluster.clone(),
             modules: keeper.modules.clone(),
             network: keeper.context.network.clone(),
         };
         let runs = self.runs && !self.lacks_volume();
         let has_base =
             self.life.has_base() && self.life.stays_up() && self.newest.definition.stop_after.is_some();
-        let stage = Stage { wanted, runs, has_base, stands_by: self.life.stands_by() };
+        let is_secondary = self.life.state() == State::UP && self.life.place() == Place::Second;
+        let stage = Stage { wanted, runs, has_base, stands_by: self.life.stands_by(), is_secondary };
         self.supervision.update_watchers(stage, &context);
     }
 

@@ -1,11 +1,13 @@
 //! Watches the processes and health checks of a module, each in its own task, and evaluates the rules on the results.
 
+mod reported;
 mod watcher;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use farm_consensus::Cluster;
 use farm_core::code::EventCode;
 use farm_core::life::{Gate, Request};
 use farm_core::resource::{Change, Damping, Health, Resource, Verdict};
@@ -22,6 +24,7 @@ pub(crate) use watcher::{body_pattern, check_network};
 
 use super::Modules;
 use crate::Network;
+use crate::scripts::ScriptRunner;
 
 /// Capacity of the queue of results to the keeper.
 const VERDICTS_MAX: usize = 64;
@@ -43,12 +46,12 @@ pub struct WatchContext {
     pub group: PathBuf,
     /// Parent cgroup of the check programs. Each check has its own child.
     pub checks: PathBuf,
-    /// The environment of these programs.
-    pub environment: Vec<(std::ffi::OsString, std::ffi::OsString)>,
+    /// Provides the files, the environment and the log of these programs.
+    pub runner: ScriptRunner,
     /// The module's newest revision.
     pub definition: Arc<Definition>,
-    /// Its files.
-    pub files: PathBuf,
+    /// Knows where other modules run.
+    pub cluster: Cluster,
     /// The modules of this node.
     pub modules: Arc<Modules>,
     /// Provides this node's lease.
@@ -66,6 +69,8 @@ pub struct Stage {
     pub has_base: bool,
     /// It has `start_prim`, which is left to another server.
     pub stands_by: bool,
+    /// It is ready in the state SECOND.
+    pub is_secondary: bool,
 }
 
 /// The watchers and rules of one module.
@@ -90,6 +95,8 @@ struct Watched {
     monitor: Monitor,
     resource: Resource,
     round: u64,
+    /// Used by a `monitor` check only.
+    results: reported::Results,
     /// Aborted when it is dropped.
     task: Option<Task>,
 }
@@ -175,7 +182,13 @@ impl Supervision {
             let name = monitor.name();
             let same = before.remove(&name).filter(|watched| watched.monitor == monitor);
             let resource = Resource::new(UnixTime(now_ms()));
-            let watched = same.unwrap_or(Watched { monitor, resource, round: 0, task: None });
+            let watched = same.unwrap_or(Watched {
+                monitor,
+                resource,
+                round: 0,
+                results: Default::default(),
+                task: None,
+            });
             self.watched.insert(name, watched);
         }
         let rules = definition.all_rules();
@@ -187,8 +200,17 @@ impl Supervision {
 
     /// Aborts the watchers of check programs, so that the next update starts them with the files of the new revision.
     pub fn restart_program_checks(&mut self) {
-        let programs = |w: &&mut Watched| matches!(&w.monitor, Monitor::Check(c) if matches!(c.probe, Probe::Program(_)));
+        let programs = |w: &&mut Watched| matches!(&w.monitor, Monitor::Check(c) if matches!(c.probe, Probe::Program(_) | Probe::Monitor { .. }));
         self.watched.values_mut().filter(programs).for_each(|watched| watched.task = None);
+    }
+
+    /// Takes a result that a script reports. Returns `false` unless `name` is a `monitor` check.
+    pub fn set(&self, name: &str, result: Verdict) -> bool {
+        let is_monitor = |w: &&Watched| matches!(&w.monitor, Monitor::Check(c) if matches!(c.probe, Probe::Monitor { .. }));
+        let Some(watched) = self.watched.get(name).filter(is_monitor) else { return false };
+        // A failure that arrives after the stop must not count against the next start.
+        watched.results.send_replace(Some(result).filter(|r| watched.task.is_some() || *r == Verdict::Good));
+        true
     }
 
     /// Starts and stops watchers.
@@ -198,7 +220,8 @@ impl Supervision {
         for watched in self.watched.values_mut() {
             let attended = match (watched.monitor.when(), watched.monitor.on()) {
                 (When::Up, On::Active) => stage.runs && !stage.stands_by,
-                (When::Up, On::All) => stage.runs || stage.has_base,
+                (When::Up, On::All) => stage.runs || stage.has_base || stage.is_secondary,
+                (When::Up, On::Secondary) => stage.is_secondary,
                 (When::Always, _) => stage.wanted,
             };
             match (attended, watched.task.is_some()) {
@@ -206,12 +229,14 @@ impl Supervision {
                     self.round += 1;
                     watched.round = self.round;
                     watched.resource.forget(now);
+                    let (monitor, results) = (watched.monitor.clone(), watched.results.clone());
                     let watcher =
-                        watcher::watch(watched.monitor.clone(), self.round, context(), self.sender.clone());
+                        watcher::watch(monitor, self.round, context(), results, self.sender.clone());
                     watched.task = Some(Task(tokio::spawn(watcher)));
                 }
                 (false, true) => {
                     watched.task = None;
+                    watched.results = Default::default();
                     watched.resource.forget(now);
                 }
                 (true, true) | (false, false) => {}
@@ -293,6 +318,7 @@ impl Supervision {
     fn obstacles(&self) -> impl Iterator<Item = (&String, &Watched)> {
         let counts = |(name, watched): &(&String, &Watched)| {
             watched.monitor.when() == When::Up
+                && watched.monitor.on() != On::Secondary
                 && (watched.monitor.on() == On::All || !self.stage.stands_by)
                 && watched.monitor.action() != Action::NoAction
                 && !self.off.contains_key(*name)

@@ -3,21 +3,21 @@
 use std::path::Path;
 use std::time::Duration;
 
-use farm_core::model::ModuleName;
+use farm_core::condition::Absence;
+use farm_core::model::{ModuleName, Readiness};
 use farm_core::resource::Verdict;
 use farm_core::{Fact, fact};
 use farm_host::check::{self, AskOn, Finding, Page, Program};
 use farm_host::processes::{self, Scope, Spec, Watch};
-use farm_module::{Check, Probe, Process, What, When};
+use farm_module::{APPEARS_WITHIN, Check, Probe, Process, What, When};
 use farm_telemetry::redact::excerpt;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::reported::{self, Results};
 use super::{Monitor, Observation, WatchContext};
 use crate::scripts::taken_port;
 
-/// How long a process may take to appear after its start script has ended.
-const APPEARS_WITHIN: Duration = Duration::from_secs(10);
 /// Polling interval right after a start. It is short, because clients are waiting.
 const STARTUP_POLL: Duration = Duration::from_millis(50);
 
@@ -26,19 +26,23 @@ pub(super) async fn watch(
     monitor: Monitor,
     round: u64,
     context: WatchContext,
+    results: Results,
     sender: mpsc::Sender<Observation>,
 ) {
     let resource = monitor.name();
     let reporter = Reporter { resource, round, sender };
     match monitor {
-        Monitor::Process(process) => {
-            watch_process(&|| Watch::new(spec(&process, &context.group)), &context, reporter).await;
-        }
-        Monitor::Check(check) => watch_check(Checker::new(check, context), reporter).await,
+        Monitor::Process(process) => watch_process(&process, &context, reporter).await,
+        Monitor::Check(check) => match check.probe.clone() {
+            Probe::Monitor { program, silence } => {
+                reported::watch(&check, (&program, silence), &context, &results, reporter).await;
+            }
+            _ => watch_check(Checker::new(check, context), reporter).await,
+        },
     }
 }
 
-struct Reporter {
+pub(super) struct Reporter {
     resource: String,
     round: u64,
     sender: mpsc::Sender<Observation>,
@@ -46,13 +50,15 @@ struct Reporter {
 
 impl Reporter {
     /// Returns `None` if the receiver is gone.
-    async fn report(&self, verdict: Verdict, early: bool) -> Option<()> {
+    pub(super) async fn report(&self, verdict: Verdict, early: bool) -> Option<()> {
         let observation = Observation { resource: self.resource.clone(), round: self.round, verdict, early };
         self.sender.send(observation).await.ok()
     }
 }
 
-async fn watch_process(new_watch: &(dyn Fn() -> Watch + Sync), context: &WatchContext, reporter: Reporter) {
+async fn watch_process(process: &Process, context: &WatchContext, reporter: Reporter) {
+    let (begun, spec) = (Instant::now(), spec(process, &context.group));
+    let new_watch = || Watch::new(spec.clone());
     let mut watch = new_watch();
     let mut verdict = processes::Verdict::Down(fact!("process_not_started", "it has not started"));
     let appears = async {
@@ -62,27 +68,35 @@ async fn watch_process(new_watch: &(dyn Fn() -> Watch + Sync), context: &WatchCo
                 return;
             }
             // A new watch scans immediately. Its later scans are paced for long-running processes, which is too slow here.
-            sleep(STARTUP_POLL).await;
-            watch = new_watch();
+            if begun.elapsed() < APPEARS_WITHIN {
+                sleep(STARTUP_POLL).await;
+                watch = new_watch();
+            }
         }
     };
     // The last verdict is reported even after a timeout.
-    let _ = timeout(APPEARS_WITHIN, appears).await;
+    let _ = timeout(process.start_within.max(STARTUP_POLL), appears).await;
     if let processes::Verdict::Down(why) = &mut verdict {
         let holder = taken_port(&context.definition, context.group.clone()).await;
         let reasons = watch.stranger().into_iter().chain(holder.map(|holder| holder.fact()));
         *why = Fact::sequence([why.clone()].into_iter().chain(reasons));
     }
+    let grace_ends = begun + process.grace;
     loop {
-        let result = match verdict {
+        let result = match verdict.clone() {
             processes::Verdict::Up => Verdict::Good,
             processes::Verdict::Down(why) => Verdict::Bad(why),
             processes::Verdict::Unknown(why) => Verdict::Unknown(why),
         };
-        if reporter.report(result, false).await.is_none() {
+        let early = result != Verdict::Good && Instant::now() < grace_ends;
+        if reporter.report(result, early).await.is_none() {
             return;
         }
-        verdict = watch.changed().await;
+        verdict = if early {
+            timeout_at(grace_ends, watch.changed()).await.unwrap_or(verdict)
+        } else {
+            watch.changed().await
+        };
     }
 }
 
@@ -128,8 +142,10 @@ impl Checker {
             | Probe::Address(_)) => check_network(probe, &self.context.definition, self.body.as_ref(), limit)
                 .await
                 .expect("a check of the network"),
-            Probe::Program(name) => check::program(&self.program(name), limit).await,
+            Probe::Program(name) => check::program(&self.context.program(&self.check, name), limit).await,
+            Probe::Monitor { .. } => unreachable!("a monitor reports by itself"),
             Probe::Module(name) => self.module(name),
+            Probe::ModuleAnywhere(name) => self.module_anywhere(name),
             Probe::Lease if self.context.network.has_lease() => Finding::Good,
             Probe::Lease => Finding::Bad(fact!(
                 "check_no_lease",
@@ -148,14 +164,38 @@ impl Checker {
         }
     }
 
-    fn program(&self, name: &str) -> Program {
-        let context = &self.context;
+    /// A server that has died stays open in the agreed state, but loses its buckets.
+    fn module_anywhere(&self, name: &ModuleName) -> Finding {
+        let cluster = &self.context.cluster;
+        let snapshot = cluster.snapshot();
+        let state = &snapshot.state;
+        let Some(module) = state.modules.get(name) else {
+            return Finding::Bad(fact!("check_module_unknown", "the cluster has no module {name}", name));
+        };
+        let is_open = |node| module.readiness(node) != Readiness::Closed;
+        let runs = if module.has_clients() || module.standby.is_some() {
+            module.assignment.iter().filter_map(|bucket| bucket.current).any(is_open)
+        } else {
+            let responds = |node| !matches!(cluster.absence_in(state, node), Some(Absence::Silent(_)));
+            state.nodes.keys().any(|node| is_open(*node) && responds(*node))
+        };
+        if runs {
+            Finding::Good
+        } else {
+            Finding::Bad(fact!("check_module_nowhere", "{name} is not up on any node", name))
+        }
+    }
+}
+
+impl WatchContext {
+    /// The program `name` of a check.
+    pub(super) fn program(&self, check: &Check, name: &str) -> Program {
         Program {
-            program: context.files.join("bin").join(name),
-            arguments: Vec::new(),
-            environment: context.environment.clone(),
-            directory: context.files.clone(),
-            cgroup: context.checks.join(&self.check.name),
+            program: self.runner.files.join("bin").join(name),
+            arguments: check.arguments.iter().map(Into::into).collect(),
+            environment: self.runner.environment(&self.definition),
+            directory: self.runner.files.clone(),
+            cgroup: self.checks.join(&check.name),
         }
     }
 }
@@ -186,7 +226,11 @@ pub(crate) async fn check_network(
         Probe::Ping(ip) => check::ping(*ip, limit).await,
         Probe::Interface(name) => check::interface(name, None, limit).await,
         Probe::Address(ip) => check::address(*ip, Some(&AskOn::ItsLink), limit).await,
-        Probe::Program(_) | Probe::Module(_) | Probe::Lease => return None,
+        Probe::Program(_)
+        | Probe::Monitor { .. }
+        | Probe::Module(_)
+        | Probe::ModuleAnywhere(_)
+        | Probe::Lease => return None,
     })
 }
 
@@ -213,12 +257,18 @@ fn spec(process: &Process, group: &Path) -> Spec {
         farm_module::Scope::Module => Scope::Cgroup(group.to_owned()),
         farm_module::Scope::Host => Scope::Host,
     };
+    let compile =
+        |regex: &str| regex::Regex::new(regex).expect("it was compiled when the definition was checked");
+    let like = |command: &str| {
+        processes::What::Like(compile(command), process.arguments_regex.as_deref().map(compile))
+    };
     let (what, scope) = match &process.what {
-        What::Command(command, among) => (processes::What::Command(command.clone()), scope(among)),
-        What::Regex(regex, among) => {
-            let regex = regex::Regex::new(regex).expect("it was compiled when the definition was checked");
-            (processes::What::CommandLine(regex), scope(among))
+        What::Command(command, among) if process.arguments_regex.is_some() => {
+            (like(&format!("^{}$", regex::escape(command))), scope(among))
         }
+        What::Command(command, among) => (processes::What::Command(command.clone()), scope(among)),
+        What::CommandRegex(regex, among) => (like(regex), scope(among)),
+        What::Regex(regex, among) => (processes::What::CommandLine(compile(regex)), scope(among)),
         What::Unit(unit) => (processes::What::Unit(unit.clone()), Scope::Host),
     };
     Spec { what, scope, at_least: process.at_least, at_most: process.at_most }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use farm_lab::app::App;
-use farm_lab::{Place, binaries, shell};
+use farm_lab::{Place, shell};
 use farm_tests::browser::{Browser, Goal, Options};
 use farm_tests::farm::Farm;
 
@@ -280,9 +280,7 @@ pub(super) fn safekit_archive(app: &App) -> Result<String> {
             .replace("FARM_VAR", "SAFEUSERVAR")
     })?;
     fs::create_dir(app.directory().join("conf"))?;
-    // In a lab, farmctl is not installed.
-    let path = format!("<user><var name='PATH' value='{}'/>", binaries::search_path().display());
-    fs::write(app.directory().join("conf/userconfig.xml"), USERCONFIG.replace("<user>", &path))?;
+    fs::write(app.directory().join("conf/userconfig.xml"), USERCONFIG)?;
     shell::run(
         Command::new("zip").args(["-qr", "../Small1.safe", "bin", "conf"]).current_dir(app.directory()),
     )?;

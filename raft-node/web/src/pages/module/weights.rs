@@ -33,7 +33,8 @@ fn base_field(node: &str) -> String {
 }
 
 fn current(module: &v1::Module, node: &v1::Node) -> u32 {
-    module.weights.iter().find(|weight| weight.node == node.id).map_or(DEFAULT, |weight| weight.weight)
+    let other = module.other_weight.unwrap_or(DEFAULT);
+    module.weights.iter().find(|weight| weight.node == node.id).map_or(other, |weight| weight.weight)
 }
 
 fn parse(typed: &str) -> Option<u32> {

@@ -1,11 +1,14 @@
-//! Reads a small zip file into memory.
+//! Reads a `.safe` file, which is a small zip file, into memory.
 
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
 
 use farm_core::{Fact, fact};
-use farm_module::{File, Files};
 use zip::read::{ArchiveOffset, Config};
 use zip::{CompressionMethod, ZipArchive};
+
+use super::USERCONFIG;
+use crate::files::{File, Files};
+use crate::text;
 
 /// Limit on all entries, packed and unpacked: ten times the size of a module, because an import leaves files out.
 const BYTES_MAX: usize = 8 << 20;
@@ -15,8 +18,29 @@ const ENTRIES_MAX: usize = 512;
 /// archive can have thousands.
 const READ_MAX: usize = 2 * BYTES_MAX;
 
+/// The files of a `.safe` file, of a zip file with the module's directory, or of the configuration alone.
+///
+/// # Errors
+/// It is none of these, or it is damaged or too large.
+pub fn unpack(upload: &[u8]) -> Result<Files, Fact> {
+    let foreign =
+        || fact!("not_safekit", "this is neither a .safe file with conf/userconfig.xml nor that file itself");
+    if !upload.starts_with(b"PK") {
+        let is_xml = text(upload).trim_start().starts_with('<');
+        return is_xml
+            .then(|| Files([(USERCONFIG.into(), File { bytes: upload.into(), executable: false })].into()))
+            .ok_or_else(foreign);
+    }
+    let Files(all) = extract(upload)?;
+    let roots = all.keys().filter_map(|path| path.strip_suffix(USERCONFIG));
+    let root = roots.min_by_key(|root| root.len()).ok_or_else(foreign)?.to_owned();
+    Ok(Files(
+        all.into_iter().filter_map(|(path, file)| Some((path.strip_prefix(&root)?.into(), file))).collect(),
+    ))
+}
+
 /// Returns the files without the directories. Their paths are not checked.
-pub(super) fn extract(archive: &[u8]) -> Result<Files, Fact> {
+fn extract(archive: &[u8]) -> Result<Files, Fact> {
     // Otherwise the library takes a zip file inside a truncated archive for the archive.
     let config = Config { archive_offset: ArchiveOffset::Known(0) };
     let mut archive =
