@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::episode::{Episode, Step};
 use super::history::{History, Paste, Sample, Stretch, all_served};
 use super::recorder::{ROUND_MS, latest_round};
-use super::told::{self, Finding};
+use super::told::{self, Claim, Finding};
 use super::troubles::{CONSEQUENCES, Nature};
 
 /// P7: after an outage of this length the status is not green.
@@ -130,7 +130,7 @@ fn outage(episode: &Episode, history: &History) -> Option<Ruling> {
     let mut judged = false;
     for (node, why) in &history.records {
         let mut has_seen = false;
-        for (from, until) in told::outages(why) {
+        for (from, until, claim) in told::outages(why) {
             let Some(until) = until else {
                 return Some(Err(format!(
                     "{node} records no end of the outage at {}",
@@ -138,9 +138,14 @@ fn outage(episode: &Episode, history: &History) -> Option<Ruling> {
                 )));
             };
             let recorded = Stretch { from, until };
-            let agrees = |w: &Stretch| w.from.abs_diff(from).max(w.until.abs_diff(until)) <= PRECISION_MS;
+            let agrees = |w: &Stretch| match claim {
+                Claim::Exact => w.from.abs_diff(from).max(w.until.abs_diff(until)) <= PRECISION_MS,
+                Claim::AtLeast | Claim::Possible => {
+                    w.from <= from + PRECISION_MS && until <= w.until + PRECISION_MS
+                }
+            };
             // The clients may not feel a shorter one.
-            if recorded.length() > PRECISION_MS && !wire.iter().any(agrees) {
+            if claim != Claim::Possible && recorded.length() > PRECISION_MS && !wire.iter().any(agrees) {
                 let felt: Vec<String> = history.outages().into_iter().map(|w| period(history, w)).collect();
                 let recorded = period(history, recorded);
                 return Some(Err(format!("{node} records an outage {recorded}; the clients saw {felt:?}")));

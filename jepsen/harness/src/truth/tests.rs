@@ -48,7 +48,14 @@ fn why(events: &[(&str, &str, u64)]) -> Value {
 }
 
 fn record(from: u64, until: u64) -> Vec<(Place, Value)> {
-    vec![(Place::Node(1), why(&[("service_stopped", "shop", from), ("service_resumed", "shop", until)]))]
+    let gap = json!({ "began_ms": from, "ended_ms": until, "unserved_permille": 1_000 });
+    vec![(Place::Node(1), json!({ "incident": { "interruptions": [gap] } }))]
+}
+
+fn lower_bound(from: u64, until: u64) -> Vec<(Place, Value)> {
+    let mut records = record(from, until);
+    records[0].1["incident"]["interruptions"][0]["at_least"] = true.into();
+    records
 }
 
 /// Of [`last_server`]: no client is served from 13 s until the next step at 35 s.
@@ -134,7 +141,10 @@ fn a_record_that_differs_from_the_wire_is_a_miss() {
     finds(Aspect::Outage, |history| history.records = record(14_100, 35_000));
     finds(Aspect::Outage, |history| history.records = record(13_000, 36_100));
     finds(Aspect::Outage, |history| history.records.push((Place::Node(2), why(&[]))));
-    finds(Aspect::Outage, |history| history.records[0].1 = why(&[("service_stopped", "shop", 13_000)]));
+    finds(Aspect::Outage, |history| history.records = record(13_000, 0));
+    finds(Aspect::Outage, |history| history.records = lower_bound(11_000, 35_000));
+    let bounded = History { records: lower_bound(18_000, 35_000), ..true_history() };
+    assert_eq!(judge(&last_server(), &bounded)[&Aspect::Outage], Ok(()));
     // The view of an isolated server, while the others had taken over.
     finds(Aspect::Outage, |history| history.attempts = attempts(|at| (13_000..13_200).contains(&at)));
 }

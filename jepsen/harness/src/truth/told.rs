@@ -1,6 +1,5 @@
 //! Reads codes, names and times from the JSON of `farmctl status` and `farmctl why`. It never interprets a sentence.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use serde_json::Value;
@@ -65,19 +64,30 @@ pub fn events<'a>(why: &'a Value, status: &'a Value) -> Vec<Finding<'a>> {
     findings
 }
 
-/// The start and the end of each outage that an incident records for the module. Several nodes may record the same one.
-pub fn outages(why: &Value) -> BTreeSet<(u64, Option<u64>)> {
-    let (mut outages, mut open) = (BTreeSet::new(), None);
-    for event in list(&why["events"]) {
-        let at = event["time_unix_ms"].as_u64();
-        match text(&event["kind"]) {
-            "service_stopped" => open = open.or(at),
-            "service_resumed" => outages.extend(open.take().map(|from| (from, at))),
-            _ => {}
-        }
-    }
-    outages.extend(open.map(|from| (from, None)));
-    outages
+/// What the record claims about the clients in an interruption.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Claim {
+    /// No client was served, and Farm saw the start and the end.
+    Exact,
+    /// Clients were not served, perhaps for longer: the times are bounds, or it concerns a share of the clients.
+    AtLeast,
+    /// It is the view of an isolated server, or an upper bound.
+    Possible,
+}
+
+/// The start, the end and the claim of each interruption of an incident. Several nodes may record the same one.
+pub fn outages(why: &Value) -> Vec<(u64, Option<u64>, Claim)> {
+    let read = |gap: &Value| {
+        let claim = if gap["at_most"] == true || !text(&gap["view_of"]).is_empty() {
+            Claim::Possible
+        } else if gap["at_least"] == true || gap["unserved_permille"] != 1_000 {
+            Claim::AtLeast
+        } else {
+            Claim::Exact
+        };
+        (gap["began_ms"].as_u64().unwrap_or_default(), gap["ended_ms"].as_u64().filter(|ms| *ms > 0), claim)
+    };
+    list(&why["incident"]["interruptions"]).iter().map(read).collect()
 }
 
 fn list(value: &Value) -> &[Value] {
