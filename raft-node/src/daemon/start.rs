@@ -256,6 +256,7 @@ impl Member {
             cluster: h.cluster.clone(),
             peers: h.peers.clone(),
             host: h.host.clone(),
+            modules: h.modules.clone(),
             results: results.clone(),
         };
         self.tasks.spawn(farm_traffic::watch_host(alarm));

@@ -123,6 +123,20 @@ impl Site<'_> {
         let (vip, protocol, port) = self.service;
         format!("{}/{}", vip.at(port), protocol_name(protocol))
     }
+
+    /// The code, the cause and the next step of the condition of an application that has not opened its port yet.
+    #[must_use]
+    pub fn describe_start(&self) -> (ConditionCode, Fact, String) {
+        let (node, module, service) = (self.node, self.module, self.label());
+        let cause = fact!(
+            "no_listener_yet",
+            "{module} is starting on {node}: nothing listens on {service} yet",
+            module,
+            node,
+            service
+        );
+        (ConditionCode::ApplicationStarting, cause, format!("farmctl module applog {module} --node {node}"))
+    }
 }
 
 impl Obstacle {

@@ -15,6 +15,10 @@ const STALL: Span = Span::seconds(3);
 const MEMORY: Span = Span::seconds(30);
 /// Attempts of peers that must fail in a row.
 const FAILED_PROBES: u32 = 3;
+/// How long a slow application may take to open its port. One that needs longer needs a health check.
+const START_MAX: Span = Span::seconds(120);
+/// A port that is found closed within this time after a start has not been open yet.
+const FIRST_SAMPLE: Span = Span::seconds(3);
 
 /// Why clients of a service are not served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -147,6 +151,13 @@ impl ServiceWatch {
         let fault = if self.full { Fault::Overloaded } else { Fault::Unanswered };
         let is_confirmed = self.full || self.failed_probes >= FAILED_PROBES;
         (is_confirmed && self.stall.lasts(now)).then_some((fault, self.stall.first))
+    }
+
+    /// Whether the application, which has been up for `age`, may still open its port, and no client is failing meanwhile.
+    #[must_use]
+    pub fn is_starting(&self, now: BootTime, age: Span) -> bool {
+        let Some((Obstacle::NoListener, since)) = self.obstacle(now) else { return false };
+        age < START_MAX && age <= now.since(since) + FIRST_SAMPLE && !self.clients_fail(now)
     }
 
     /// Whether clients fail here, and a second source confirms it. Overload is no reason to move them: it would follow them.

@@ -72,6 +72,19 @@ fn a_closed_port_counts_when_clients_call_unless_they_complete() {
 }
 
 #[test]
+fn a_slow_application_may_open_its_port_late_unless_clients_fail() {
+    let mut server = Server { obstacle: Some(Obstacle::NoListener), ..Server::default() };
+    let is_starting = |server: &Server, age| server.watch.is_starting(server.now, Span::seconds(age));
+    server.run(60, IDLE);
+    assert!(is_starting(&server, 60));
+    assert!(!is_starting(&server, 70), "the port was open at first");
+    server.run(4, FAILING);
+    assert!(!is_starting(&server, 64), "clients fail");
+    server.run(56, IDLE);
+    assert!(!is_starting(&server, 120), "it takes too long");
+}
+
+#[test]
 fn local_clients_do_not_hide_a_missing_route() {
     let mut server = Server { obstacle: Some(Obstacle::NoRoute), ..Server::default() };
     assert_eq!(server.run(60, SERVED), None);

@@ -18,6 +18,8 @@ use farm_core::time::{BootTime, Span};
 use farm_core::{Fact, fact};
 use farm_host::handshake::may_be_crowded;
 use farm_proto::v1;
+use farm_supervisor::Modules;
+use farm_telemetry::journal::now_ms;
 use farm_traffic::{Alarm, Counts, HostView};
 use tokio::sync::mpsc;
 
@@ -39,6 +41,8 @@ pub struct ClientCheck {
     pub peers: Peers,
     /// The filter and the interfaces of this node.
     pub host: Arc<HostView>,
+    /// The applications on this node.
+    pub modules: Arc<Modules>,
     /// Receives the results.
     pub results: Arc<ProbeResults>,
 }
@@ -189,14 +193,20 @@ impl Checker {
     }
 
     fn faults(&self, now: BootTime, state: &ClusterState, own: &Node) -> Vec<v1::Condition> {
+        let lives = self.context.modules.lives();
         let condition = |(service, watch): (&ServiceKey, &ServiceWatch)| {
             let (name, module) = state.module_of(service.0)?;
             // A server without clients gets no new evidence, so the reason for which it gave them up stays.
             let held = self.standings.get(name).and_then(Standing::failure).filter(|held| held.0 == *service);
             let (fault, since) =
                 watch.fault(now, module.has_application()).or(held.map(|held| (held.1, held.2)))?;
+            let site = Site { node: &own.name, module: name, service: *service };
+            let life = lives.iter().find(|life| life.module == name.0);
+            let age =
+                life.map(|life| Span::millis(now_ms().saturating_sub(life.since_ms).min(Span::MAX_MILLIS)));
+            let is_starting = age.is_some_and(|age| watch.is_starting(now, age));
             let (code, mut cause, next) =
-                fault.describe(&Site { node: &own.name, module: name, service: *service });
+                if is_starting { site.describe_start() } else { fault.describe(&site) };
             if held.is_some() && !owns(module, own.id) {
                 let moved = fact!(
                     "clients_given_up",
