@@ -84,17 +84,22 @@ impl MemberSample {
     }
 
     fn clients(&self, page: &mut Page) -> Result<(), Error> {
-        let mut write = |name, unit, help, value: fn(&ServiceCounts) -> u64| {
-            let rows = self.services.iter().map(|(module, service, counts)| {
-                ([("module", module.clone()), ("service", service.clone())], value(counts))
+        let mut write = |name, unit, help, value: fn(&ServiceCounts, u64) -> u64| {
+            let rows = self.services.iter().map(|(module, service, counts, refused)| {
+                ([("module", module.clone()), ("service", service.clone())], value(counts, *refused))
             });
             page.counters(&Family(name, unit, help), rows)
         };
-        write("service_packets", None, "Packets that this node has accepted for a service.", |c| c.packets)?;
-        write("service_received", Some(Unit::Bytes), "Size of the accepted packets.", |c| c.bytes)?;
-        write("service_attempts", None, "New TCP connection attempts.", |c| c.attempts)?;
-        write("service_repeats", None, "SYNs that repeated an open attempt.", |c| c.repeats)?;
-        write("service_completions", None, "Attempts that the client continued.", |c| c.completions)?;
+        write("service_packets", None, "Packets that this node has accepted for a service.", |c, _| {
+            c.packets
+        })?;
+        write("service_received", Some(Unit::Bytes), "Size of the accepted packets.", |c, _| c.bytes)?;
+        write("service_attempts", None, "New TCP connection attempts.", |c, _| c.attempts)?;
+        write("service_repeats", None, "SYNs that repeated an open attempt.", |c, _| c.repeats)?;
+        write("service_completions", None, "Attempts that the client continued.", |c, _| c.completions)?;
+        write("service_refused", None, "Attempts while the port was closed or blocked.", |_, refused| {
+            refused
+        })?;
         let mut write = |name, help, value: fn(&PeerCounts) -> u64| {
             let rows = self.peers.iter().map(|(peer, counts)| ([("peer", peer.clone())], value(counts)));
             page.counters(&Family(name, None, help), rows)

@@ -54,7 +54,7 @@ fn full() -> Sample {
     };
     let counts = ServiceCounts { packets: 9, bytes: 900, attempts: 3, repeats: 2, completions: 1 };
     let member = MemberSample {
-        services: vec![("shop".into(), "10.0.0.1:80/tcp".into(), counts)],
+        services: vec![("shop".into(), "10.0.0.1:80/tcp".into(), counts, 7)],
         peers: vec![("node2".into(), PeerCounts { forwarded: 5, received: 4 })],
         packets: vec![counter],
         attached: true,
@@ -137,6 +137,7 @@ fn services_and_peers_have_their_counters() {
         ("attempts", 3.0),
         ("repeats", 2.0),
         ("completions", 1.0),
+        ("refused", 7.0),
     ];
     for (name, wanted) in services {
         let line = format!("farm_service_{name}_total{{module=\"shop\",service=\"10.0.0.1:80/tcp\"}}");

@@ -32,8 +32,8 @@ pub(super) struct Sample {
 pub(super) struct MemberSample {
     /// The filter's counters; none without a filter.
     pub packets: Vec<v1::Counter>,
-    /// Counters by module and service.
-    pub services: Vec<(String, String, ServiceCounts)>,
+    /// Counters and refused attempts, by module and service.
+    pub services: Vec<(String, String, ServiceCounts, u64)>,
     /// Forwarded packets by the name of the peer.
     pub peers: Vec<(String, PeerCounts)>,
     /// Whether a filter is attached.
@@ -138,7 +138,8 @@ impl MemberSample {
         let totals = handles.host.tallies.totals();
         let services = totals.services.into_iter().filter_map(|(service, counts)| {
             let (module, _) = state.module_of(service.0)?;
-            Some((module.0.clone(), Site { node: &handles.name, module, service }.label(), counts))
+            let label = Site { node: &handles.name, module, service }.label();
+            Some((module.0.clone(), label, counts, handles.host.tallies.refused(&service)))
         });
         // A node that has rejoined is in the state twice for a while, and a name must have one row.
         let peers =

@@ -29,6 +29,7 @@ struct Sampled {
     indices: CounterIndices,
     last: Option<Box<Tally>>,
     totals: Counts,
+    refused: BTreeMap<ServiceKey, u64>,
 }
 
 impl Tallies {
@@ -38,16 +39,28 @@ impl Tallies {
         self.lock().totals.clone()
     }
 
+    /// The attempts that this node has refused. The filter cannot count them, because it sees no answers.
+    #[must_use]
+    pub fn refused(&self, service: &ServiceKey) -> u64 {
+        self.lock().refused.get(service).copied().unwrap_or(0)
+    }
+
+    /// Adds attempts that arrived while the port was closed or blocked.
+    pub fn count_refused(&self, service: ServiceKey, attempts: u64) {
+        *self.lock().refused.entry(service).or_default() += attempts;
+    }
+
     /// Returns the increase since the last sample; `None` if there was none, or if positions have changed since.
     pub(crate) fn advance(&self, state: &ClusterState, me: NodeId, tally: Tally) -> Option<Counts> {
         let mut sampled = self.lock();
-        let Sampled { epoch, indices, last, totals } = &mut *sampled;
+        let Sampled { epoch, indices, last, totals, refused } = &mut *sampled;
         let before = last.replace(Box::new(tally));
         if *epoch != state.epoch {
             *epoch = state.epoch;
             let current = counter_indices(state, me).unwrap_or_default();
             if current != *indices {
                 totals.services.retain(|key, _| current.services.contains_key(key));
+                refused.retain(|key, _| current.services.contains_key(key));
                 totals.peers.retain(|id, _| current.peers.contains_key(id));
                 *indices = current;
                 return None;

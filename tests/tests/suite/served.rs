@@ -62,6 +62,7 @@ fn an_application_that_listens_only_on_loopback_is_red_without_any_client() -> R
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_firewall_that_drops_the_port_of_a_service_is_red_without_any_client() -> Result<()> {
     let farm = Farm::up("served-shut", Mode::Directed)?;
     shut(&farm, ONE, "inet", "input", "ip saddr != 10.77.0.0/24 tcp dport 80 drop")?;

@@ -126,6 +126,12 @@ impl ServiceWatch {
         (self.stall, self.failed_probes) = (Series::default(), 0);
     }
 
+    /// Whether this server turns every attempt away, for lack of a listener or by its firewall.
+    #[must_use]
+    pub fn refuses(&self, now: BootTime) -> bool {
+        self.obstacle(now).is_some_and(|(obstacle, _)| obstacle != Obstacle::NoRoute)
+    }
+
     /// Whether a peer should try to connect.
     #[must_use]
     pub fn wants_probe(&self, now: BootTime) -> bool {

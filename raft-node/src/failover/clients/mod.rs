@@ -111,7 +111,12 @@ impl Checker {
             };
             let full = facts.listeners_at(service.0.ip).any(|listener| listener.full);
             let counts = counts.services.get(service).copied().unwrap_or_default();
-            self.services.entry(*service).or_default().observe(now, counts, obstacle, full);
+            let watch = self.services.entry(*service).or_default();
+            let has_refused = watch.refuses(now);
+            watch.observe(now, counts, obstacle, full);
+            if has_refused && watch.refuses(now) {
+                self.context.host.tallies.count_refused(*service, counts.attempts);
+            }
         }
     }
 
