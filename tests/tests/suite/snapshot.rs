@@ -55,6 +55,7 @@ fn support_gets_what_it_needs_and_no_password() -> Result<()> {
             files.get(&format!("{node}/{name}")).with_context(|| format!("{node}/{name}: {manifest}"))
         };
         ensure!(of("events.jsonl")?.lines().any(|line| line.contains("\"kind\":\"module_opened\"")));
+        ensure!(of("incidents.jsonl")?.contains("\"kind\":\"module_opened\""));
         ensure!(of("farmd.toml")?.contains(&format!("name = \"{node}\"")));
         ensure!(of("buckets.txt")?.contains("module shop\n") && of("raft.txt")?.contains("leader"));
         ensure!(of("counters.json")?.contains("accept_owner") && of("doctor.json")?.contains("findings"));

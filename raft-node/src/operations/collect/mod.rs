@@ -10,7 +10,7 @@ use farm_consensus::{Cluster, Peers};
 use farm_core::model::{BucketState, ModuleName};
 use farm_core::state::ClusterState;
 use farm_proto::v1;
-use farm_telemetry::journal::{Journal, KEPT};
+use farm_telemetry::journal::{Journal, KEPT, Record};
 use farm_telemetry::redact::{LogRedactor, redact_file};
 use farm_traffic::{HostView, counters};
 use farm_view::Stamped;
@@ -46,6 +46,7 @@ impl Collector {
     pub fn names(&self) -> Vec<String> {
         let own = [
             "events.jsonl",
+            "incidents.jsonl",
             "counters.json",
             "look.txt",
             "raft.txt",
@@ -88,7 +89,8 @@ impl Collector {
     async fn read_raw(&self, name: &str) -> Result<Vec<u8>, String> {
         let state = self.cluster.snapshot().state.clone();
         match name {
-            "events.jsonl" => Ok(self.events()),
+            "events.jsonl" => Ok(json_lines(self.journal.tail(KEPT).0)),
+            "incidents.jsonl" => Ok(json_lines(self.journal.incidents(KEPT))),
             "counters.json" => self.counters(),
             "look.txt" => {
                 let look = self.peers.look(self.cluster.me()).await.ok_or("the daemon is stopping")?;
@@ -126,15 +128,6 @@ impl Collector {
             .ok_or_else(gone)
     }
 
-    fn events(&self) -> Vec<u8> {
-        let line = |record| {
-            let event = v1::Event::from(record);
-            // Serialization cannot fail; see `json`.
-            serde_json::to_string(&Stamped::new(&event)).unwrap_or_default() + "\n"
-        };
-        self.journal.tail(KEPT).0.into_iter().map(line).collect::<String>().into_bytes()
-    }
-
     fn counters(&self) -> Result<Vec<u8>, String> {
         let read = counters(&self.host).map_err(|error| error.to_string())?;
         let counters = read.ok_or("no filter is attached")?;
@@ -163,6 +156,15 @@ fn redact_piece(name: &str, text: &str) -> String {
 pub fn json<T: Serialize>(body: &T) -> Vec<u8> {
     // Serialization cannot fail: all keys are strings, and no value is fallible.
     serde_json::to_vec_pretty(&Stamped::new(body)).unwrap_or_default()
+}
+
+fn json_lines(records: Vec<Record>) -> Vec<u8> {
+    let line = |record| {
+        let event = v1::Event::from(record);
+        // Serialization cannot fail; see `json`.
+        serde_json::to_string(&Stamped::new(&event)).unwrap_or_default() + "\n"
+    };
+    records.into_iter().map(line).collect::<String>().into_bytes()
 }
 
 fn file(path: &std::path::Path) -> Result<Vec<u8>, String> {
