@@ -74,6 +74,7 @@ impl Entry {
             _ if observation.unserved_permille > 0 => Part::Fault(SYMPTOM + 2),
             Some(row) if row.follows => Part::Nothing,
             Some(row) if row.colour != Colour::Red => Part::Follows,
+            Some(row) if row.root => Part::Fault(0),
             Some(row) if row.symptom => Part::Fault(SYMPTOM),
             _ => Part::Fault(4),
         }

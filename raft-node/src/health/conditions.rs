@@ -1,6 +1,8 @@
 //! Computes the conditions and their ages from the replicated state and from the local state of this node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::net::{IpAddr, UdpSocket};
 use std::sync::PoisonError;
 
 use farm_consensus::no_leader;
@@ -84,6 +86,7 @@ fn to_wire(c: Condition, now: BootTime) -> v1::Condition {
 fn local_conditions(health: &Health, now: BootTime) -> Vec<v1::Condition> {
     let mut found = Vec::new();
     let snapshot = health.cluster.snapshot();
+    found.extend(lost_address(health, &snapshot.state));
     found.extend(leaderless(health));
     if let Some(denied) = health.cluster.trouble() {
         found.push(condition(ConditionCode::PeersAtOdds, "cluster", denied, "farmctl events"));
@@ -151,6 +154,21 @@ fn local_conditions(health: &Health, now: BootTime) -> Vec<v1::Condition> {
         found.push(condition(ConditionCode::NoLease, &health.name, cause, "farmctl node list"));
     }
     found
+}
+
+/// Explains a missing lease if the machine no longer has an address at which the other nodes know it.
+fn lost_address(health: &Health, state: &ClusterState) -> Option<v1::Condition> {
+    let own = state.nodes.get(&health.cluster.me()).filter(|_| !health.lease.is_valid())?;
+    let is_gone =
+        |ip: &&IpAddr| UdpSocket::bind((**ip, 0)).is_err_and(|e| e.kind() == ErrorKind::AddrNotAvailable);
+    let ip = *own.addresses.values().find(is_gone)?;
+    let cause = fact!(
+        "address_lost",
+        "{name} no longer has its address {ip}: restore it, or correct [[address]] in farmd.toml and restart farmd",
+        name = health.name,
+        ip
+    );
+    Some(condition(ConditionCode::AddressMissing, &health.name, cause, "ip -brief address"))
 }
 
 /// The `no_leader` condition. It names the missing voters if they are known; otherwise an election is running.

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
 use farm_lab::{Mode, Place, shell};
 use farm_tests::farm::{Farm, LIMIT};
+use serde_json::Value;
 
 const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
@@ -89,6 +90,33 @@ fn files_that_were_deleted_are_written_again_before_a_script_runs() -> Result<()
         Ok(farm.events(ONE)?[noted..].iter().any(|event| event.kind == "module_opened").then_some(()))
     })?;
     app.await_served_by(&farm, &[ONE])
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_server_whose_address_has_changed_names_it_first() -> Result<()> {
+    let farm = Farm::up("obst-addr", Mode::Directed)?;
+    let change = |from: u8, to: u8| {
+        farm.namespace(THREE).ip(&format!(
+            "addr del 10.77.0.{from}/24 dev eth0\naddr add 10.77.0.{to}/24 dev eth0\nroute add default via 10.77.0.1\n"
+        ))
+    };
+    change(13, 53)?;
+    farm.await_status(THREE, "the address comes first", LIMIT, |status| {
+        status
+            .conditions
+            .first()
+            .is_some_and(|c| c.code == "address_missing" && c.cause.contains("10.77.0.13"))
+    })?;
+    let record = farm.data(THREE)?.join("incidents.jsonl");
+    shell::await_value("it is recorded", LIMIT, || {
+        Ok(fs::read_to_string(&record)?.contains("address_missing").then_some(()))
+    })?;
+    change(53, 13)?;
+    farm.await_status(ONE, "green", LIMIT, |status| status.colour == "green")?;
+    let why: Value = serde_json::from_str(&farm.farmctl(ONE, &["--json", "why", "node3"])?)?;
+    ensure!(why["incident"]["code"] == "address_missing", "{why}");
+    Ok(())
 }
 
 #[test]

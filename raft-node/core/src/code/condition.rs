@@ -35,6 +35,8 @@ pub struct ConditionRow {
     pub follows: bool,
     /// It shows the effect of a fault, so it is the cause of an incident only if no fault is known.
     pub symptom: bool,
+    /// It causes other faults, so it is the cause of their incident.
+    pub root: bool,
     /// The record of incidents takes the share of unserved clients from this.
     pub fails: Fails,
 }
@@ -46,6 +48,7 @@ const fn red(english: &'static str, french: &'static str) -> ConditionRow {
         french,
         follows: false,
         symptom: false,
+        root: false,
         fails: Fails::Nobody,
     }
 }
@@ -67,6 +70,10 @@ impl ConditionRow {
         Self { symptom: true, ..self }
     }
 
+    const fn root(self) -> Self {
+        Self { root: true, ..self }
+    }
+
     const fn fails(self, fails: Fails) -> Self {
         Self { fails, ..self }
     }
@@ -76,6 +83,7 @@ codes! {
     /// Something that is not green. `docs/operate/codes.md` explains each.
     ConditionCode: ConditionRow;
     AcceptQueueFull = "accept_queue_full" => red("{name} accepts no connections", "{name} n’accepte aucune connexion").fails(Fails::Server);
+    AddressMissing = "address_missing" => red("{name} has lost its address", "{name} a perdu son adresse").root();
     ApplicationNotStarted = "application_not_started" => chosen("{name} has not been started everywhere", "{name} n’a pas été démarré partout");
     ApplicationStarting = "application_starting" => yellow("{name} is starting", "{name} démarre");
     ApplicationStopped = "application_stopped" => red("{name} has failed on a server", "{name} est en panne sur un serveur");
