@@ -133,6 +133,15 @@ impl Home {
         Ok(place)
     }
 
+    /// Why scripts cannot write to their directory, if so. A directory that is missing is created before the next script.
+    #[must_use]
+    pub fn write_error(&self) -> Option<io::Error> {
+        let path = self.var().join(".farm-write-test");
+        let written = file::recreate(&path, 0o600).and_then(|mut file| file.write_all(b"test"));
+        let _ = fs::remove_file(&path);
+        written.err().filter(|error| error.kind() != io::ErrorKind::NotFound)
+    }
+
     /// Removes all revisions except `keep`: the running one, and those that the cluster still stores.
     pub fn prune_revisions(&self, keep: &[u64]) {
         let Ok(entries) = fs::read_dir(&self.0) else { return };

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
@@ -89,6 +90,23 @@ fn files_that_were_deleted_are_written_again_before_a_script_runs() -> Result<()
     shell::await_value("shop is up again", LIMIT, || {
         Ok(farm.events(ONE)?[noted..].iter().any(|event| event.kind == "module_opened").then_some(()))
     })?;
+    app.await_served_by(&farm, &[ONE])
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_start_that_fails_names_the_directory_that_cannot_be_written() -> Result<()> {
+    let (farm, app) = served_by_one("obst-disk")?;
+    let var = farm.data(ONE)?.join("modules/shop/var");
+    let chattr = |flag: &str| shell::run(Command::new("chattr").arg(flag).arg(&var));
+    chattr("+i")?;
+    let named = app.die(&farm, ONE).and_then(|()| {
+        farm.await_status(ONE, "the directory is named", LIMIT, |status| {
+            status.conditions.iter().any(|c| c.code == "not_served" && c.cause.contains("modules/shop/var"))
+        })
+    });
+    chattr("-i")?;
+    named?;
     app.await_served_by(&farm, &[ONE])
 }
 

@@ -329,6 +329,7 @@ impl ActiveKeeper {
             // The step is repeated when the volume is no longer frozen.
             Err(_) if was == Some(Step::Kill) && self.is_frozen() => return,
             Err(why) => {
+                let why = self.with_disk_error(why);
                 self.keeper.note(EventCode::ScriptFailed, why.clone());
                 self.log(&why);
                 self.why = why;

@@ -107,6 +107,16 @@ impl ActiveKeeper {
         }
     }
 
+    /// Adds to a failure that the disk cannot be written, because the application log is then empty.
+    pub(super) fn with_disk_error(&self, why: Fact) -> Fact {
+        let Some(error) = self.keeper.home.write_error() else { return why };
+        let path = self.keeper.home.var();
+        Fact::sequence([
+            why,
+            fact!("var_unwritable", "{path} cannot be written: {error}", path = path.display(), error),
+        ])
+    }
+
     /// Removes the unused revisions of a private module from the disk, because they may be public and have the same passwords.
     pub(super) fn prune_if_private(&self) {
         if self.newest.definition.visibility == Some(Visibility::Private) {
