@@ -162,8 +162,9 @@ impl Proposer {
         let full = self.disk.pressure().is_ok_and(|p| p == DiskPressure::CommandsRefused);
         let fact = fact!(
             "leader_disk_full",
-            "the disk with the leader's log is nearly full; the remaining space is reserved for failovers"
+            "the disk with the leader's log is nearly full; the last {mib} MiB are reserved for failovers",
+            mib = self.disk.needed_for_commands() >> 20
         );
-        full.then(|| Problem::new("disk_full", fact, "df /var/lib/farm"))
+        full.then(|| Problem::new("disk_full", fact, format!("df -h {}", self.disk.directory().display())))
     }
 }

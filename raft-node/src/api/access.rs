@@ -23,10 +23,12 @@ use super::{Api, Streamed};
 
 /// How soon an idle stream ends after its caller has lost access.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Open streams on the gRPC port, in total and of one address.
+const STREAMS_MAX: (usize, usize) = (64, 32);
 
 /// Limits the streams on the gRPC port, because each one may poll all nodes.
 pub(super) fn stream_quota() -> Quota {
-    Quota::new(64, 32)
+    Quota::new(STREAMS_MAX.0, STREAMS_MAX.1)
 }
 
 /// A request whose credential has been checked.
@@ -93,7 +95,9 @@ impl Api {
         self.streams.take(*address).map(Some).ok_or_else(|| {
             let fact = fact!(
                 "too_many_streams",
-                "this node has too many open streams: close one, or use another node"
+                "this node allows {all} open streams, and {each} for one address: close one, or use another node",
+                all = STREAMS_MAX.0,
+                each = STREAMS_MAX.1
             );
             status(Code::ResourceExhausted, &Problem::new("too_many_streams", fact, "farmctl node list"))
         })

@@ -208,7 +208,8 @@ impl DailyBackups {
             if !disk.has_room() {
                 return Err(io::Error::other(fact!(
                     "backup_disk_full",
-                    "the disk is almost full: the remaining space is reserved for the log"
+                    "the disk is almost full: the last {mib} MiB are reserved for the log",
+                    mib = disk.low_water() >> 20
                 )));
             }
             let path = self.write(backup)?;

@@ -54,6 +54,24 @@ impl Gauge {
         self.pressure().is_ok_and(|pressure| pressure == DiskPressure::Ok)
     }
 
+    /// The directory of the store.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The bytes that must be free, with the ballast, for commands to be accepted.
+    #[must_use]
+    pub fn needed_for_commands(&self) -> u64 {
+        self.target / 2
+    }
+
+    /// The bytes that must be free, besides the ballast, for optional files to be written.
+    #[must_use]
+    pub fn low_water(&self) -> u64 {
+        self.low_water
+    }
+
     /// Ok, or the writers that must stop.
     ///
     /// # Errors
@@ -62,7 +80,7 @@ impl Gauge {
         let spare = available(&self.dir)?.saturating_add(self.ballast.load(Ordering::Relaxed));
         Ok(match spare {
             spare if spare >= self.target.saturating_add(self.low_water) => DiskPressure::Ok,
-            spare if spare >= self.target / 2 => DiskPressure::LogsOnly,
+            spare if spare >= self.needed_for_commands() => DiskPressure::LogsOnly,
             _ => DiskPressure::CommandsRefused,
         })
     }

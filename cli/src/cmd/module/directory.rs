@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path};
 
+use farm_module::{FILES, TOTAL_BYTES};
 use farm_proto::v1::ModuleFile;
 
 use crate::error::Problem;
@@ -125,8 +126,10 @@ impl Content {
             self.bytes += metadata.len();
             if self.files.len() == FILES_MAX || self.bytes > BYTES_MAX {
                 let fact = format!(
-                    "cannot add {} to the module: there are too many files, or they are too large",
-                    at.display()
+                    "cannot add {} to the module: the directory has more than {FILES_MAX} files or {} MiB, and a module may have {FILES} files and {} KiB",
+                    at.display(),
+                    BYTES_MAX >> 20,
+                    TOTAL_BYTES >> 10
                 );
                 return Err(Problem::new(Exit::Usage, "too_large", fact, outside(&at)));
             }

@@ -1,7 +1,7 @@
 //! The values of a form or a query.
 
 /// Limit on the number of values, which are searched one by one. The largest module has a few hundred fields.
-const VALUES_MAX: usize = 4096;
+pub(super) const VALUES_MAX: usize = 4096;
 
 /// Names and values, in the order in which they were sent.
 #[derive(Clone, Default)]

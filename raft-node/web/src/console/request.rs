@@ -13,6 +13,7 @@ use farm_auth::access::{Credential, Origin};
 use farm_core::fact;
 use farm_proto::{Rpc, v1};
 
+use super::form::VALUES_MAX;
 use super::layout::{self, LOGIN_PREFIX};
 use super::{Answer, Form, Kind, Page, Reply, Route, Visit, redirect, updates, url};
 use crate::api::input::read_body;
@@ -92,7 +93,11 @@ async fn answer(route: &Route, client: &mut Client, visit: &mut Visit, head: &Pa
         let limit = if visit.may(Rpc::module_apply) { ADMIN_FORM_BYTES } else { FORM_BYTES };
         let form = Form::parse(&read_body(body, limit).await?);
         visit.form = form.ok_or_else(|| {
-            Problem::new("too_large", fact!("form_too_large", "the form has too many fields"), "")
+            Problem::new(
+                "too_large",
+                fact!("form_too_large", "the form has more than {most} fields", most = VALUES_MAX),
+                "",
+            )
         })?;
     } else if is_public && !client.origin.is_confidential() {
         return Ok(redirect(&format!("https://{}{}", guard::host(&head.headers), visit.here())));
