@@ -232,7 +232,11 @@ fn unserved(gaps: &[&Interruption], known: &Known<'_>) -> Option<Fact> {
 
 /// What the clients of a node noticed before other nodes took over, or until it had a lease again.
 fn failover(incident: &Incident<'_>) -> Option<Fact> {
-    let Some(moved) = incident.events.iter().find(|event| event.kind == BucketsMoved) else {
+    let moves = incident.events.iter().filter(|event| event.kind == BucketsMoved);
+    // A planned change may have moved buckets of several nodes just before the failure.
+    let is_foreign = |name: &str| !incident.resources.contains(name) && !incident.places.contains(name);
+    let Some(moved) = moves.min_by_key(|event| !incident.is_request() && event.subjects().any(is_foreign))
+    else {
         let lost = incident
             .faults
             .iter()
