@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use farm_consensus::Cluster;
 use farm_core::code::EventCode;
 use farm_core::command::Command;
-use farm_core::life::{Duty, Input, State};
+use farm_core::life::{Duty, Input, Run, Script, State};
 use farm_core::model::{ModuleKind, ModuleName};
-use farm_core::standby::{Orders, Situation, StandbyEntry, Tenure};
+use farm_core::standby::{KILL_AFTER, Orders, Situation, StandbyEntry, Tenure};
 use farm_core::state::ClusterState;
 use farm_core::time::BootTime;
 use farm_core::{Fact, fact};
@@ -39,7 +39,8 @@ pub(super) struct Standing {
     entry: watch::Sender<Option<StandbyEntry>>,
     /// `stop_after` has passed, so no step waits for the cluster any more.
     expired: watch::Sender<bool>,
-    has_killed: bool,
+    /// When to kill the processes of the role; `None` if no kill is pending.
+    kill_at: Option<BootTime>,
     /// Why the role was last given up, if not by the cluster's choice.
     pub(super) why: Option<Fact>,
     _proposer: AbortOnDrop,
@@ -54,6 +55,12 @@ impl Standing {
 /// Waits until the orders may have changed without an event.
 pub(super) async fn poll(is_needed: bool) {
     if is_needed { sleep(LEASE_POLL).await } else { pending().await }
+}
+
+fn kill(group: &Cgroup, module: &ModuleName) {
+    if let Err(error) = group.kill() {
+        tracing::error!(%error, %module, "an application without a lease cannot be killed");
+    }
 }
 
 /// Proposes `entry` until it is withdrawn.
@@ -89,7 +96,7 @@ impl ActiveKeeper {
             orders: Orders::default(),
             entry,
             expired: watch::Sender::new(false),
-            has_killed: false,
+            kill_at: None,
             why: None,
             _proposer: AbortOnDrop(tokio::spawn(proposing).abort_handle()),
         })
@@ -135,13 +142,12 @@ impl ActiveKeeper {
         let before = std::mem::replace(&mut standing.orders, orders);
         standing.entry.send_if_modified(|entry| std::mem::replace(entry, orders.entry) != orders.entry);
         standing.expired.send_replace(orders.kill_at.is_some());
-        // Only once, because `stop_prim force` follows in the same group.
-        let is_due = orders.kill_at.is_some_and(|at| standing.now() >= at);
-        if !std::mem::replace(&mut standing.has_killed, is_due)
-            && is_due
-            && let Err(error) = group.kill()
-        {
-            tracing::error!(%error, module = %self.keeper.name, "an application without a lease cannot be killed");
+        if orders.kill_at != before.kill_at {
+            standing.kill_at = orders.kill_at;
+        }
+        let now = standing.now();
+        if standing.kill_at.take_if(|at| now >= *at).is_some() {
+            kill(&group, &self.keeper.name);
         }
         if orders.role == Some(Duty::Prim) {
             standing.why = None;
@@ -156,6 +162,22 @@ impl ActiveKeeper {
             standing.why = Some(why.clone());
             self.log(&why);
             self.keeper.note(EventCode::StandbyExpired, why);
+        }
+    }
+
+    /// Fits the kill around a stop script that begins after `stop_after`.
+    pub(super) fn time_kill(&mut self, run: Run) {
+        let group = self.role_group();
+        let Some(standing) = &mut self.standing else { return };
+        if run.script != Script::StopPrim || standing.orders.kill_at.is_none() {
+            return;
+        }
+        if !run.force {
+            // A daemon that was frozen has killed already, but only the script can stop what systemd runs.
+            standing.kill_at = standing.kill_at.or(Some(standing.now() + KILL_AFTER));
+        } else if standing.kill_at.take().is_some() {
+            // A later kill would hit `stop_prim force`, which runs in the same group.
+            kill(&group, &self.keeper.name);
         }
     }
 

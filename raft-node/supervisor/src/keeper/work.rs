@@ -28,20 +28,31 @@ impl ActiveKeeper {
             // Processes are expected to exit during a stop.
             Step::Run(_) | Step::Close { .. } | Step::Kill | Step::KillRole => false,
         };
-        if matches!(step, Step::Run(_)) {
+        if let Step::Run(run) = step {
             self.restore_files();
+            self.time_kill(run);
         }
         self.update_watchers();
         let is_of_role = matches!(step, Step::Run(run) if run.script.is_of_role()) || step == Step::KillRole;
         let (runner, gate) = (if is_of_role { self.role_runner() } else { self.runner() }, self.gate.clone());
         let definition = self.running.definition.clone();
         match step {
-            Step::Run(run) => Box::pin(async move {
-                if run.script.starts_application() {
-                    gate.context.network.add_addresses(&gate.name).await;
-                }
-                runner.run(run, &definition).await
-            }),
+            Step::Run(run) => {
+                // A start that is still running must not use up the time for the stop.
+                let (expiry, is_abandoned) = (self.expiry(), run.script == Script::StartPrim);
+                let script = async move {
+                    if run.script.starts_application() {
+                        gate.context.network.add_addresses(&gate.name).await;
+                    }
+                    runner.run(run, &definition).await
+                };
+                Box::pin(async move {
+                    tokio::select! {
+                        ended = script => ended,
+                        () = expiry, if is_abandoned => Ok(()),
+                    }
+                })
+            }
             Step::Open => unless(self.expiry(), async move { gate.open().await }),
             Step::Close { drain } => {
                 let limit = drain.then(|| super::drain(&self.newest.definition) + DRAIN_SLACK);
