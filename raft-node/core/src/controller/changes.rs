@@ -301,7 +301,8 @@ impl View<'_> {
         if self.state.maintenance.get(&node).is_some_and(|maintenance| maintenance.no_drain) {
             return Span::ZERO;
         }
-        let said = self.state.modules.get(module).and_then(|m| m.drain);
+        // The application of an exclusive module has stopped before its buckets move.
+        let said = self.state.modules.get(module).and_then(|m| m.exclusive().map(|_| Span::ZERO).or(m.drain));
         said.unwrap_or(self.controller.patience.drain)
     }
 
