@@ -127,7 +127,7 @@ impl Gate {
         let mut states = self.context.cluster.states();
         let there = |s: &Arc<Snapshot>| {
             self.context.cluster.is_shut_out()
-                || s.state.modules.get(&self.name).is_none_or(|m| holds(&s.state, m))
+                || s.state.modules.get(&self.name).is_none_or(|m| !m.has_application() || holds(&s.state, m))
         };
         if timeout(limit, states.wait_for(there)).await.is_err() {
             tracing::warn!(module = %self.name, "the clients of a module were not moved within {limit:?}");

@@ -8,7 +8,9 @@ use super::{Done, ensure, happened, standby};
 use crate::event::{Event, Kind, mode_name};
 use crate::id::{EntryId, NodeId};
 use crate::limits;
-use crate::model::{Definition, Mode, Module, ModuleName, Outline, Readiness, Revision, Service};
+use crate::model::{
+    Definition, Membership, Mode, Module, ModuleName, Node, Outline, Readiness, Revision, Role, Service,
+};
 use crate::state::ClusterState;
 use crate::{Problem, fact};
 
@@ -38,7 +40,8 @@ impl ClusterState {
         next.change_services(name, outline, &mut events)?;
         let number = entry.index;
         let module = next.modules.get_mut(name).ok_or_else(|| unknown_module(name))?;
-        standby::define(name, module, outline, runs_on(module).is_some())?;
+        standby::define(name, module, outline, up_on(module).is_some())?;
+        let is_served_unchecked = !module.has_application() && module.active().is_some();
         module.weights.clone_from(&outline.weights);
         module.other_weight = outline.other_weight;
         module.drain = outline.drain;
@@ -49,6 +52,14 @@ impl ClusterState {
                 kind: Kind::ModuleApplied { module: name.clone(), revision: number },
                 cause: None,
             });
+        }
+        // The first check of an address must not interrupt it.
+        if is_served_unchecked
+            && outline.standby.is_some_and(|settings| !settings.scripts)
+            && let Some(application) = module.application_mut()
+        {
+            let serves = |node: &&Node| node.role == Role::Server && node.membership == Membership::Member;
+            application.extend(self.nodes.values().filter(serves).map(|node| (node.id, Readiness::Open)));
         }
         events.extend(next.define_mirror(name, outline, entry)?);
         *self = next;
@@ -167,12 +178,17 @@ fn define(module: &mut Module, outline: &Outline, revision: Revision) {
 
 /// A server on which the scripts of `module` have started its application.
 pub(super) fn runs_on(module: &Module) -> Option<NodeId> {
+    up_on(module).filter(|_| module.standby.as_ref().is_none_or(|standby| standby.settings.scripts))
+}
+
+/// A server on which `module` is started, even if it has only checks.
+fn up_on(module: &Module) -> Option<NodeId> {
     let standby = module.standby.as_ref();
     let application = module.definition.as_ref()?.application.as_ref()?;
     let open =
         application.iter().filter(|(_, readiness)| **readiness != Readiness::Closed).map(|(id, _)| *id);
     let ready = standby.into_iter().flat_map(|standby| standby.ready.iter().copied());
-    open.chain(ready).next().filter(|_| standby.is_none_or(|standby| standby.settings.scripts))
+    open.chain(ready).next()
 }
 
 /// The kind cannot change, because nodes run each kind in a different way.

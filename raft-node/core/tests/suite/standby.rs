@@ -308,6 +308,29 @@ fn a_swap_waits_for_a_slow_stop() {
 }
 
 #[test]
+fn connections_that_outlive_stop_prim_are_not_drained() {
+    let mut farm = Exclusive::start([200, 100, 50]);
+    farm.world.servers.get_mut(&NodeId(1)).unwrap().busy = true;
+    swap(&mut farm.world);
+    farm.run(2_000);
+    assert_active(&farm.world, 2);
+    assert!(farm.world.unsettled().is_empty(), "{}", farm.world.tail());
+}
+
+#[test]
+fn the_first_check_leaves_an_address_served_and_start_prim_then_needs_a_stop() {
+    let mut world = world(Some(PLAIN), [50, 100, 200]);
+    let Body::ModuleApply { module, outline, .. } = definition(Some(PLAIN), [50, 100, 200]) else { panic!() };
+    let outline = Outline { application: true, ..outline };
+    world.propose(Body::ModuleApply { module, outline, content: [2].into() });
+    world.run(500);
+    let state = world.state();
+    assert_eq!(NODES.map(|id| state.modules[&web()].readiness(id)), [Readiness::Open; 3]);
+    let with_start_prim = Command::any(definition(Some(EXCLUSIVE), [1; 3]));
+    assert_eq!(state.dry_run(&with_start_prim).map_err(code), Err("module_runs"));
+}
+
+#[test]
 fn only_the_holder_opens_and_start_prim_stays_while_it_runs() {
     let state = Exclusive::start([200, 100, 50]).world.state();
     let refusal = |body| state.dry_run(&Command::any(body)).map_err(code);

@@ -1,7 +1,7 @@
 //! Restores the state of a module after a daemon restart or a reboot.
 
 use farm_core::life::{By, Duty, Input, Life, Limit, Loops, Request};
-use farm_core::model::ModuleKind;
+use farm_core::model::{ModuleKind, Readiness};
 use farm_core::time::UnixTime;
 use farm_core::{Fact, fact};
 use farm_module::{Boot, Definition, On, Process, Scope, What};
@@ -40,7 +40,7 @@ impl ActiveKeeper {
         };
         // There is nothing to start, and without a start the address would not be served.
         let starts = newest.definition.only_watches() && !memory.asked && newest.definition.boot != Boot::Off;
-        let life = if starts { asked(life, Request::Start, By::Hand) } else { life };
+        let life = if starts { keeper.start_watching(life, limit) } else { life };
         gate.wanted.send_replace(Some(first_readiness(&life)));
         let running = keeper.running_program(&keeper.context.cluster.snapshot(), &memory, &newest);
         let off = memory.off.iter().map(|(name, until)| (name.clone(), until.map(UnixTime))).collect();
@@ -82,6 +82,19 @@ impl ActiveKeeper {
         kept.standing = kept.start_standing(&kept.remembered);
         kept.mirror = kept.start_driver();
         (kept, verdicts)
+    }
+}
+
+impl Keeper {
+    /// Starts a module without scripts. One that was served before it had a check keeps its clients until that fails.
+    fn start_watching(&self, life: Life, limit: Limit) -> Life {
+        let (snapshot, me) = (self.context.cluster.snapshot(), self.context.cluster.me());
+        if snapshot.state.modules.get(&self.name).is_none_or(|module| module.readiness(me) != Readiness::Open)
+        {
+            return asked(life, Request::Start, By::Hand);
+        }
+        self.context.network.keep_addresses(&self.name);
+        Life::found_running(limit, Loops::default(), Duty::Both, true).with_role(false, None)
     }
 }
 
