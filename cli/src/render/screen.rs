@@ -8,7 +8,7 @@ use super::table::{Paint, Table, Text};
 use super::words::{Names, percent, service};
 use super::{mirror, standby, state};
 use crate::view::mirror::{MirrorView, in_transition};
-use crate::view::standby::accepts_clients;
+use crate::view::standby::{accepts_clients, is_inactive};
 use crate::view::{BUCKETS, Level, Open, State};
 
 /// Lines of the smallest common terminal (DEC VT100). The output never has more.
@@ -134,7 +134,10 @@ pub(super) fn open_shares<'a>(
 ) -> impl Iterator<Item = &'a v1::Share> {
     let closed = |id: u64| {
         let of_node = |n: &&v1::NodeStatus| n.node.as_ref().is_some_and(|node| node.id == id);
-        cluster.nodes.iter().find(of_node).is_some_and(|node| node.filter_ok == Some(false))
+        cluster.nodes.iter().find(of_node).is_some_and(|found| {
+            found.filter_ok == Some(false)
+                || found.node.as_ref().is_some_and(|node| is_inactive(status, node))
+        })
     };
     let is_down = |id: u64| status.lives.iter().any(|life| life.node == id && !accepts_clients(status, life));
     status.shares.iter().filter(move |share| !closed(share.node) && !is_down(share.node))

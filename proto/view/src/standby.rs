@@ -35,3 +35,12 @@ pub fn accepts_clients(module: &v1::ModuleStatus, life: &v1::ModuleLife) -> bool
     let runs_everywhere = module.standby.as_ref().is_some_and(|standby| standby.stop_after_ms.is_none());
     runs_application(life) || (runs_everywhere && life.place() == v1::Place::Second)
 }
+
+/// Whether the application of a standby module with `start_prim` does not serve on `node`, although that may own buckets.
+#[must_use]
+pub fn is_inactive(module: &v1::ModuleStatus, node: &v1::Node) -> bool {
+    module
+        .standby
+        .as_ref()
+        .is_some_and(|standby| standby.stop_after_ms.is_some() && standby.active != node.name)
+}

@@ -170,13 +170,14 @@ fn standby(state: &ClusterState, module: &Module, reports: &NodeReports) -> Opti
     let is_up = |id: &NodeId| module.readiness(*id) != Readiness::Closed;
     let owner = module.assignment.first().and_then(BucketState::loser).filter(is_up);
     let active = if standby.is_exclusive() { standby.holder() } else { owner };
+    let is_lost = standby.lock.is_some_and(|lock| lock.fence.is_some());
     let coming = if standby.is_exclusive() { standby.chosen } else { module.active().filter(is_up) };
     let name = |id: Option<NodeId>| id.map(|id| state.name_of(id)).unwrap_or_default();
     let is_ready = |node: &&Node| {
         Some(node.id) != active && state.may_take_over(node, module) && reports.contains_key(&node.id)
     };
     Some(v1::StandbyStatus {
-        active: name(active),
+        active: name(active.filter(|_| !is_lost)),
         ready: state.nodes.values().filter(is_ready).map(|node| node.name.clone()).collect(),
         next: name(standby.requested.or(coming).filter(|id| Some(*id) != active)),
         requested: name(standby.requested),

@@ -2,7 +2,7 @@
 
 use farm_proto::v1;
 use farm_view::mirror::runs_application;
-use farm_view::standby::accepts_clients;
+use farm_view::standby::{accepts_clients, is_inactive};
 use maud::{Markup, html};
 
 use super::control_url;
@@ -39,7 +39,9 @@ impl<'a> Instance<'a> {
             // A server keeps its buckets while no other one can take them, but serves none without its application.
             let share = status.shares.iter().find(|share| share.node == node.id);
             let buckets = share
-                .filter(|_| life.is_none_or(|life| accepts_clients(status, life)))
+                .filter(|_| {
+                    !is_inactive(status, node) && life.is_none_or(|life| accepts_clients(status, life))
+                })
                 .map_or(0, |share| share.buckets);
             let stands_by = status.standby.as_ref().is_some_and(|standby| standby.ready.contains(&node.name));
             Self { visit, module, node, server, life, buckets, stands_by }
