@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use farm_lab::witness::SynStream;
+use farm_lab::witness::{RunningSyns, SynStream};
 use farm_lab::{Family, Mode, Place, shell};
 use farm_tests::farm::{Farm, LIMIT, Service};
 use farm_tests::talk::{Servers, Talk, Talking};
@@ -73,7 +73,7 @@ fn a_drain_waits_for_the_connections_of_a_range() -> Result<()> {
 }
 
 /// Clients that try `port`, from addresses of the client's machine.
-fn call(farm: &Farm, port: u16) -> Result<impl Sized> {
+fn call(farm: &Farm, port: u16) -> Result<RunningSyns> {
     let sources = SynStream::clients(Place::Client, Family::V4, 60);
     SynStream { from: Place::Client, sources, service: (VIP, port).into(), rate: 100 }.start(farm)
 }
@@ -88,7 +88,7 @@ fn a_range_is_judged_by_its_listeners_and_not_by_its_closed_ports() -> Result<()
         &[&service("add", "2000-2999,3000-3999")[..], &["--criterion", "source-port"]].concat(),
     )?;
     await_settled(&farm, &ALL)?;
-    let _closed = [call(&farm, 2001)?, call(&farm, 3001)?];
+    let closed = [call(&farm, 2001)?, call(&farm, 3001)?];
     let is_red = |status: &farm_lab::Status| status.colour == "red";
     ensure!(
         farm.await_status(ONE, "red", Duration::from_secs(12), is_red).is_err(),
@@ -106,13 +106,14 @@ fn a_range_is_judged_by_its_listeners_and_not_by_its_closed_ports() -> Result<()
             s.conditions.iter().any(|c| c.code == code && c.cause.contains(names))
         })
     };
-    shut("output", "tcp sport 2222 drop")?;
+    // Not on `lo`, through which the echo servers are told to end.
+    shut("output", "oifname != lo tcp sport 2222 drop")?;
     await_condition("connections_failing", "10.77.0.110:2000-2999/tcp")?;
     shut("input", "tcp dport 3000-3999 drop")?;
     await_condition("port_blocked", "10.77.0.110:3000-3999/tcp")?;
     let advice = farm.farmctl(ONE, &["firewall", "check", "--module", MODULE])?;
     ensure!(advice.contains("tcp dport 3000-3999 accept"), "{advice}");
-    Ok(())
+    closed.into_iter().try_for_each(|calls| calls.stop().map(drop))
 }
 
 const FILE_SERVERS: &str = r#"kind = "farm"

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
 use farm_lab::witness::{BootTime, Kind, Verdict, acceptances};
-use farm_lab::{BUCKETS, Mode, Place, Status, WEB_PORT, shell};
+use farm_lab::{BUCKETS, Family, Mode, Place, Status, WEB_PORT, shell};
 use farm_tests::farm::{Farm, LIMIT};
 use farm_tests::load::Load;
 use farm_tests::talk::{Servers, Talk, Talking};
@@ -109,7 +109,7 @@ fn a_swap_closes_stops_starts_and_opens_in_this_order() -> Result<()> {
     let scripts = [
         ("start_both", "sleep 1000 &"),
         ("start_prim", &format!("sleep 0.2\n{SERVE}")),
-        ("stop_prim", "farmctl script log stop_prim\nsleep 0.2"),
+        ("stop_prim", "$FARM_CTL script log stop_prim\nsleep 0.2"),
         ("start_second", ""),
         ("stop_second", ""),
     ];
@@ -149,7 +149,8 @@ fn without_start_prim_connections_stay_and_two_servers_never_accept() -> Result<
     module.app.apply(&farm, ONE)?;
     module.await_active(&farm, TWO)?;
     farm.await_applied()?;
-    let talks = Talk::open_many(&farm, module.app.at, 20)?;
+    let open = |ip| Talk::open(&farm, Place::Client, (ip, 20_000).into(), module.app.at);
+    let talks = Place::Client.crowd(Family::V4).take(20).map(open).collect::<Result<Vec<_>>>()?;
     ensure!(talks.iter().all(|talk| talk.node == TWO));
     let (talking, load) = (Talking::start(talks), Load::on(&farm, Place::Client, module.app.at.ip())?);
     load.await_answers_of(&[TWO])?;
@@ -258,8 +259,21 @@ fn a_check_needs_no_script_and_the_clients_return_with_failback() -> Result<()> 
     let check = format!("[[check]]\nname = \"web\"\ntcp = \"{WEB_PORT}\"\ninterval = \"100ms\"");
     let top = "kind = \"standby\"\nfailback = true\nmaxloop = 0";
     let module = Module::write(top, &format!("[priorities]\nnode3 = 200\nnode1 = 50\n{check}"), &[])?;
+    // The address is served before it gets its first check.
+    module.app.edit("module.toml", |text| text.replace(&check, ""))?;
     module.app.apply(&farm, ONE)?;
     module.await_active(&farm, THREE)?;
+    let known = farm.events(THREE)?.len();
+    module.app.edit("module.toml", |text| format!("{text}{check}"))?;
+    module.app.apply(&farm, ONE)?;
+    farm.await_status(THREE, "node3 is PRIM", LIMIT, |status| {
+        status.module(&module.app.name).is_some_and(|m| m.lives.iter().any(|life| life.place == "prim"))
+    })?;
+    let events: Vec<String> = farm.events(THREE)?.into_iter().skip(known).map(|event| event.kind).collect();
+    ensure!(
+        !events.iter().any(|kind| ["module_closed", "module_opened"].contains(&kind.as_str())),
+        "{events:?}"
+    );
     for _ in 0..2 {
         farm.kill_nginx(THREE)?;
         module.await_active(&farm, TWO)?;
