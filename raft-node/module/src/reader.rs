@@ -230,14 +230,14 @@ impl<'t> Reader<'t> {
         };
         let mut found = Vec::new();
         for mut item in items {
-            let line = item.line;
+            let (line, written) = (item.line, item.written.clone());
             let text = if matches!(item.value, DeValue::String(_)) {
                 self.expanded(&mut item)?
             } else {
                 String::new()
             };
             let ports = if text.is_empty() || text.parse::<i64>().is_ok() {
-                let number = self.number_of(item, 1..=u32::from(u16::MAX))?.value;
+                let number = self.number_of(Value { written, ..item }, 1..=u32::from(u16::MAX))?.value;
                 vec![Ports::one(u16::try_from(number).ok()?)]
             } else {
                 is_set = true;
