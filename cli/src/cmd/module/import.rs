@@ -29,6 +29,13 @@ pub(super) fn import(path: &Path, name: Option<String>, out: &mut Output<'_>) ->
         Some(name) => (name, old_name),
         None => (named_like(&old_name)?, old_name),
     };
+    // The usual remedy for an existing directory would move the module of SafeKit away.
+    if path.is_dir() && Path::new(&module).canonicalize().ok() == path.canonicalize().ok() {
+        let fact = format!("the import would create {module}, but that is the module of SafeKit");
+        let source = path.canonicalize().unwrap_or_default();
+        let cure = format!("cd && farmctl module import {}", source.display());
+        return Err(Problem::new(Exit::Local, "exists", fact, cure).into());
+    }
     let resolve = |host: &str| Some((host, 0).to_socket_addrs().ok()?.map(|at| at.ip()).collect());
     let answer = match safekit::convert(&module, &source, &Origin { name: &old_name, resolve: &resolve }) {
         Ok(Imported { files, notes }) => v1::ModuleImportResponse {

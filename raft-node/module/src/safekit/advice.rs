@@ -99,7 +99,7 @@ pub(super) fn of_kind(kind: ModuleKind) -> Vec<Fact> {
             "import_light",
             "farmctl module start starts it on all servers; add --node for one, and do not set boot = \"on\" then"
         ),
-        ModuleKind::Mirror => quorum(),
+        ModuleKind::Mirror => return vec![quorum(), role_change(), life],
         ModuleKind::Standby => {
             let standby = fact!(
                 "import_standby",
@@ -109,10 +109,17 @@ pub(super) fn of_kind(kind: ModuleKind) -> Vec<Fact> {
                 "import_stop_after",
                 "a primary without a quorum stops the application after 2 s, and kills it 1 s later; see the key stop_after"
             );
-            return vec![standby, quorum(), lease, life];
+            return vec![standby, quorum(), lease, role_change(), life];
         }
     };
     vec![of_kind, life]
+}
+
+fn role_change() -> Fact {
+    fact!(
+        "import_role_change",
+        "a server passes through WAIT when its role changes, so start_prim never gets SECOND as its first argument; check scripts that test it"
+    )
 }
 
 fn quorum() -> Fact {

@@ -70,6 +70,13 @@ fn extract(archive: &[u8]) -> Result<Files, Fact> {
         if path.ends_with('/') {
             continue;
         }
+        if entry.is_symlink() && path.split('/').any(|part| part == "bin" || part == "conf") {
+            return Err(fact!(
+                "archive_link",
+                "{path} is a symbolic link: unzip the archive, and import its directory",
+                path = path.escape_debug().to_string()
+            ));
+        }
         if entry.encrypted()
             || !matches!(entry.compression(), CompressionMethod::Stored | CompressionMethod::Deflated)
         {
@@ -144,6 +151,13 @@ mod tests {
         assert!(files.len() == ENTRIES_MAX && files["bin/é0"].executable);
         assert_eq!(refusal(&archive(ENTRIES_MAX + 1, 0)), "archive_too_many");
         assert_eq!(refusal(&archive(2, BYTES_MAX / 2 + 1)), "archive_too_large");
+    }
+
+    #[test]
+    fn a_symbolic_link_is_not_taken_for_a_script() {
+        let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
+        writer.add_symlink("bin/stop_second", "stop_prim", SimpleFileOptions::default()).unwrap();
+        assert_eq!(refusal(&writer.finish().unwrap().into_inner()), "archive_link");
     }
 
     #[test]

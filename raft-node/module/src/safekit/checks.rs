@@ -65,8 +65,13 @@ impl Converter<'_> {
         } else {
             given.unwrap_or(default)
         };
-        if action == "wait" {
+        if action == "wait" && !phase.is_early {
             phase = Phase { is_early: true, on: None };
+            let text = fact!(
+                "import_waits_early",
+                "with the action wait, this is checked on every server, and also before the start; for another action, write when = \"up\""
+            );
+            self.adapted(element, text);
         }
         let (what, resource) = (("program", PROGRAM.into()), (class.clone(), ident));
         let mut watcher =
@@ -229,11 +234,16 @@ impl Converter<'_> {
         self.leave_out(element, text);
     }
 
+    /// The name that a resource gets if it is appended to a list now. Several `<proc>` can have the same name.
+    pub(super) fn next_name(&self, list: &'static str, (class, name): &(String, String)) -> String {
+        let wanted = legal(if name.is_empty() { class } else { name });
+        self.settings.unused_name(list, &wanted[..wanted.len().min(60)])
+    }
+
     /// Appends a table to the list `check` or `process`.
     pub(super) fn watch(&mut self, element: &Element, list: &'static str, watcher: Watcher) {
         let Watcher { resource, what, arguments, phase, action, options } = watcher;
-        let wanted = legal(if resource.1.is_empty() { &resource.0 } else { &resource.1 });
-        let name = self.settings.unused_name(list, &wanted[..wanted.len().min(60)]);
+        let name = self.next_name(list, &resource);
         let new = format!("{}.{name}", if list == "process" { "proc" } else { what.0 });
         let when = if phase.is_early { "always" } else { "up" };
         let mut values = vec![("name", Some(name)), (what.0, Some(what.1))];
@@ -257,7 +267,7 @@ impl Converter<'_> {
     }
 }
 
-pub(super) fn old_resource((class, name): &(String, String)) -> String {
+fn old_resource((class, name): &(String, String)) -> String {
     legal(&format!("{class}.{name}"))
 }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use farm_core::model::ModuleKind;
 use farm_core::{Fact, fact};
 
+use super::calls::Scanner;
 use super::checks::Watched;
 use super::failover::Machine;
 use super::macros::{AT_RUN_TIME, Macro};
@@ -28,13 +29,14 @@ const ATTRIBUTES: usize = 32;
 
 pub(super) struct Converter<'a> {
     /// The name in Farm.
-    pub(super) module: &'a str,
+    module: &'a str,
     pub(super) source: &'a Files,
     pub(super) kind: ModuleKind,
     pub(super) settings: SettingsText,
     pub(super) notes: Vec<Note>,
     pub(super) traffic: Traffic,
     pub(super) machine: Machine,
+    pub(super) scanner: Scanner<'a>,
     pub(super) watched: Vec<Watched>,
     /// The `polltimer` of `<errd>`.
     pub(super) poll: Duration,
@@ -65,6 +67,7 @@ impl<'a> Converter<'a> {
             notes: Vec::new(),
             traffic: Traffic::default(),
             machine: Machine::default(),
+            scanner: Scanner::new(module, origin.name),
             watched: Vec::new(),
             poll: Duration::from_secs(30),
             runs_scripts: false,
@@ -165,13 +168,16 @@ impl<'a> Converter<'a> {
         }
     }
 
-    fn report_variables(&mut self, element: &Element) {
+    fn report_variables(&mut self, element: &mut Element) {
         let mut unknown = std::collections::BTreeSet::new();
-        for (attribute, value) in &element.attributes {
+        for (attribute, value) in &mut element.attributes {
             let reaches_program = matches!(
                 (element.name.as_str(), attribute.as_str()),
                 ("var", "value") | ("custom", "exec" | "arg") | ("proc", "action")
             );
+            if reaches_program && let Some((outcome, text)) = self.scanner.relocate_value(value) {
+                self.note(element.line, outcome, text);
+            }
             let is_known = |name: &&String| reaches_program && AT_RUN_TIME.contains(&name.as_str());
             unknown.extend(
                 value.variables.iter().filter(|name| !is_known(name)).map(|name| format!("%{name}%")),
@@ -301,6 +307,7 @@ impl<'a> Converter<'a> {
         if value.variables.iter().any(|name| AT_RUN_TIME.contains(&name.as_str())) {
             self.expanded.push(name.clone());
         }
+        self.scanner.learn_variable(&name, &value.plain);
         self.settings.set(&ENV.key(&name), &value.written);
         self.taken(element, &format!("[env] {name}"));
     }

@@ -5,7 +5,7 @@ use core::time::Duration;
 use farm_core::fact;
 use humantime::format_duration;
 
-use super::checks::{PHASES, Phase, Watcher, legal, old_resource};
+use super::checks::{PHASES, Phase, Watcher, legal};
 use super::config::{Converter, PROGRAM, take_duration};
 use super::xml::{Element, Value};
 use crate::action::Action;
@@ -89,7 +89,6 @@ impl Converter<'_> {
             element.take("start_after");
         }
         let delay = self.poll.saturating_mul(cycles.unwrap_or(0).saturating_sub(1));
-        let unlimited = element.take_if("atleast", &["-1"]).map(|_| "0".to_owned());
         element.take_if("atleast", &["1"]);
         element.take_if("atmax", &["-1"]);
         // A unit is up or not, so its other attributes are left to the report.
@@ -99,7 +98,9 @@ impl Converter<'_> {
         Selection {
             command_regex: take("nameregex"),
             arguments_regex: take("argregex"),
-            at_least: take("atleast").map(|least| least.written).or(unlimited).or(forbidden),
+            at_least: take("atleast")
+                .map(|least| if least.plain == "-1" { "0".into() } else { least.written })
+                .or(forbidden),
             at_most: at_most.map(|most| most.written),
             name,
             is_unit,
@@ -119,7 +120,7 @@ impl Converter<'_> {
         watcher.options = vec![
             ("arguments_regex", arguments_regex.map(|regex| regex.written)),
             ("scope", (!is_unit).then(|| "host".into())),
-            ("at_least", at_least.filter(|_| !is_unit)),
+            ("at_least", at_least),
             ("at_most", at_most),
             ("start_within", Some(format_duration(start_within).to_string())),
             ("grace", (!delay.is_zero()).then(|| format_duration(delay).to_string())),
@@ -143,7 +144,8 @@ impl Converter<'_> {
             ("delay", Some(delay.as_secs().to_string())),
             ("polltimer", Some(self.poll.as_secs().max(1).to_string())),
         ];
-        watcher.arguments = vec!["watch-process".into(), "-r".into(), old_resource(&watcher.resource)];
+        let target = format!("-target=monitor.{}", self.next_name("check", &watcher.resource));
+        watcher.arguments = vec!["watch-process".into(), target];
         watcher
             .arguments
             .extend(options.into_iter().filter_map(|(name, value)| Some(format!("-{name}={}", value?))));

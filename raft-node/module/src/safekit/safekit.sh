@@ -139,7 +139,8 @@ sk_processes() {
     fi | while IFS=/ read -r _ _ sk_pid _; do
         # A zombie and a thread of the kernel have no command line.
         sk_line=$(tr '\0' ' ' 2>/dev/null <"/proc/$sk_pid/cmdline")
-        case $sk_line in '' | "/bin/sh $0 "*) continue ;; esac
+        # This program and Farm's log writers have the name of the module in their arguments.
+        case $sk_line in '' | "/bin/sh $0 "* | '/bin/sh /'*'/safekit '* | *'/farmd applog '*) continue ;; esac
         if printf '%s\n' "${sk_line% }" | grep -qE -e "${sk_argregex:-.}"; then echo "$sk_pid"; fi
     done
 }
@@ -291,7 +292,7 @@ sk_options() {
         *)
             case $1 in
             -name=*) sk_command=${1#*=} ;;
-            -nameregex=* | -argregex=* | -unit=* | -class=* | -handler=* | -level=* | -atleast=* | -atmax=* | -delay=* | -polltimer=*)
+            -nameregex=* | -argregex=* | -unit=* | -class=* | -handler=* | -level=* | -atleast=* | -atmax=* | -delay=* | -polltimer=* | -target=*)
                 sk_name=${1%%=*}
                 eval "sk_${sk_name#-}=\${1#*=}"
                 ;;

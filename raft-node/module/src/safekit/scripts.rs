@@ -39,6 +39,10 @@ impl Converter<'_> {
     pub(super) fn copy_files(&mut self) -> Files {
         let (source, mut files) = (self.source, Files::default());
         let shell_scripts = source.shell_scripts();
+        self.scanner.resources = self.watched.iter().map(|watched| watched.old.clone()).collect();
+        for path in shell_scripts.keys() {
+            self.scanner.learn_script(&String::from_utf8_lossy(&source.0[*path].bytes));
+        }
         for (path, file) in source.0.iter().filter(|(path, _)| *path != USERCONFIG) {
             if let Some(reason) = self.exclusion(path, file) {
                 self.note_file(path, None, Outcome::LeftOut, reason);
@@ -123,6 +127,13 @@ impl Converter<'_> {
                     "this runs on the secondaries only, because a standby module has no state ALONE"
                 ),
             ),
+            "transition" if self.has_roles() => (
+                Outcome::Adapted,
+                fact!(
+                    "import_transition",
+                    "a change of role has other states in the arguments than in SafeKit; check the states that this script tests"
+                ),
+            ),
             _ if LIFE.contains(&name) => (
                 Outcome::Taken,
                 fact!(
@@ -152,7 +163,9 @@ impl Converter<'_> {
             None => file.bytes.clone(),
         };
         if !bytes.contains(&0) && (is_shell || path.starts_with(BIN)) {
-            calls::scan(&String::from_utf8_lossy(&bytes), self.module, &mut remarks);
+            let script = String::from_utf8_lossy(&bytes);
+            self.scanner.learn_script(&script);
+            self.scanner.scan(&script, &mut remarks);
         }
         remarks.sort_by_key(|(line, outcome, _)| (*outcome != Outcome::LeftOut, *line));
         let more = remarks.len().saturating_sub(LINES);

@@ -165,6 +165,27 @@ fn what_a_process_cannot_express_is_watched_by_the_program() {
 }
 
 #[test]
+fn processes_of_the_same_name_report_to_their_own_checks() {
+    let checks = farm("<errd><proc name='java' class='a'/><proc name='java' class='b'/></errd>").checks;
+    assert_eq!(checks.len(), 2);
+    for check in checks {
+        assert_eq!(check.arguments[1], format!("-target={}", check.resource()));
+    }
+}
+
+#[test]
+fn the_directories_of_an_installation_become_variables_in_values_or_are_reported() {
+    let imported = import(
+        "mode='farm'",
+        "<check><custom ident='c' exec='/opt/safekit/modules/Shop/bin/loop' arg='/var/safekit/x'/>
+        <custom ident='d' exec='/opt/safekit/tools/loop'/></check>",
+    );
+    let checks = definition(&imported).checks;
+    assert_eq!(checks[0].arguments[1..], ["%SAFE%/modules/Shop/bin/loop", "custom.c", "%SAFEVAR%/x"]);
+    assert_eq!((&*checks[1].arguments[1], left_out(&imported).len()), ("/opt/safekit/tools/loop", 1));
+}
+
+#[test]
 fn each_phase_is_watched_on_its_servers() {
     for (word, when, on) in [
         ("prim", When::Up, On::Active),
@@ -263,6 +284,7 @@ fn what_has_no_equivalent_is_reported_with_what_to_do() {
         ),
         ("", "<check><custom exec='gone'/></check>".into(), "bin/gone"),
         ("", "<errd><proc name='a' service='yes' restart_services='a'/></errd>".into(), "Restart="),
+        ("", "<errd><proc name='a' service='yes' atleast='-1'/></errd>".into(), "atleast"),
         ("", "<vhost><virtualhostname name='v' envfile='e'/></vhost>".into(), "unshare"),
         ("", "<vip scriptcontrol='on'/>".into(), "[[check]]"),
         ("", format!("<vip>{}</vip>", VIP.replace("addr=", "where='one_side' addr=")), "binds"),

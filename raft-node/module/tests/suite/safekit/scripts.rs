@@ -44,10 +44,18 @@ fn an_unknown_subcommand_or_helper_is_reported_with_its_line() {
         "cat $SAFE/conf/cluster.xml",
         "grep x $SAFEUSERCONF/userconfig.xml",
         "su db -c '/opt/safekit/safekit printi x'",
+        "safekit \\\n    prim",
+        "case $1 in STOP) safekit prim ;; esac",
+        "LANG=C timeout 5 safekit prim",
+        "command=\"$SAFE/safekit prim\"",
+        "safekit get -r rfs.uptodate",
+        "safekit set -r usersetting.errd -v off",
+        "$SAFEBIN/xpathGet //replicated/@dir $SAFEUSERCONF/safeconf.xml",
+        "cat $SAFEVAR/modules/other/flag",
     ] {
         assert!(outcomes(line).contains(&Outcome::LeftOut), "{line}");
     }
-    for line in ["safekit start -m Other", "safekit state", "su db -c $SAFEUSERBIN/x"] {
+    for line in ["safekit start -m Other", "safekit state", "su db -c $SAFEUSERBIN/x", "safekit \"$1\""] {
         assert_eq!(outcomes(line), [Outcome::Adapted], "{line}");
     }
 }
@@ -61,6 +69,9 @@ fn what_the_program_provides_is_not_reported() {
         "[ -x $SAFE/safekit ] && $SAFE/safekit -m Shop stop -i me",
         "$SAFEBIN/boundcmd 5 sync; safekit -r processtree kill x",
         "safekit state -lq",
+        "safekit get -r state.local; safekit set -r custom.note -v up # safekit prim",
+        "x=$(\"$SAFEBIN/xpathGet\" \"//user/var[@name='A']/@value\" $SAFEUSERCONF/safeconf.xml)",
+        "cat $SAFEVAR/modules/Shop/flag",
         ". $SAFE/modules/$SAFEMODULE/bin/common",
     ] {
         assert_eq!(outcomes(line), [], "{line}");
@@ -76,4 +87,16 @@ fn the_directories_of_an_installation_become_variables_where_the_shell_replaces_
     let lines =
         imported.notes.iter().filter(|note| note.outcome == Outcome::LeftOut).filter_map(|note| note.line);
     assert_eq!(Vec::from_iter(lines), [3, 5]);
+}
+
+#[test]
+fn the_command_is_recognized_in_the_variables_of_other_scripts_and_of_the_configuration() {
+    let config = "<safe><service mode='light'><user><var name='B' value='/opt/safekit/safekit'/></user></service></safe>";
+    let imported = import_files(&[
+        ("conf/userconfig.xml", config),
+        ("bin/start_both", "#!/bin/sh\n. $SAFEUSERBIN/utils\n$A prim\n$B prim\n$C prim\n"),
+        ("bin/utils", "A=$SAFE/safekit\n"),
+    ]);
+    let notes = imported.unwrap().notes.into_iter().filter(|note| note.outcome == Outcome::LeftOut);
+    assert_eq!(Vec::from_iter(notes.filter_map(|note| note.line)), [3, 4]);
 }
