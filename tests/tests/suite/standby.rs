@@ -210,6 +210,43 @@ fn a_server_that_is_cut_off_stops_its_application_before_another_starts_it() -> 
 
 #[test]
 #[ignore = "slow"]
+fn a_start_that_hangs_is_stopped_in_time_and_priorities_outlive_a_restore() -> Result<()> {
+    let farm = Farm::up("sb-hang", Mode::Directed)?;
+    let hangs_once = format!("mkdir $DIARY.hung && sleep 1000\n{SERVE}");
+    let scripts = [("start_prim", hangs_once.as_str()), ("stop_prim", "")];
+    let module = Module::write("kind = \"standby\"", "[priorities]\nnode2 = 200\nnode3 = 150", &scripts)?;
+    module.app.apply(&farm, ONE)?;
+    farm.farmctl(ONE, &["module", "start", &module.app.name])?;
+    let hung = module.diary.with_extension("hung");
+    shell::await_value("start_prim hangs", LIMIT, || Ok(hung.exists().then_some(())))?;
+    farm.cut(TWO)?;
+    module.await_active(&farm, THREE)?;
+    let ran = module.ran()?;
+    ensure!(ran == ["node2 stop_prim", "node3 start_prim"], "{ran:?}");
+
+    let backup = module.diary.with_extension("farm");
+    farm.farmctl(ONE, &["backup", &backup.to_string_lossy()])?;
+    for node in [ONE, TWO, THREE] {
+        farm.power_off(node)?;
+        let data = farm.directory(node)?.join("data");
+        fs::remove_dir_all(&data)?;
+        fs::create_dir(&data)?;
+    }
+    farm.heal(ONE)?;
+    let restored = farm.restore(ONE, &backup, &["--yes"])?;
+    ensure!(restored.status.success(), "{restored:?}");
+    [ONE, TWO].into_iter().try_for_each(|node| farm.power_on(node))?;
+    farm.await_owned_by(&[ONE])?;
+    farm.join_with(TWO, &farm.invite(ONE, false)?)?;
+    farm.await_status(ONE, "two servers are stopped", LIMIT, |status| {
+        status.module(&module.app.name).is_some_and(|module| module.lives.len() == 2)
+    })?;
+    farm.farmctl(ONE, &["module", "start", &module.app.name])?;
+    module.app.await_served_by(&farm, &[TWO])
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_application_outlives_a_daemon_restart_and_moves_for_a_failure_or_a_stop() -> Result<()> {
     let farm = Farm::up("sb-daemon", Mode::Directed)?;
     let tables = "[priorities]\nnode2 = 200\nnode3 = 150\n[[process]]\nname = \"httpd\"\nregex = \"^busybox httpd\"\n\
