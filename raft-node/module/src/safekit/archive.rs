@@ -32,8 +32,15 @@ pub fn unpack(upload: &[u8]) -> Result<Files, Fact> {
             .ok_or_else(foreign);
     }
     let Files(all) = extract(upload)?;
-    let roots = all.keys().filter_map(|path| path.strip_suffix(USERCONFIG));
-    let root = roots.min_by_key(|root| root.len()).ok_or_else(foreign)?.to_owned();
+    let mut roots = all.keys().filter_map(|path| path.strip_suffix(USERCONFIG));
+    let root = roots.clone().min_by_key(|root| root.len()).ok_or_else(foreign)?.to_owned();
+    // An installed module can contain copies of itself.
+    if roots.any(|other| !other.starts_with(&root)) {
+        return Err(fact!(
+            "archive_several",
+            "the archive has several modules: unzip it, and import the directory of each"
+        ));
+    }
     Ok(Files(
         all.into_iter().filter_map(|(path, file)| Some((path.strip_prefix(&root)?.into(), file))).collect(),
     ))
@@ -151,6 +158,19 @@ mod tests {
         assert!(files.len() == ENTRIES_MAX && files["bin/é0"].executable);
         assert_eq!(refusal(&archive(ENTRIES_MAX + 1, 0)), "archive_too_many");
         assert_eq!(refusal(&archive(2, BYTES_MAX / 2 + 1)), "archive_too_large");
+    }
+
+    #[test]
+    fn one_of_several_modules_is_not_chosen() {
+        let unpacked = |roots: [&str; 2]| {
+            let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
+            for root in roots {
+                writer.start_file(format!("{root}{USERCONFIG}"), SimpleFileOptions::default()).unwrap();
+            }
+            unpack(&writer.finish().unwrap().into_inner())
+        };
+        assert_eq!(unpacked(["a/", "b/"]).unwrap_err().code.to_string(), "archive_several");
+        assert!(unpacked(["a/", "a/old/"]).is_ok());
     }
 
     #[test]

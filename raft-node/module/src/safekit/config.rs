@@ -116,6 +116,8 @@ impl<'a> Converter<'a> {
             ("user", "var") => self.variable(element),
             ("service", "errd") => self.errd(element),
             ("errd", "proc") => self.process(element),
+            // An example in the guide of SafeKit has two of them.
+            ("check", "check") => {}
             ("check", _) => self.check(element),
             ("service", "failover") => self.failover(element),
             ("vhost", "virtualhostname") => self.host_name(element),

@@ -158,9 +158,12 @@ impl Converter<'_> {
 
     fn copy(&mut self, path: &str, file: &File, is_shell: bool) -> File {
         let mut remarks: Vec<Remark> = Vec::new();
-        let bytes = match file.as_text().filter(|_| is_shell) {
-            Some(text) => calls::relocate(text, &mut remarks).into(),
-            None => file.bytes.clone(),
+        let bytes: Vec<u8> = if is_shell && !file.bytes.contains(&0) {
+            // One character for each byte, so that a script keeps its encoding.
+            let text: String = file.bytes.iter().copied().map(char::from).collect();
+            calls::relocate(&text, &mut remarks).chars().filter_map(|c| u8::try_from(c).ok()).collect()
+        } else {
+            file.bytes.clone()
         };
         if !bytes.contains(&0) && (is_shell || path.starts_with(BIN)) {
             let script = String::from_utf8_lossy(&bytes);

@@ -1,7 +1,7 @@
 //! What the import does with scripts.
 
-use farm_module::safekit::{Imported, Outcome};
-use farm_module::{Definition, Visibility};
+use farm_module::safekit::{Imported, Origin, Outcome, USERCONFIG, convert};
+use farm_module::{Definition, File, Files, Visibility};
 
 use super::import_files;
 
@@ -99,4 +99,21 @@ fn the_command_is_recognized_in_the_variables_of_other_scripts_and_of_the_config
     ]);
     let notes = imported.unwrap().notes.into_iter().filter(|note| note.outcome == Outcome::LeftOut);
     assert_eq!(Vec::from_iter(notes.filter_map(|note| note.line)), [3, 4]);
+}
+
+#[test]
+fn a_script_keeps_its_encoding() {
+    for word in [&b"arr\xeat"[..], "arrêt à 5 €".as_bytes()] {
+        let script =
+            |safe: &str| [format!("#!/bin/sh\n{safe}/safekit printi ").as_bytes(), word, b"\n"].concat();
+        let file = |bytes: Vec<u8>| File { bytes, executable: true };
+        let config = "<safe><service mode='light'><user/></service></safe>";
+        let files = [
+            (USERCONFIG.into(), file(config.into())),
+            ("bin/start_both".into(), file(script("/opt/safekit"))),
+        ];
+        let imported =
+            convert("shop", &Files(files.into()), &Origin { name: "shop", resolve: &|_| None }).unwrap();
+        assert_eq!(imported.files.0["bin/start_both"].bytes, script("${SAFE}"));
+    }
 }
