@@ -33,12 +33,12 @@ fn cluster(servers: &[&[(&str, &str)]]) -> ClusterState {
     state
 }
 
-fn link_address(
-    state: &ClusterState,
-    vip: &str,
-    interface: Option<&str>,
-) -> Result<Option<IpAddr>, &'static str> {
-    state.link_address(ip(vip).into(), interface).map_err(code)
+/// A refusal is given by the code of its cause.
+fn link_address(state: &ClusterState, vip: &str, interface: Option<&str>) -> Result<Option<IpAddr>, String> {
+    state.link_address(ip(vip).into(), interface).map_err(|problem| {
+        assert_eq!(problem.code, "vip_uncovered");
+        problem.coded.unwrap().code
+    })
 }
 
 #[test]
@@ -47,16 +47,16 @@ fn an_address_of_another_subnet_needs_one_link() {
     assert_eq!(link_address(&one, "10.1.0.9", None), Ok(None));
     assert_eq!(link_address(&one, "203.0.113.9", None), Ok(Some(ip("10.1.0.1"))));
     assert_eq!(link_address(&one, "2001:db8::9", None), Ok(None), "no link has IPv6");
-    assert_eq!(link_address(&one, "203.0.113.9", Some("eth9")), Err("vip_interface_unknown"));
+    assert_eq!(link_address(&one, "203.0.113.9", Some("eth9")), Err("vip_interface_unknown".into()));
 
     let two = cluster(&[&[("eth0", "10.1.0.1"), ("eth1", "10.2.0.1")]]);
-    assert_eq!(link_address(&two, "203.0.113.9", None), Err("vip_link_ambiguous"));
+    assert_eq!(link_address(&two, "203.0.113.9", None), Err("vip_link_ambiguous".into()));
     assert_eq!(link_address(&two, "203.0.113.9", Some("eth1")), Ok(Some(ip("10.2.0.1"))));
     assert_eq!(link_address(&two, "10.1.0.9", Some("eth0")), Ok(None));
-    assert_eq!(link_address(&two, "10.1.0.9", Some("eth1")), Err("vip_on_other_link"));
+    assert_eq!(link_address(&two, "10.1.0.9", Some("eth1")), Err("vip_on_other_link".into()));
 
     let sites = cluster(&[&[("eth0", "10.1.0.1")], &[("eth0", "10.2.0.1")]]);
-    assert_eq!(link_address(&sites, "203.0.113.9", Some("eth0")), Err("vip_link_split"));
+    assert_eq!(link_address(&sites, "203.0.113.9", Some("eth0")), Err("vip_link_split".into()));
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn an_address_of_another_subnet_keeps_its_link_and_needs_its_level() {
     let reached = state.nodes.values().map(|node| state.modules[&module].is_reached_by(node));
     assert_eq!(reached.collect::<Vec<_>>(), [true, false]);
     assert_eq!(link_address(&state, "203.0.113.9", None), Ok(Some(ip("10.2.0.1"))));
-    assert_eq!(link_address(&state, "203.0.113.9", Some("eth0")), Err("vip_on_other_link"));
+    assert_eq!(link_address(&state, "203.0.113.9", Some("eth0")), Err("vip_on_other_link".into()));
 }
 
 #[test]
