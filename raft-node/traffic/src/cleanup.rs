@@ -33,9 +33,9 @@ pub async fn cleanup(pin_dir: &Path, table: &str, socket: &Path) -> Result<(), P
 /// tells whether a daemon runs.
 async fn remove(pin_dir: &Path, table: &str) -> Result<(), HostError> {
     attach::remove(pin_dir)?;
-    let Some(rules) = Guard::left_behind(table)? else { return Ok(()) };
     AnswerTable::beside(table).ensure(&BTreeSet::new())?;
     Policy::open(table)?.set(&BTreeSet::new(), &BTreeMap::new()).await?;
+    let Some(rules) = Guard::left_behind(table)? else { return Ok(()) };
     let netlink = Netlink::open()?;
     for vip in rules.vips {
         address::remove_virtual(&netlink, vip).await?;
