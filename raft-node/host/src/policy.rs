@@ -48,8 +48,9 @@ pub enum Selector {
     Itself,
     /// Packets from this host to the ports `(first, last)`.
     Anyone((u16, u16)),
-    /// The same from one address.
-    Address(IpAddr, (u16, u16)),
+    /// The same from one address, or all its packets. The kernel accepts an answer from a local address only if a rule sends
+    /// the query to the network, and it reads no ports of a fragment.
+    Address(IpAddr, Option<(u16, u16)>),
     /// The packets of one socket to one port.
     Socket(SocketAddr, u16),
 }
@@ -93,7 +94,7 @@ impl Policy {
     /// The rules that are in force, also those of an earlier daemon.
     ///
     /// # Errors
-    /// [`Error::System`] when the kernel has no policy routing.
+    /// [`Error::System`] when they cannot be listed.
     pub async fn rules(&self) -> Result<BTreeSet<Rule>, Error> {
         Ok(self.own().await?.into_iter().collect())
     }
@@ -174,7 +175,10 @@ impl Policy {
     async fn first_rules(&self, ipv4: bool) -> Result<Vec<RuleMessage>, Error> {
         let version = if ipv4 { IpVersion::V4 } else { IpVersion::V6 };
         let all = match self.netlink.dump(action, move |handle| handle.rule().get(version).execute()).await {
-            Err(error) if !ipv4 && error.errno() == Some(Errno::EAFNOSUPPORT) => Vec::new(),
+            // A kernel without policy routing for this family has no rules.
+            Err(error) if matches!(error.errno(), Some(Errno::EAFNOSUPPORT | Errno::EOPNOTSUPP)) => {
+                Vec::new()
+            }
             all => all?,
         };
         let is_later = |attribute: &RuleAttribute| matches!(attribute, RuleAttribute::Priority(1..));
@@ -230,9 +234,10 @@ impl Policy {
         let (from, from_port, ports) = match selector {
             Selector::Itself => (Some(to), None, None),
             Selector::Anyone(ports) => (None, None, Some(ports)),
-            Selector::Address(from, ports) => (Some(from), None, Some(ports)),
+            Selector::Address(from, ports) => (Some(from), None, ports),
             Selector::Socket(from, port) => (Some(from.ip()), Some(from.port()), Some((port, port))),
         };
+        let leaves = selector != Selector::Itself;
         let mut message = RuleMessage::default();
         message.header.family = to.into();
         message.header.action = RuleAction::ToTable;
@@ -241,7 +246,7 @@ impl Policy {
         message.attributes = vec![
             RuleAttribute::Priority(0),
             RuleAttribute::Protocol(RouteProtocol::from(self.mark)),
-            RuleAttribute::Table(if ports.is_some() { TABLE } else { LOCAL_TABLE }),
+            RuleAttribute::Table(if leaves { TABLE } else { LOCAL_TABLE }),
             RuleAttribute::Destination(to),
             RuleAttribute::IpProtocol(match protocol {
                 Protocol::Tcp => IpProtocol::Tcp,
@@ -251,7 +256,7 @@ impl Policy {
         message.attributes.extend(from.map(RuleAttribute::Source));
         message.attributes.extend(from_port.map(|port| RuleAttribute::SourcePortRange(range((port, port)))));
         message.attributes.extend(ports.map(|ports| RuleAttribute::DestinationPortRange(range(ports))));
-        message.attributes.extend(ports.map(|_| RuleAttribute::Iifname("lo".into())));
+        message.attributes.extend(leaves.then(|| RuleAttribute::Iifname("lo".into())));
         message
     }
 }
@@ -279,7 +284,7 @@ fn parse(message: &RuleMessage) -> Option<(u8, Rule)> {
     let selector = match (from, from_port, ports) {
         (_, None, None) if from == to => Selector::Itself,
         (None, None, Some(ports)) => Selector::Anyone(ports),
-        (Some(from), None, Some(ports)) => Selector::Address(from, ports),
+        (Some(from), None, ports) => Selector::Address(from, ports),
         (Some(from), Some(port), Some((to, _))) => Selector::Socket(SocketAddr::new(from, port), to),
         _ => return None,
     };

@@ -19,6 +19,7 @@ use farm_host::policy::{Policy, Route, Rule, Selector, bounds};
 use farm_host::sockets::{SockDiag, Socket};
 use tokio::time::{Instant, sleep_until};
 
+use crate::desired::is_local;
 use crate::stopped;
 use crate::task::{HostTask, Trouble};
 
@@ -107,8 +108,9 @@ impl Plan {
             if is_away {
                 plan.elsewhere.insert(name.clone(), rules(module, &plan.routes));
             }
-            // Without a running application, the address may not be on `lo`, and then cannot be a source.
-            let local = module.vips.keys().map(|vip| vip.ip).filter(|_| is_away && hosted.contains(name));
+            // An address that is not on `lo` cannot be a source.
+            let is_here = hosted.contains(name) || is_local(node, module);
+            let local = module.vips.keys().map(|vip| vip.ip).filter(|_| is_away && is_here);
             for group in groups.get(name).into_iter().flatten() {
                 plan.groups.push((name.clone(), group.clone(), local.clone().collect()));
             }
@@ -123,12 +125,13 @@ fn route(node: &Node, module: &Module, vip: VirtualIp) -> Option<Route> {
     Some(Route { interface: link.name.clone(), from })
 }
 
-/// The rules for the services of `module`. The one for this server's address is redundant until the other is removed.
+/// The rules for the services of `module`. The one for this server's address outlasts the other, and admits fragments of UDP.
 fn rules(module: &Module, routes: &BTreeMap<IpAddr, Route>) -> BTreeSet<Rule> {
     let mut rules = BTreeSet::new();
     for (vip, protocol, ports) in module.services.keys() {
         let Some((route, ports)) = routes.get(&vip.ip).zip(bounds(*ports)) else { continue };
-        let selectors = [Selector::Anyone(ports), Selector::Address(route.from, ports)];
+        let own = Selector::Address(route.from, (*protocol == Protocol::Tcp).then_some(ports));
+        let selectors = [Selector::Anyone(ports), own];
         rules.extend(selectors.map(|selector| Rule { to: vip.ip, protocol: *protocol, selector }));
     }
     rules

@@ -201,6 +201,7 @@ fn the_active_server_connects_from_the_address_and_the_others_reach_it() -> Resu
             let source = outside.accept()?.1.ip().to_canonical();
             ensure!(source == vip, "the connection of {active} came from {source}");
         }
+        fragmented_answer_arrives(&farm, vips[0], active, farm.others(active)[0])?;
         farm.farmctl(ONE, &["module", "swap", "whole"])?;
         farm.await_status(ONE, "it has moved", LIMIT, |s| s.buckets("whole", active) == 0)?;
     }
@@ -214,6 +215,18 @@ fn connect_from(farm: &Farm, node: Place, from: IpAddr, to: SocketAddr) -> Resul
         socket.connect_timeout(&to.into(), PATIENCE * 5).with_context(|| format!("{from} to {to}"))?;
         Ok(socket.into())
     })
+}
+
+/// The kernel of `to` checks the source of each fragment, because it has `vip` too.
+fn fragmented_answer_arrives(farm: &Farm, vip: IpAddr, from: Place, to: Place) -> Result<()> {
+    let bind = |node, ip: IpAddr, port| farm.namespace(node).run(|| Ok(UdpSocket::bind((ip, port))?));
+    bind(to, vip, 0).context("void: the address is not local")?;
+    let (server, client) = (bind(from, vip, PORT)?, bind(to, to.address().into(), 0)?);
+    let mut answer = [0; 4000];
+    server.send_to(&answer, client.local_addr()?)?;
+    client.set_read_timeout(Some(LIMIT))?;
+    ensure!(client.recv(&mut answer).context("no answer")? == answer.len(), "the answer is cut short");
+    Ok(())
 }
 
 #[test]

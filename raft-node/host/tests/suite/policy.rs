@@ -56,7 +56,7 @@ fn rules_send_only_their_packets_to_the_network() {
         let ([service, other], source) =
             (PORTS.map(|port| SocketAddr::new(vip, port)), SocketAddr::new(own, 4000));
 
-        set(&[Selector::Itself, Selector::Anyone((80, 80)), Selector::Address(own, (80, 80))]);
+        set(&[Selector::Itself, Selector::Anyone((80, 80)), Selector::Address(own, Some((80, 80)))]);
         assert!(reaches_peer(None, service));
         assert!(!reaches_peer(None, other));
         assert!(!reaches_peer(Some(SocketAddr::new(vip, 0)), service));
