@@ -164,14 +164,14 @@ fn scripts_and_checks_of_a_module_stay_on_their_server() -> Result<()> {
     std::fs::write(&slow, "")?;
     farm.farmctl(ONE, &["module", "restart", &app.name, "--node", "node2"])?;
     let read = |name: &str| std::fs::read_to_string(shared.join(name)).unwrap_or_default();
-    await_that("the check has failed often", || Ok(read("node2.check").matches("refused").count() >= 8))?;
+    await_that("the stop script has asked node2", || Ok(read("node2.stop").contains("node2")))?;
+    let refusals = || read("node2.check").matches("refused").count();
+    let before = refusals();
+    await_that("the check has failed often", || Ok(refusals() >= before + 8))?;
     let answers = app.answers(&farm, TWO, 20)?;
     ensure!(answers.keys().eq(&[ONE, THREE]), "a program on node2 is answered by {answers:?}");
     let seen = read("node2.check") + &read("node2.stop");
-    ensure!(
-        read("node2.stop").contains("node2") && !seen.contains("node1") && !seen.contains("node3"),
-        "{seen}"
-    );
+    ensure!(!seen.contains("node1") && !seen.contains("node3"), "{seen}");
     ensure!(farm.status(ONE)?.buckets(&app.name, TWO) == 0, "the port check of node2 has passed");
     Ok(())
 }
