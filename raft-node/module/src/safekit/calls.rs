@@ -168,6 +168,12 @@ impl<'a> Scanner<'a> {
                 self.call(rest)
             } else if word.rsplit('/').next() == Some("xpathGet") && !is_variable_query(rest) {
                 missing(&format!("xpathGet {}", rest.first()?))
+            } else if word.rsplit('/').next() == Some("gencron") && rest.first() == Some(&"add") {
+                let text = fact!(
+                    "import_cron",
+                    "gencron does not enable the entries that SafeKit has disabled; after SafeKit has stopped, enable them once on each server with crontab -e"
+                );
+                Some((Outcome::Adapted, text))
             } else {
                 self.path(value, reads_variables)
             }

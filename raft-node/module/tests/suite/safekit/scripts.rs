@@ -55,7 +55,13 @@ fn an_unknown_subcommand_or_helper_is_reported_with_its_line() {
     ] {
         assert!(outcomes(line).contains(&Outcome::LeftOut), "{line}");
     }
-    for line in ["safekit start -m Other", "safekit state", "su db -c $SAFEUSERBIN/x", "safekit \"$1\""] {
+    for line in [
+        "safekit start -m Other",
+        "safekit state",
+        "$SAFEBIN/gencron add db all -c x",
+        "su db -c $SAFEUSERBIN/x",
+        "safekit \"$1\"",
+    ] {
         assert_eq!(outcomes(line), [Outcome::Adapted], "{line}");
     }
 }
