@@ -101,14 +101,17 @@ pub struct ServiceWatch {
     /// The repeated SYNs since the obstacle appeared.
     repeats: Series,
     failed_probes: u32,
+    /// Peers end their attempts with a reset, which the next sample counts as a completion.
+    resets: u64,
     full: bool,
 }
 
 impl ServiceWatch {
     /// Takes the increase of the counters, and the local facts. `full` is about the accept queue.
     pub fn observe(&mut self, now: BootTime, counts: ServiceCounts, obstacle: Option<Obstacle>, full: bool) {
+        let has_completed = counts.completions > core::mem::take(&mut self.resets);
         if self.obstacle.map(|(known, _)| known) == obstacle {
-            self.refuted |= counts.completions > 0;
+            self.refuted |= has_completed;
             self.repeats.extend(now, counts.repeats);
         } else {
             // The counts may be from before the change, and earlier SYNs say nothing about the new state.
@@ -116,7 +119,7 @@ impl ServiceWatch {
         }
         self.full = full;
         self.stall.extend(now, counts.attempts.saturating_add(counts.repeats));
-        if counts.completions > 0 || self.stall.count == 0 {
+        if has_completed || self.stall.count == 0 {
             self.forget_attempts();
         }
     }
@@ -138,8 +141,9 @@ impl ServiceWatch {
         self.stall.lasts(now) && self.obstacle(now).is_none() && !self.full
     }
 
-    /// Takes the result of a peer's attempt.
-    pub fn on_probe(&mut self, answered: bool) {
+    /// Takes the result of the `attempts` that peers have made at once.
+    pub fn on_probe(&mut self, answered: bool, attempts: u64) {
+        self.resets += attempts;
         if answered {
             self.forget_attempts();
         } else {

@@ -23,6 +23,8 @@ struct Server {
     full: bool,
     /// Whether a peer gets an answer; `None` if no peer can try.
     answers: Option<bool>,
+    /// The resets of peers since the last sample.
+    resets: u64,
 }
 
 impl Server {
@@ -31,9 +33,11 @@ impl Server {
         let mut first = None;
         for _ in 0..seconds {
             self.now = self.now + Span::seconds(1);
-            self.watch.observe(self.now, counts, self.obstacle, self.full);
+            let completions = counts.completions + std::mem::take(&mut self.resets);
+            self.watch.observe(self.now, ServiceCounts { completions, ..counts }, self.obstacle, self.full);
             if let Some(answered) = self.answers.filter(|_| self.watch.wants_probe(self.now)) {
-                self.watch.on_probe(answered);
+                self.resets = 2;
+                self.watch.on_probe(answered, self.resets);
             }
             first = first.or(self.watch.fault(self.now, false).map(|(fault, _)| fault));
         }

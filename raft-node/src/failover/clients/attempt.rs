@@ -19,8 +19,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
 /// Peers that try at once. The second one covers a fault of the first.
 const PEERS: usize = 2;
 
-/// Whether a peer gets an answer from one of the `ports` of `service` on this server; `None` if none can try. A switch may drop
-/// a borrowed source, so such an attempt fails only if packets with foreign sources have just come from that peer (`forwards`).
+/// Whether a peer gets an answer from one of the `ports` of `service` on this server, and the number of attempts; `None` if none
+/// can try. A switch may drop a borrowed source, so such an attempt fails only if packets with foreign sources have just come
+/// from that peer (`forwards`).
 pub(super) async fn ask_peers(
     cluster: &Cluster,
     peers: &Peers,
@@ -28,7 +29,7 @@ pub(super) async fn ask_peers(
     service: ServiceKey,
     ports: &[u16],
     forwards: impl Fn(NodeId) -> bool,
-) -> Option<bool> {
+) -> Option<(bool, u64)> {
     let me = cluster.me();
     let is_peer = |n: &&Node| n.id != me && n.role == Role::Server && cluster.absence(n.id).is_none();
     let with_source = |n: &Node| Some((n.id, probe_source(state, n.id, me, service)?));
@@ -40,17 +41,22 @@ pub(super) async fn ask_peers(
         async move {
             let attempt = async {
                 let answers = join_all(ports.iter().map(|port| peers.try_service(id, request(port)))).await;
-                answers.into_iter().filter_map(|answer| answer.ok()?.answered).max()
+                answers.into_iter().filter_map(|answer| answer.ok()?.answered).collect::<Vec<bool>>()
             };
             if !source.is_borrowed() {
-                return attempt.await;
+                return (attempt.await, true);
             }
-            let answered = with_detour(service.0.ip, source.from.ip(), source.own, attempt).await??;
-            (answered || can_fail).then_some(answered)
+            let answers = with_detour(service.0.ip, source.from.ip(), source.own, attempt).await;
+            (answers.unwrap_or_default(), can_fail)
         }
     };
     let attempts: Vec<_> = sources.into_iter().take(PEERS).map(ask).collect();
-    join_all(attempts).await.into_iter().flatten().max()
+    let (mut answered, mut count) = (None, 0_u64);
+    for (answers, can_fail) in join_all(attempts).await {
+        count += answers.len() as u64;
+        answered = answered.max(answers.into_iter().max().filter(|answered| *answered || can_fail));
+    }
+    Some((answered?, count))
 }
 
 /// Tries a configured service on `target`; `None` if this server cannot.

@@ -160,11 +160,11 @@ impl Checker {
                 forwards,
             )
             .await;
-            let is_proof = |answered: &bool| {
+            let is_proof = |(answered, _): &(bool, u64)| {
                 *answered || (are_all && !(self.reader.rules(&service).selective || may_be_crowded()))
             };
-            if let Some(answered) = answered.filter(is_proof) {
-                self.services.entry(service).or_default().on_probe(answered);
+            if let Some((answered, attempts)) = answered.filter(is_proof) {
+                self.services.entry(service).or_default().on_probe(answered, attempts);
             }
         }
     }
