@@ -17,6 +17,9 @@ use farm_wire::condition;
 
 use super::{Health, foresight};
 
+/// A node that has not been seen with a lease after this time has failed.
+const ARRIVAL_MAX_MS: u64 = 10_000;
+
 /// When each condition was first seen. The state has no clock, so the reader keeps the time.
 #[derive(Default)]
 pub struct ConditionHistory {
@@ -30,6 +33,13 @@ pub struct ConditionHistory {
 type Key = (String, String);
 
 impl ConditionHistory {
+    /// Whether `condition` says only that a node is joining or starting.
+    pub(super) fn is_arrival(&self, condition: &v1::Condition) -> bool {
+        ConditionCode::is_among(&condition.code, &[ConditionCode::NodeSilent, ConditionCode::NodeIdle])
+            && !self.arrived.contains(&condition.resource)
+            && condition.since_ms < ARRIVAL_MAX_MS
+    }
+
     /// Fills in `since_ms` where it is unknown, forgets conditions that have ended, and adds those that flap.
     fn set_ages(&mut self, mut found: Vec<v1::Condition>, now: BootTime) -> Vec<v1::Condition> {
         let Self { first, flaps, arrived } = self;

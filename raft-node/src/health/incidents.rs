@@ -54,9 +54,22 @@ pub async fn record_observations(health: Arc<Health>, journal: Journal) {
         let observes = health.cluster.leads() || !health.lease.is_valid();
         let status = if observes { Some(health.status().await) } else { None };
         let now = UnixTime(now_ms());
-        let found = status.map(|status| observed(&health, &status, now));
+        let found = status.map(|status| observed(&health, &without_arrivals(&health, status), now));
         recorder.observe(now, found).into_iter().for_each(write);
     }
+}
+
+/// A node that joins has no lease at first, and no clients. That is no incident.
+fn without_arrivals(health: &Health, mut status: v1::StatusResponse) -> v1::StatusResponse {
+    let has_clients = |name: &str| {
+        status
+            .nodes
+            .iter()
+            .any(|entry| entry.buckets > 0 && entry.node.as_ref().is_some_and(|n| n.name == name))
+    };
+    let history = health.history.lock().unwrap_or_else(PoisonError::into_inner);
+    status.conditions.retain(|condition| !history.is_arrival(condition) || has_clients(&condition.resource));
+    status
 }
 
 /// The conditions of `status`, and the shares of clients that are not served.
