@@ -39,16 +39,16 @@ impl AnswerTable {
     pub fn ensure(&self, vips: &BTreeSet<IpAddr>) -> Result<(), GuardError> {
         check_name(&self.0)?;
         let table = format!("{}_udp", self.0);
-        // Terse, so without the clients. This fails if there is no such table.
-        let listed = nft(&["-j", "-t", "list", "table", "inet", &table], "")?;
-        let listing: Value = serde_json::from_slice(&listed.stdout).unwrap_or_default();
+        let listed = list(&table, "sets", "set")?.unwrap_or_default();
         let sets: BTreeSet<String> =
-            objects(&listing, "set").filter_map(|set| set["name"].as_str()).map(str::to_owned).collect();
+            listed.iter().filter_map(|set| set["name"].as_str()).map(str::to_owned).collect();
         let (wanted, rules): (BTreeSet<String>, _) = (vips.iter().map(set_name).collect(), rules(vips));
-        let commands = match (vips.is_empty(), listed.status.success()) {
+        // Rules of other programs may be unreadable, and each repair would cause another check.
+        let is_complete = |found: Option<Vec<Value>>| found.is_none_or(|found| found.len() == rules.len());
+        let commands = match (vips.is_empty(), !sets.is_empty()) {
             (true, false) => return Ok(()),
             (true, true) => vec![format!("delete table inet {table}")],
-            (false, _) if sets == wanted && objects(&listing, "rule").count() == rules.len() => return Ok(()),
+            (false, _) if sets == wanted && is_complete(list(&table, "ruleset", "rule")?) => return Ok(()),
             (false, _) => {
                 let mut commands = declarations(&table, vips);
                 commands.extend(rules.iter().map(|rule| format!("add rule inet {table} {rule}")));
@@ -62,6 +62,14 @@ impl AnswerTable {
         }
         Err(GuardError::Refused { table, message: String::from_utf8_lossy(&output.stderr).trim().to_owned() })
     }
+}
+
+/// The objects of one `kind` that `table` has in the listing of `what`; `None` if that is unreadable. To list the table itself,
+/// nft 1.0.6 would read all clients, even with `-t`.
+fn list(table: &str, what: &str, kind: &str) -> Result<Option<Vec<Value>>, GuardError> {
+    let listed = nft(&["-j", "-t", "list", what, "inet"], "")?;
+    let listing = serde_json::from_slice::<Value>(&listed.stdout).ok();
+    Ok(listing.map(|all| objects(&all, kind).filter(|object| object["table"] == table).cloned().collect()))
 }
 
 /// Creates what is missing, and empties the chains. nft 0.9.8 crashes on `flush table` with new sets.

@@ -175,12 +175,15 @@ impl Guard {
 
     /// The table as nft lists it, `None` when there is none.
     fn list(&self) -> Result<Option<Value>, GuardError> {
-        let tables = self.expect_success(nft(&["-j", "list", "tables", "inet"], "")?)?;
-        if !listing::has_table(&self.parse(&tables)?, &self.table) {
-            return Ok(None);
+        let table = nft(&["-j", "list", "table", "inet", &self.table], "")?;
+        // Only now, because nft reads the elements of all sets to list the tables.
+        if !table.status.success() {
+            let tables = self.expect_success(nft(&["-j", "list", "tables", "inet"], "")?)?;
+            if !listing::has_table(&self.parse(&tables)?, &self.table) {
+                return Ok(None);
+            }
         }
-        let table = self.expect_success(nft(&["-j", "list", "table", "inet", &self.table], "")?)?;
-        self.parse(&table).map(Some)
+        self.parse(&self.expect_success(table)?).map(Some)
     }
 
     fn ruleset(&self) -> Result<String, GuardError> {

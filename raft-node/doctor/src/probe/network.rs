@@ -8,12 +8,12 @@ use std::time::Duration;
 use farm_core::{Fact, fact};
 use farm_host::check::{self, Finding, Host, Target};
 use farm_host::{Netlink, links};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::Purpose;
-use crate::firewall::{manager, ruling};
+use crate::firewall::{manager, objects, ruling};
 use crate::{Arrival, Firewall, Looked, Packet, Plan, Ports, Protocol, ServiceRules};
 
 /// nft has listed its rules by then.
@@ -144,9 +144,36 @@ pub async fn service_rules(packets: Vec<Arrival>) -> Looked<Vec<ServiceRules>> {
     tokio::task::spawn_blocking(all).await.map_err(Fact::foreign)
 }
 
+/// All rules, except for Farm's table of UDP answers. It filters nothing, and listing its clients can take seconds.
 async fn ruleset() -> Looked<Value> {
+    let sets = list(&["-t", "list", "sets", "inet"]).await.unwrap_or_default();
+    let skipped = answer_tables(&sets);
+    if skipped.is_empty() {
+        return list(&["list", "ruleset"]).await;
+    }
+    let outline = list(&["-t", "list", "ruleset"]).await?;
+    let tables: Vec<(&str, &str)> =
+        objects(&outline, "table").filter_map(|t| t["family"].as_str().zip(t["name"].as_str())).collect();
+    let mut all: Vec<Value> = Vec::new();
+    for (family, name) in tables {
+        if !skipped.iter().any(|table| table == name) {
+            let table = list(&["list", "table", family, name]).await?;
+            all.extend(table["nftables"].as_array().into_iter().flatten().cloned());
+        }
+    }
+    Ok(json!({ "nftables": all }))
+}
+
+/// The tables of UDP answers in a listing of sets. Each is named after its guard, which has the set `proof`.
+fn answer_tables(sets: &Value) -> Vec<String> {
+    let guards = objects(sets, "set").filter(|set| set["name"] == "proof");
+    let names = guards.filter_map(|set| set["table"].as_str()).map(|guard| format!("{guard}_udp"));
+    names.filter(|name| objects(sets, "set").any(|set| set["table"] == name.as_str())).collect()
+}
+
+async fn list(arguments: &[&str]) -> Looked<Value> {
     let mut nft = Command::new("nft");
-    nft.args(["-j", "list", "ruleset"]).stdin(Stdio::null()).kill_on_drop(true);
+    nft.arg("-j").args(arguments).stdin(Stdio::null()).kill_on_drop(true);
     let output = match timeout(NFT, nft.output()).await {
         Ok(Ok(output)) => output,
         Ok(Err(error)) => return Err(format!("nft: {error}").into()),
