@@ -1,6 +1,7 @@
 //! Turns what a node observes into entries of its record: the start and the end of each red condition, and of each share of
 //! clients that is not served. No decision depends on it.
 
+use core::ops::Range;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::code::{ConditionCode, Fails, Part};
@@ -19,6 +20,8 @@ const UNSERVED: &str = "clients_unserved";
 const LASTING: u64 = 400;
 /// The same without a lease. It is longer, because every daemon starts without one.
 const LASTING_ISOLATED: u64 = 3_000;
+/// The age in ms of a fault of a service when its server confirms it. Its clients may move at once then.
+const CONFIRMED: Range<u64> = 2_000..15_000;
 
 /// The name of a module, its virtual IPs and its services.
 #[must_use]
@@ -54,6 +57,22 @@ pub fn shares(state: &ClusterState, conditions: &[Entry], observer: &Entry) -> V
         found.extend(share(state, (name, module), &conditions, observer));
     }
     found
+}
+
+/// The shares that are missing in `found`, because their buckets have moved since the previous observation, which saw the
+/// state `before`.
+#[must_use]
+pub fn moved_shares(before: &ClusterState, found: &[Entry], observer: &Entry) -> Vec<Entry> {
+    let is_new = |share: &Entry| found.iter().all(|entry| entry.id != share.id);
+    let mut moved = shares(before, found, observer);
+    moved.retain(|share| is_just_confirmed(share, observer.at) && is_new(share));
+    moved
+}
+
+/// Whether `entry` is a share that a fault of the module's own services has caused a few seconds ago.
+fn is_just_confirmed(entry: &Entry, now: UnixTime) -> bool {
+    let is_own = entry.unserved_permille() > 0 && !entry.isolated && entry.also.contains(&entry.resource);
+    is_own && CONFIRMED.contains(&now.0.saturating_sub(entry.at.0))
 }
 
 fn share(
@@ -147,7 +166,10 @@ impl Recorder {
                 (Entry { id, inexact: last.is_none(), ..entry }, Some(now))
             });
             let lasting = if entry.isolated { LASTING_ISOLATED } else { LASTING };
-            if seen.take_if(|seen| now.0.abs_diff(seen.0) >= lasting).is_some() {
+            if seen
+                .take_if(|seen| now.0.abs_diff(seen.0) >= lasting || is_just_confirmed(&entry, now))
+                .is_some()
+            {
                 entries.push(entry.clone());
             }
             self.open.insert(key, (entry, seen));

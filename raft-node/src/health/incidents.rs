@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use farm_core::id::NodeId;
 use farm_core::incident::{Bound, Entry, Interruption, Known, Observation, Question, Story, story};
-use farm_core::observation::{Recorder, module_names, shares};
+use farm_core::observation::{Recorder, module_names, moved_shares, shares};
 use farm_core::state::ClusterState;
 use farm_core::time::{BootTime, Span, UnixTime};
 use farm_proto::v1;
@@ -49,12 +49,20 @@ pub async fn record_observations(health: Arc<Health>, journal: Journal) {
     let earlier: Vec<Entry> = journal.incidents(KEPT).into_iter().map(stored_entry).collect();
     Recorder::resume(&earlier).into_iter().for_each(write);
     let mut recorder = Recorder::default();
+    let mut before = health.cluster.snapshot();
     loop {
         sleep(OBSERVE_EVERY).await;
+        let current = health.cluster.snapshot();
         let observes = health.cluster.leads() || !health.lease.is_valid();
         let status = if observes { Some(health.status().await) } else { None };
         let now = UnixTime(now_ms());
-        let found = status.map(|status| observed(&health, &without_arrivals(&health, status), now));
+        let found = status.map(|status| {
+            let mut found = observed(&health, &without_arrivals(&health, status), now);
+            let moved = moved_shares(&before.state, &found, &observer(&health, now));
+            found.extend(moved);
+            found
+        });
+        before = current;
         recorder.observe(now, found).into_iter().for_each(write);
     }
 }
@@ -72,12 +80,15 @@ fn without_arrivals(health: &Health, mut status: v1::StatusResponse) -> v1::Stat
     status
 }
 
+fn observer(health: &Health, now: UnixTime) -> Entry {
+    Entry { at: now, node: health.name.clone(), isolated: !health.lease.is_valid(), ..Entry::default() }
+}
+
 /// The conditions of `status`, and the shares of clients that are not served.
 fn observed(health: &Health, status: &v1::StatusResponse, now: UnixTime) -> Vec<Entry> {
     let snapshot = health.cluster.snapshot();
     let state = &snapshot.state;
-    let observer =
-        Entry { at: now, node: health.name.clone(), isolated: !health.lease.is_valid(), ..Entry::default() };
+    let observer = observer(health, now);
     let is_node = |name: &&String| state.nodes.values().any(|node| node.name == **name);
     let condition = |(position, c): (usize, &v1::Condition)| {
         let resource = resource(&c.resource, &health.name);

@@ -10,6 +10,7 @@ use farm_lab::witness::{RunningSyns, SynStream};
 use farm_lab::{Condition, FIRST_VIP, Family, Mode, Network, Place, Status, WEB_MODULE, shell};
 use farm_tests::farm::{Farm, LIMIT, Service, WEB};
 use farm_tests::load::Load;
+use serde_json::Value;
 
 const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
@@ -172,6 +173,11 @@ fn a_server_that_blocks_the_port_gives_up_its_clients_until_it_is_open() -> Resu
     farm.await_owned_by(&[ONE, THREE])?;
     load.await_everybody()?;
     await_red(&farm, "port_blocked", &["node2"])?;
+    shell::await_value("the share of node2 is recorded, with its end", LIMIT, || {
+        let why: Value = serde_json::from_str(&farm.farmctl(ONE, &["--json", "why", WEB_MODULE])?)?;
+        let gaps = why["incident"]["interruptions"].as_array().cloned().unwrap_or_default();
+        Ok(gaps.iter().any(|gap| gap["unserved_permille"] == 333 && gap["ended_ms"] != 0).then_some(()))
+    })?;
     reopen(&farm, TWO, "inet")?;
     farm.await_shared_by(&[ONE, TWO, THREE])?;
     load.await_everybody()?;

@@ -51,7 +51,7 @@ pub(super) async fn ask_peers(
         }
     };
     let attempts: Vec<_> = sources.into_iter().take(PEERS).map(ask).collect();
-    let (mut answered, mut count) = (None, 0_u64);
+    let (mut answered, mut count) = (None::<bool>, 0_u64);
     for (answers, can_fail) in join_all(attempts).await {
         count += answers.len() as u64;
         answered = answered.max(answers.into_iter().max().filter(|answered| *answered || can_fail));
