@@ -16,7 +16,7 @@ use farm_core::table::bucket_of;
 use farm_core::{Fact, fact};
 use farm_dataplane::source::keep_local;
 use farm_host::policy::{Policy, Route, Rule, Selector, bounds};
-use farm_host::sockets::{SockDiag, Socket};
+use farm_host::sockets::{SockDiag, Socket, State};
 use tokio::time::{Instant, sleep_until};
 
 use crate::desired::is_local;
@@ -227,6 +227,10 @@ impl LocalClients {
 
     /// Whether another server may hold the other end of `socket`. Without a rule, this server resets the connection.
     fn is_held_elsewhere(&self, state: &ClusterState, protocol: Protocol, socket: &Socket) -> bool {
+        // Its server may have failed, and the next SYN can open the connection here.
+        if socket.state == State::SynSent {
+            return false;
+        }
         let Socket { local, remote, .. } = *socket;
         let is_held = |module: &Module| {
             let mut services = module.services.iter();
