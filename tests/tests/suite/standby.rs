@@ -241,7 +241,8 @@ fn a_start_that_hangs_is_stopped_in_time_and_priorities_outlive_a_restore() -> R
     farm.await_status(ONE, "two servers are stopped", LIMIT, |status| {
         status.module(&module.app.name).is_some_and(|module| module.lives.len() == 2)
     })?;
-    farm.farmctl(ONE, &["module", "start", &module.app.name])?;
+    // It fails for node3, which has not returned.
+    farm.farmctl_output(ONE, &["module", "start", &module.app.name])?;
     module.app.await_served_by(&farm, &[TWO])
 }
 
@@ -277,6 +278,8 @@ fn the_application_outlives_a_daemon_restart_and_moves_for_a_failure_or_a_stop()
     module.app.die(&farm, TWO)?;
     module.app.await_served_by(&farm, &[THREE])?;
     module.await_rest(&farm)?;
+    // node2 is passed over until its wait as a returning node has ended.
+    farm.await_owned_by(&[ONE, TWO, THREE])?;
     farm.terminate_farmd(THREE)?;
     ensure!(module.processes(&farm, THREE)?.len() == 1, "only the process of start_both is left");
     module.app.await_served_by(&farm, &[TWO])?;
@@ -296,6 +299,7 @@ fn a_check_needs_no_script_and_the_clients_return_with_failback() -> Result<()> 
     let check = format!("[[check]]\nname = \"web\"\ntcp = \"{WEB_PORT}\"\ninterval = \"100ms\"");
     let top = "kind = \"standby\"\nfailback = true\nmaxloop = 0";
     let module = Module::write(top, &format!("[priorities]\nnode3 = 200\nnode1 = 50\n{check}"), &[])?;
+    let _servers = Servers::echo_tcp(&farm, module.app.at)?;
     // The address is served before it gets its first check.
     module.app.edit("module.toml", |text| text.replace(&check, ""))?;
     module.app.apply(&farm, ONE)?;
