@@ -104,8 +104,10 @@ chaos: build-chaos ## random faults on real farms for 15 minutes; reports in tar
 soak: build-chaos ## the same for HOURS hours, which is 2
 	$(CHAOS) run --minutes $$((60 * $(HOURS))) $(FIRST_SEED)
 
+# Optimised daemons, because five farms of debug builds overload two cores.
 truth: build-chaos ## whether the status is true in EPISODES generated incidents, which is 100
-	$(CHAOS) truth --episodes $(EPISODES) $(FIRST_SEED)
+	$(CARGO) build --locked --release $(BINARIES)
+	FARM_BIN_DIR=$(CURDIR)/target/release $(CHAOS) truth --episodes $(EPISODES) $(FIRST_SEED)
 
 sim: setup-build ## SEEDS random schedules in the simulation, which is 500
 	$(CARGO) run --locked -p farm-harness -- sim --seeds $(SEEDS) $(FIRST_SEED)

@@ -151,7 +151,7 @@ impl Episode {
 
     /// The command that plays it again.
     pub fn command(&self) -> String {
-        format!("target/debug/farm-chaos truth --seed {} --episodes 1", self.seed)
+        format!("make truth SEED={} EPISODES=1", self.seed)
     }
 }
 
