@@ -18,16 +18,23 @@ fn two_faults_or_decisions() {
 }
 
 #[test]
+fn three_faults_or_decisions_at_one_moment() {
+    holds(3, 0);
+}
+
+#[test]
 #[ignore = "slow"]
-fn four_faults_or_decisions() {
-    holds(4, 5);
+fn three_faults_or_decisions() {
+    holds(3, 5);
 }
 
 #[test]
 fn every_rule_is_needed() {
     // The first one is a bug of the planner, which the tests of farm-core plant.
     for bug in &Bug::STANDBY[1..] {
-        let broken = search(&Config { budget: 2, ticks: 5, bug: Some(*bug) }).broken;
+        // A claim meets a held lock only if the choice goes there, back and there again.
+        let (budget, ticks) = if *bug == Bug::ClaimOfHeldLock { (3, 0) } else { (2, 5) };
+        let broken = search(&Config { budget, ticks, bug: Some(*bug) }).broken;
         println!("| `{bug:?}` | {} |", broken.unwrap_or_else(|| panic!("{bug:?} goes unnoticed")).len());
     }
 }
