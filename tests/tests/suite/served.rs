@@ -124,7 +124,7 @@ fn a_switch_that_inspects_arp_is_red_in_flood_mode() -> Result<()> {
 }
 
 fn behind_port_security(mode: Mode, rule: fn(u8) -> String, code: &str) -> Result<()> {
-    let farm = Farm::up("served-port", mode)?;
+    let farm = Farm::up(if mode == Mode::Flood { "served-arp" } else { "served-port" }, mode)?;
     shut(&farm, Place::Switch, "bridge", "prerouting", &[1, 2, 3].map(rule).join("\n"))?;
     farm.namespace(Place::Router).ip("neigh flush all\n")?;
     let clients = call(&farm, Place::Remote, 50)?;
