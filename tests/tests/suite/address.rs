@@ -144,7 +144,7 @@ fn scripts_and_checks_of_a_module_stay_on_their_server() -> Result<()> {
     let farm = Farm::up("addr-checks", Mode::Directed)?;
     let app = App::small(1)?;
     let (shared, at) = (app.beside("shared")?, app.at);
-    let ask = format!("busybox wget -q -T 2 -O - http://{at}/");
+    let ask = format!("busybox wget -q -O - http://{at}/");
     let checks = format!(
         "[[check]]\nname = \"port\"\ntcp = \"{at}\"\n[[check]]\nname = \"page\"\nprogram = \"page\"\n"
     );
