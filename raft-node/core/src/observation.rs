@@ -49,7 +49,11 @@ pub fn shares(state: &ClusterState, conditions: &[Entry], observer: &Entry) -> V
         names.contains(&condition.resource) || condition.names.iter().any(|name| names.contains(name))
     };
     let mut found = Vec::new();
-    for (name, module) in state.modules.iter().filter(|(_, module)| module.has_clients()) {
+    // The time before the first start of a module is no interruption.
+    let was_served = |module: &Module| module.assignment.iter().any(|bucket| bucket.current.is_some());
+    for (name, module) in
+        state.modules.iter().filter(|(_, module)| module.has_clients() && was_served(module))
+    {
         // A condition that names no module concerns all of them.
         let concerns =
             |c: &&Entry| is_named(c, &names[name]) || !names.values().any(|other| is_named(c, other));

@@ -214,3 +214,21 @@ fn a_large_farm_that_fails_all_the_time_is_told_at_once() {
     journals.add("stopped", 30_000 * 700, &["node1", "shop1"]);
     assert!(journals.answer(&["why"]).starts_with("Cause: nginx runs 0 times"));
 }
+
+#[test]
+fn a_module_has_no_unserved_share_before_its_first_owner() {
+    let service = (IpAddr::from([192, 0, 2, 1]).into(), Protocol::Tcp, 80.into());
+    let mut module = Module {
+        services: [(service, Criterion::SourceAddress.into())].into(),
+        ..Module::new(ModuleKind::Farm, 0, 2)
+    };
+    let unserved = |module: &Module| -> Vec<u32> {
+        let modules = [(ModuleName("web".into()), module.clone())].into();
+        let state = ClusterState { modules, nodes: [(NodeId(1), node(1))].into(), ..ClusterState::default() };
+        let found = shares(&state, &[], &Entry::default());
+        found.into_iter().filter_map(|share| Some(share.observation?.unserved_permille)).collect()
+    };
+    assert!(unserved(&module).is_empty());
+    module.assignment[0].current = Some(NodeId(1));
+    assert_eq!(unserved(&module), [500]);
+}
