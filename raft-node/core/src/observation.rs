@@ -88,8 +88,13 @@ fn share(
     let fails = |condition: &Entry, node: NodeId| {
         match ConditionCode::parse(&condition.kind).map_or(Fails::Nobody, |code| code.row().fails) {
             Fails::Nobody => false,
-            // The filter keeps serving while its daemon restarts.
-            Fails::Server => condition.place() == state.name_of(node) && state.restarting(node).is_none(),
+            Fails::Server => {
+                // A condition of a module names all servers that have that fault.
+                let server = state.name_of(node);
+                let is_named = condition.resource == name.0 && condition.names.contains(&server);
+                // The filter keeps serving while its daemon restarts.
+                (is_named || condition.place() == server) && state.restarting(node).is_none()
+            }
             Fails::All => true,
         }
     };

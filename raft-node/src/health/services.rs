@@ -1,6 +1,6 @@
 //! Conditions for clients that reach a server and are not served.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use farm_core::code::ConditionCode;
 use farm_core::id::NodeId;
@@ -15,7 +15,7 @@ use farm_wire::{coded, fact_from_wire};
 use super::reach::Reached;
 use super::status::NodeReports;
 
-/// A condition names so many servers or services at most, so that it stays readable.
+/// A condition describes so many faults at most, so that it stays readable.
 const CAUSES_MAX: usize = 3;
 
 /// One condition for each code and resource. A server that clients cannot reach at all has its own condition.
@@ -23,12 +23,14 @@ pub(super) fn conditions(state: &ClusterState, reports: &NodeReports, reach: &Re
     let reached = reports.iter().filter(|(id, _)| reach.get(*id) != Some(&Reachability::Unreached));
     let services: BTreeMap<_, _> =
         reached.filter_map(|(id, look)| Some((*id, look.services.as_ref()?))).collect();
-    let mut alike: BTreeMap<(String, String), Vec<v1::Condition>> = BTreeMap::new();
-    for fault in services.values().flat_map(|report| report.faults.clone()) {
-        alike.entry((fault.code.clone(), fault.resource.clone())).or_default().push(fault);
+    let mut alike: BTreeMap<(String, String), Vec<(NodeId, &v1::Condition)>> = BTreeMap::new();
+    for (node, report) in &services {
+        for fault in &report.faults {
+            alike.entry((fault.code.clone(), fault.resource.clone())).or_default().push((*node, fault));
+        }
     }
     let forwarding = services.keys().filter_map(|sender| forwarding(state, &services, *sender));
-    alike.values().filter_map(|faults| merged(faults)).chain(forwarding).collect()
+    alike.values().filter_map(|faults| merged(state, faults)).chain(forwarding).collect()
 }
 
 /// Compares what `sender` has forwarded with what its peers have received.
@@ -64,9 +66,14 @@ fn forwarding(
     ))
 }
 
-fn merged(faults: &[v1::Condition]) -> Option<v1::Condition> {
-    let causes = faults.iter().take(CAUSES_MAX).map(|c| fact_from_wire(&c.cause, c.coded_cause.as_ref()));
-    let cause = Fact::sequence(causes);
-    let oldest = faults.iter().max_by_key(|fault| fault.since_ms)?.clone();
+fn merged(state: &ClusterState, faults: &[(NodeId, &v1::Condition)]) -> Option<v1::Condition> {
+    let (shown, rest) = faults.split_at(faults.len().min(CAUSES_MAX));
+    let causes = shown.iter().map(|(_, c)| fact_from_wire(&c.cause, c.coded_cause.as_ref()));
+    let nodes: BTreeSet<NodeId> = rest.iter().map(|(node, _)| *node).collect();
+    let more = (!nodes.is_empty()).then(|| {
+        fact!("faults_alike", "more such faults on {nodes}", nodes = state.names(&nodes).join(", "))
+    });
+    let cause = Fact::sequence(causes.chain(more));
+    let oldest = faults.iter().map(|(_, fault)| *fault).max_by_key(|fault| fault.since_ms)?.clone();
     Some(v1::Condition { coded_cause: coded(&cause), cause: cause.text, ..oldest })
 }

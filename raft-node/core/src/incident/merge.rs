@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Entry;
 use crate::code::EventCode::{
-    BucketsMoved, KeeperFailed, LeaseLost, ModuleUnusable, NodeAway, NodeIdle, NodeLeaving, NodeSilent,
-    QuorumLost, ScriptFailed,
+    BucketsMoved, CheckDown, KeeperFailed, LeaseLost, ModuleUnusable, NodeAway, NodeIdle, NodeLeaving,
+    NodeSilent, QuorumLost, ScriptFailed,
 };
 use crate::code::{EventRow, Part};
 use crate::time::UnixTime;
@@ -300,12 +300,14 @@ impl<'r> Incident<'r> {
         let missing = self.faults.iter().filter(|f| f.entry.kind == QuorumLost).flat_map(|f| &f.entry.also);
         let failed: Vec<String> =
             missing.cloned().chain(self.resources.iter().map(|r| (*r).to_owned())).collect();
+        // A health check notices a failure only after its interval and its timeout.
+        let is_late = self.faults.iter().any(|fault| fault.entry.kind == CheckDown);
         let interruption = |&Period { entry, end, .. }: &Period<'_>| Interruption {
             module: entry.resource.clone(),
             permille: entry.unserved_permille(),
             from: entry.at,
             to: end.map(|end| end.at),
-            bound: match (entry.inexact, end.filter(|end| end.inexact)) {
+            bound: match (entry.inexact || is_late, end.filter(|end| end.inexact)) {
                 (false, None) => Bound::Exact,
                 (false, Some(end)) if end.observation.is_none() => Bound::AtMost,
                 _ => Bound::AtLeast,

@@ -232,3 +232,25 @@ fn a_module_has_no_unserved_share_before_its_first_owner() {
     module.assignment[0].current = Some(NodeId(1));
     assert_eq!(unserved(&module), [500]);
 }
+
+#[test]
+fn a_fault_that_several_servers_share_counts_for_each_of_them() {
+    let mut journals = Journals { has_buckets: true, ..Journals::default() };
+    journals.open(0, ["port_blocked", "web", "node1"], "blocked on node1, node3", "");
+    let share = journals.observed(5_000).pop().and_then(|share| share.observation);
+    assert_eq!(share.map(|share| share.unserved_permille), Some(666));
+}
+
+#[test]
+fn an_outage_that_a_health_check_has_found_is_a_lower_bound() {
+    for (cause, is_bound) in [("check_down", true), ("process_down", false)] {
+        let mut journals = Journals { has_buckets: true, ..Journals::default() };
+        journals.observe(0);
+        journals.note(1_000, ["node1", cause, "web"], "it failed");
+        journals.open(1_000, ["not_served", "web", "-"], "no node serves web", "");
+        journals.observe(1_500);
+        journals.observe(2_000);
+        let answer = journals.answer(&["why"]);
+        assert_eq!(answer.contains("at least"), is_bound, "{answer}");
+    }
+}
