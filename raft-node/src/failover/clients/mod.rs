@@ -30,6 +30,8 @@ use super::prober::ProbeResults;
 
 /// Clients repeat a SYN after a second, so a shorter interval would show nothing earlier.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The interval while there is a fault, so that the record has its end within a second.
+const CHECK_FAULT_EVERY: Duration = Duration::from_millis(500);
 /// Services that peers try in one round. Further ones take turns, so that a port scan causes little work.
 const PROBES_PER_ROUND: usize = 2;
 
@@ -59,11 +61,12 @@ impl ClientCheck {
             resolution: Resolution::default(),
             turn: 0,
         };
+        let mut has_fault = false;
         loop {
-            tokio::time::sleep(CHECK_EVERY).await;
+            tokio::time::sleep(if has_fault { CHECK_FAULT_EVERY } else { CHECK_EVERY }).await;
             let snapshot = checker.context.cluster.snapshot();
             if let Some(own) = snapshot.state.nodes.get(&checker.context.cluster.me()) {
-                checker.check(&snapshot.state, own).await;
+                has_fault = checker.check(&snapshot.state, own).await;
             }
         }
     }
@@ -81,7 +84,8 @@ struct Checker {
 }
 
 impl Checker {
-    async fn check(&mut self, state: &ClusterState, own: &Node) {
+    /// Whether it has found a fault.
+    async fn check(&mut self, state: &ClusterState, own: &Node) -> bool {
         let open = open_services(state, own);
         let own_ports = state.own_ports(&self.context.host.local_ports);
         let facts =
@@ -98,8 +102,10 @@ impl Checker {
         let mut faults = self.faults(now, state, own);
         faults
             .extend(self.resolution.check(&self.context.host, state, own.id, &reach.reached, &counts).await);
+        let has_fault = !faults.is_empty();
         let report = v1::ServiceReport { faults, routed: self.reader.routed(), peers, age_ms: 0 };
         self.context.results.put_services(report, now);
+        has_fault
     }
 
     fn observe_services(&mut self, now: BootTime, facts: &BTreeMap<ServiceKey, LocalFacts>, counts: &Counts) {
