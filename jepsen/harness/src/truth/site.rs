@@ -122,7 +122,7 @@ impl Site {
             Act::Firewall(..) => self.run(node, "nft 'add table inet host; delete table inet host'", node),
             Act::Start(_) => self.forget_override(node).and_then(|()| self.crash(node)),
             Act::Lab(fault) if fault.disconnects() => self.farm.heal(node),
-            Act::Lab(fault) if self.has_daemon(node)? => fault.repair(&self.farm, node),
+            Act::Lab(Fault::Freeze) if self.has_daemon(node)? => self.farm.thaw(node),
             Act::Lab(_) => Ok(()),
             Act::Call(_, end) => end(self, node),
         }

@@ -4,6 +4,9 @@ use std::fmt;
 
 use serde_json::Value;
 
+/// The smallest share, in thousandths, that the clients of an episode feel without a gap.
+const FELT_PERMILLE: u64 = 250;
+
 /// A condition or an event.
 pub struct Finding<'a> {
     pub code: &'a str,
@@ -71,14 +74,15 @@ pub enum Claim {
     Exact,
     /// Clients were not served, perhaps for longer: the times are bounds, or it concerns a share of the clients.
     AtLeast,
-    /// It is the view of an isolated server, or an upper bound.
+    /// It is the view of an isolated server, an upper bound, or a share too small for the clients of an episode.
     Possible,
 }
 
 /// The start, the end and the claim of each interruption of an incident. Several nodes may record the same one.
 pub fn outages(why: &Value) -> Vec<(u64, Option<u64>, Claim)> {
     let read = |gap: &Value| {
-        let claim = if gap["at_most"] == true || !text(&gap["view_of"]).is_empty() {
+        let is_small = gap["unserved_permille"].as_u64() < Some(FELT_PERMILLE);
+        let claim = if is_small || gap["at_most"] == true || !text(&gap["view_of"]).is_empty() {
             Claim::Possible
         } else if gap["at_least"] == true || gap["unserved_permille"] != 1_000 {
             Claim::AtLeast

@@ -78,14 +78,14 @@ pub const CONSEQUENCES: &[&str] = &[
     "unsteady",
 ];
 
-const MAINTENANCE: &[&str] = &["node_maintenance", "maintenance_on"];
-const STOPPED: &[&str] = &["module_closing", "application_stopping", "is_stopped"];
-const WEIGHT: &[&str] = &["weight_set", "unowned_weightless"];
+const MAINTENANCE: &[&str] = &["node_maintenance", "maintenance_on", "obstacle_maintenance"];
+const STOPPED: &[&str] = &["module_closing", "application_stopping", "is_stopped", "obstacle_not_up"];
+const WEIGHT: &[&str] = &["weight_set", "unowned_weightless", "obstacle_weight"];
 const CRASHED: &[&str] = &["process_down", "application_stopped"];
 const NO_START: &[&str] = &["script_failed", "script_error", "script_exited", "application_stopped"];
 const CHECK: &[&str] = &["check_down", "resource_down", "not_healthy", "application_stopped"];
 const FILTER: &[&str] = &["filter_lost", "no_filter"];
-const SILENT: &[&str] = &["node_silent", "no_leader", "quorum_lost"];
+const SILENT: &[&str] = &["node_silent", "no_leader", "quorum_lost", "obstacle_unreachable"];
 const NO_LEASE: &[&str] = &["node_idle", "no_lease", "lease_lost"];
 const UNREACHED: &[&str] = &["node_unreached", "service_network_down", "link_changed"];
 const NO_LISTENER: &[&str] = &["no_listener"];
@@ -122,7 +122,13 @@ pub const OPERATOR: &[Trouble] = &[
         &[WEIGHT],
         Desk("farmctl module weight $MODULE $NODE 0", RESET_WEIGHTS),
     ),
-    row("the daemon is stopped", Withdrawal, &[One], &[&["node_away"]], Act::Lab(Fault::Terminate)),
+    row(
+        "the daemon is stopped",
+        Withdrawal,
+        &[One],
+        &[&["node_away", "obstacle_daemon"]],
+        Act::Lab(Fault::Terminate),
+    ),
     row(
         "the weight is doubled",
         Harmless,
@@ -194,7 +200,7 @@ pub const OPERATOR: &[Trouble] = &[
         "the address of the server is changed",
         Failure,
         &[One],
-        &[SILENT, UNREACHED],
+        &[SILENT, UNREACHED, &["address_missing"]],
         Server(
             "ip addr del $ADDRESS/24 dev eth0; ip addr add 10.77.0.40/24 dev eth0
              ip route replace default via $ROUTER",
