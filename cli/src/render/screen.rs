@@ -140,7 +140,10 @@ pub(super) fn open_shares<'a>(
         })
     };
     let is_down = |id: u64| status.lives.iter().any(|life| life.node == id && !accepts_clients(status, life));
-    status.shares.iter().filter(move |share| !closed(share.node) && !is_down(share.node))
+    // The last server is still up while its stop script runs.
+    let name = status.module.as_ref().map(|module| &module.name);
+    let is_served = !cluster.conditions.iter().any(|c| c.code == "not_served" && Some(&c.resource) == name);
+    status.shares.iter().filter(move |share| is_served && !closed(share.node) && !is_down(share.node))
 }
 
 /// The state of a module, and its level.
