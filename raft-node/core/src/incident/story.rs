@@ -94,6 +94,7 @@ pub fn story(known: &Known<'_>, question: &Question) -> Option<Story> {
         (None, Some(end)) => format!("Now: resolved after {}", elapsed(end.0.saturating_sub(cause.at.0))),
         (None, None) => format!("Now: no open problem with {}", cause.resource),
     });
+    lines.extend(end.into_iter().flat_map(|_| remaining(incident, known)));
     lines.extend(others(&all, incident).filter(|_| question.about.is_empty() && question.at.is_none()));
     lines.push(format!("Next: {next}"));
     let resources: BTreeSet<&str> =
@@ -277,6 +278,22 @@ fn current<'r>(incident: &Incident<'r>, known: &Known<'r>) -> Option<&'r Entry> 
     let yellow = known.live.iter().filter(is_own).filter(|_| incident.end().is_none());
     let rank = |entry: &&Entry| (!entry.is_symptom(), entry.unserved_permille() == 0, entry.at);
     red.max_by_key(rank).or_else(|| yellow.max_by_key(rank))
+}
+
+/// The warnings that still hold for the resources of a resolved incident.
+fn remaining(incident: &Incident<'_>, known: &Known<'_>) -> Vec<String> {
+    let is_own = |e: &&Entry| {
+        e.part() == Part::Follows
+            && e.kind != ConditionCode::Unsteady
+            && incident.resources.contains(e.resource.as_str())
+    };
+    known
+        .live
+        .iter()
+        .filter(is_own)
+        .take(OTHERS)
+        .map(|warning| format!("Warning: {}", warning.text))
+        .collect()
 }
 
 /// The condition of a module that is not served names the obstacle, so its command comes first.
