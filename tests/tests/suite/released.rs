@@ -188,8 +188,8 @@ fn a_fresh_server_restores_the_backup_of_a_release() -> Result<()> {
         let before: Value = serde_json::from_str(&read_to_string(release.join("module-shop.json"))?)?;
         let now = answer(&farm, ONE, &["module", "show", "shop", "--json"])?;
         for setting in ["vips", "services", "drain_ms", "kind"] {
-            let (before, now) = (&before["module"][setting], &now["module"][setting]);
-            ensure!(before == now, "{setting} was {before} and is {now}");
+            let differs = difference(&before["module"][setting], &now["module"][setting]);
+            ensure!(differs.is_none(), "{setting}{}", differs.unwrap_or_default());
         }
         let exported = farm.directory(ONE)?.join("shop");
         farm.farmctl(ONE, &["module", "export", "shop", &exported.to_string_lossy()])?;

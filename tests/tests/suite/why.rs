@@ -91,7 +91,10 @@ fn an_application_that_fails_there_has_its_own_story(farm: &Farm, node: Place, a
 fn an_outage_is_told_while_it_lasts_and_with_its_length_afterwards() -> Result<()> {
     let farm = Farm::up("why-quorum", Mode::Directed)?;
     let [left, dead @ ..] = ALL;
+    let known = farm.events(left)?.len();
     dead.iter().try_for_each(|node| farm.power_off(*node))?;
+    // Until its peers count as unreachable, it knows only that it has no lease.
+    farm.await_event(left, "quorum_lost", known)?;
     let lines = await_story(&farm, left, "", &format!("Clients: {WEB_MODULE} not served since "))?;
     ensure!(
         lines[0].starts_with(&format!("Cause: {left} lost quorum and accepts no clients: ")),
