@@ -209,8 +209,10 @@ fn peers_confirm_a_failure_of_a_service_that_balances_by_address() -> Result<()>
     farm.add_service(service, "source-address")?;
     farm.nodes().try_for_each(|node| shut(&farm, node, "inet", "output", "tcp sport 8090 drop"))?;
     let sources = SynStream::clients(Place::Client, Family::V4, 60);
+    let known = farm.events(ONE)?.len();
     let clients = SynStream { from: Place::Client, sources, service: service.at, rate: 50 }.start(&farm)?;
     await_red(&farm, "connections_failing", &["node1", "node2", "node3"])?;
+    ensure!(farm.events(ONE)?[known..].iter().all(|event| event.kind != "buckets_moved"), "all fail alike");
     // The answers reach the peers, but not the clients, like those to a flood with forged sources.
     shut(&farm, Place::Client, "inet", "input", "tcp sport 8090 drop")?;
     farm.nodes().try_for_each(|node| reopen(&farm, node, "inet"))?;

@@ -141,13 +141,13 @@ impl ServiceWatch {
         self.stall.lasts(now) && self.obstacle(now).is_none() && !self.full
     }
 
-    /// Takes the result of the `attempts` that peers have made at once.
-    pub fn on_probe(&mut self, answered: bool, attempts: u64) {
+    /// Takes the result of the `attempts` that peers have made at once. `answered` is `None` if their failure proves nothing.
+    pub fn on_probe(&mut self, answered: Option<bool>, attempts: u64) {
         self.resets += attempts;
-        if answered {
-            self.forget_attempts();
-        } else {
-            self.failed_probes = self.failed_probes.saturating_add(1);
+        match answered {
+            Some(true) => self.forget_attempts(),
+            Some(false) => self.failed_probes = self.failed_probes.saturating_add(1),
+            None => {}
         }
     }
 

@@ -21,7 +21,7 @@ struct Server {
     now: BootTime,
     obstacle: Option<Obstacle>,
     full: bool,
-    /// Whether a peer gets an answer; `None` if no peer can try.
+    /// Whether a peer gets an answer; `None` if its failure proves nothing.
     answers: Option<bool>,
     /// The resets of peers since the last sample.
     resets: u64,
@@ -35,9 +35,9 @@ impl Server {
             self.now = self.now + Span::seconds(1);
             let completions = counts.completions + std::mem::take(&mut self.resets);
             self.watch.observe(self.now, ServiceCounts { completions, ..counts }, self.obstacle, self.full);
-            if let Some(answered) = self.answers.filter(|_| self.watch.wants_probe(self.now)) {
+            if self.watch.wants_probe(self.now) {
                 self.resets = 2;
-                self.watch.on_probe(answered, self.resets);
+                self.watch.on_probe(self.answers, self.resets);
             }
             first = first.or(self.watch.fault(self.now, false).map(|(fault, _)| fault));
         }
@@ -169,5 +169,15 @@ fn every_peer_has_a_source_in_a_bucket_of_every_server() {
             assert_eq!(assignment[bucket.index()].current, Some(NodeId(target)), "{criterion:?}");
             assert!(!source.is_borrowed() || criterion != Criterion::SourcePort);
         }
+    }
+}
+
+#[test]
+fn an_attempt_that_proves_nothing_does_not_make_a_server_sound() {
+    let mut server = Server::default();
+    server.run(5, FAILING);
+    for _ in 0..20 {
+        server.run(1, FAILING);
+        assert!(server.watch.wants_probe(server.now) && !server.watch.is_sound(server.now));
     }
 }

@@ -19,8 +19,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
 /// Peers that try at once. The second one covers a fault of the first.
 const PEERS: usize = 2;
 
-/// Whether a peer gets an answer from one of the `ports` of `service` on this server, and the number of attempts; `None` if none
-/// can try. A switch may drop a borrowed source, so such an attempt fails only if packets with foreign sources have just come
+/// Whether a peer gets an answer from one of the `ports` of `service` on this server (`None` if no attempt tells), and the number
+/// of attempts. A switch may drop a borrowed source, so such an attempt fails only if packets with foreign sources have just come
 /// from that peer (`forwards`).
 pub(super) async fn ask_peers(
     cluster: &Cluster,
@@ -29,7 +29,7 @@ pub(super) async fn ask_peers(
     service: ServiceKey,
     ports: &[u16],
     forwards: impl Fn(NodeId) -> bool,
-) -> Option<(bool, u64)> {
+) -> (Option<bool>, u64) {
     let me = cluster.me();
     let is_peer = |n: &&Node| n.id != me && n.role == Role::Server && cluster.absence(n.id).is_none();
     let with_source = |n: &Node| Some((n.id, probe_source(state, n.id, me, service)?));
@@ -56,7 +56,7 @@ pub(super) async fn ask_peers(
         count += answers.len() as u64;
         answered = answered.max(answers.into_iter().max().filter(|answered| *answered || can_fail));
     }
-    Some((answered?, count))
+    (answered, count)
 }
 
 /// Tries a configured service on `target`; `None` if this server cannot.

@@ -157,7 +157,7 @@ impl Checker {
             let Some((ports, are_all)) = facts.get(&service).map(|facts| facts.ports_to_try(service)) else {
                 continue;
             };
-            let answered = attempt::ask_peers(
+            let (answered, attempts) = attempt::ask_peers(
                 &self.context.cluster,
                 &self.context.peers,
                 state,
@@ -166,12 +166,11 @@ impl Checker {
                 forwards,
             )
             .await;
-            let is_proof = |(answered, _): &(bool, u64)| {
+            let is_proof = |answered: &bool| {
                 *answered || (are_all && !(self.reader.rules(&service).selective || may_be_crowded()))
             };
-            if let Some((answered, attempts)) = answered.filter(is_proof) {
-                self.services.entry(service).or_default().on_probe(answered, attempts);
-            }
+            let answered = answered.filter(is_proof);
+            self.services.entry(service).or_default().on_probe(answered, attempts);
         }
     }
 
