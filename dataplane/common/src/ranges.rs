@@ -66,7 +66,8 @@ impl Slot {
     #[inline(always)]
     fn skip(&self, at: usize, step: usize, key: u32) -> usize {
         let difference = i64::from(key) - i64::from(self.record(at + step - 1).start);
-        (core::hint::black_box(difference) >> 63) as usize & step
+        // Not an arithmetic shift: the verifier of Linux 6.12 follows its two results apart.
+        (core::hint::black_box(difference).cast_unsigned() >> 32) as usize & step
     }
 
     #[inline(always)]
