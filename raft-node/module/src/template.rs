@@ -104,6 +104,21 @@ mod tests {
     }
 
     #[test]
+    fn no_template_acts_on_a_few_slow_seconds() {
+        for (names, seconds) in [(&TEMPLATES[..], 5), (&MIRROR_TEMPLATES[..], 10)] {
+            for name in names {
+                let mut files = template(name).unwrap();
+                let settings = &mut files.0.get_mut(SETTINGS).unwrap().bytes;
+                let text = String::from_utf8_lossy(settings).replace("_network = false", "_network = true");
+                *settings = text.into_bytes();
+                for check in Definition::parse("shop", files).unwrap().checks {
+                    assert!(check.timeout.as_secs() >= seconds, "{name}: {}", check.name);
+                }
+            }
+        }
+    }
+
+    #[test]
     fn the_address_template_is_valid_also_with_its_examples_enabled() {
         let mut files = template("address").unwrap();
         assert!(!Definition::parse("shop", files.clone()).unwrap().has_application());

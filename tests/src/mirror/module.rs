@@ -58,9 +58,11 @@ impl<'a> Module<'a> {
         module.set("private_network", "true")?;
         module.set("engine", &format!("'{}'", name_of(&engine)))?;
         module.set("size", &format!("'{}MiB'", application.volume_mib()))?;
+        module.set("timeout", "'60s'")?;
         module.edit(|text| {
             // A check takes seconds in emulation, and a campaign would exceed any restart limit.
-            let text = text.replace("[[check]]", "[[check]]\ninterval = '10s'\ntimeout = '60s'");
+            let text = text.replace("\ninterval = \"2s\"", "");
+            let text = text.replace("[[check]]", "[[check]]\ninterval = '10s'");
             format!(
                 "loop_interval = '0s'\n{}",
                 text.replace("192.0.2.10", &application.virtual_ip().to_string())

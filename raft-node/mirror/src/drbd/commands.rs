@@ -29,8 +29,9 @@ const NET_OPTIONS: &[&str] = &[
     "--after-sb-2pri=disconnect",
 ];
 
-/// A resynchronization uses an idle link fully, and slows down to 20 MiB/s while the application uses the disk.
-const RESYNC_OPTIONS: &str = "--resync-rate=100M --c-max-rate=1G --c-min-rate=20M --c-fill-target=1M";
+/// A resynchronization uses an idle link fully, and slows down to 4 MiB/s while the application uses the disk. DRBD
+/// never yields below that rate, so it must be a small part of what a slow disk can write synchronously.
+const RESYNC_OPTIONS: &str = "--resync-rate=100M --c-max-rate=1G --c-min-rate=4M --c-fill-target=1M";
 
 const FENCING: &str = "--fencing=resource-and-stonith";
 

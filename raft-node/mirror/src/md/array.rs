@@ -17,8 +17,9 @@ use super::system::{while_busy, write_attribute};
 use crate::error::{At, Result};
 use crate::{Progress, tool};
 
-/// In KiB/s. md's default of 1000 would leave a busy primary without a secondary for hours.
-const SLOWEST_RESYNC: &str = "20480";
+/// In KiB/s. md yields to the application only above this rate. Its default of 1000 would leave a busy primary without a
+/// secondary for hours.
+const SLOWEST_RESYNC: &str = "4096";
 /// Ample time for a thread to start and to queue for md's lock.
 const QUEUE_TIME: Duration = Duration::from_millis(200);
 
