@@ -10,8 +10,8 @@ cd "$(dirname "$0")/.."
 
 # The oldest of the distributions has it: RHEL 9. conf/package/farm.toml names it, too.
 GLIBC=2.34
-# Where distributions of RPM look for what `make install` puts at Debian's places.
-RPM_PLACES='s,"/usr/share/doc/farm/copyright,"/usr/share/licenses/farm/LICENSE,; s,"/usr/share/zsh/vendor-completions/,"/usr/share/zsh/site-functions/,'
+# Where distributions of RPM look for what `make install` puts at Debian's places. They have no dpkg.
+RPM_PLACES='/dpkg.cfg.d/d; s,"/usr/share/doc/farm/copyright,"/usr/share/licenses/farm/LICENSE,; s,"/usr/share/zsh/vendor-completions/,"/usr/share/zsh/site-functions/,'
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 work=$target/package

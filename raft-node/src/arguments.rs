@@ -1,7 +1,9 @@
 //! The command line of the daemon.
 
+use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::sync::LazyLock;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
@@ -9,7 +11,7 @@ use farm_core::Problem;
 use farm_core::apply::LEVEL;
 use farm_core::id::FeatureLevel;
 use farm_core::model::Role;
-use farm_supervisor::LOG_LIMITS;
+use farm_supervisor::{LOG_LIMITS, open_scratch_directories};
 
 use crate::config::{Config, RoleName, default_pin_dir, default_socket};
 use crate::operations::recover::recover;
@@ -61,6 +63,13 @@ enum Part {
     /// Removes the filter, the virtual IPs and the guard that a killed daemon has left on this machine. The daemon must
     /// not run. After `systemctl stop farmd` nothing is left.
     Cleanup,
+    /// Runs a command that upgrades the application of a mirror, such as `dnf upgrade`. Meanwhile a secondary has writable,
+    /// temporary directories, and a primary restarts the application instead of failing over. apt and dpkg do not need this.
+    Packages {
+        /// The command and its arguments. Without one, this is the hook of dpkg.
+        #[arg(trailing_var_arg = true)]
+        command: Vec<OsString>,
+    },
     /// Writes the manual pages of farmd.
     #[command(hide = true)]
     Man {
@@ -111,8 +120,8 @@ struct Applog {
 #[must_use]
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // Manual pages are for every user.
-    if !matches!(arguments.part, Some(Part::Man { .. })) {
+    // Manual pages are for every user, and a package manager would inherit the umask.
+    if !matches!(arguments.part, Some(Part::Man { .. } | Part::Packages { .. })) {
         farm_host::file::set_private_umask();
     }
     let json = arguments.json;
@@ -126,6 +135,9 @@ pub fn main() -> ExitCode {
             restore(&config, &options.file, options.yes)
         }
         Arguments { part: Some(Part::Cleanup), config, .. } => cleanup(&config),
+        Arguments { part: Some(Part::Packages { command }), config, .. } => {
+            return exit_code(packages(&config, &command), json);
+        }
         Arguments { part: Some(Part::Man { directory }), .. } => manual(&directory),
         Arguments { check: true, config, role, needs_level, part: None, .. } => {
             check(&config, role, needs_level.map(FeatureLevel))
@@ -183,6 +195,24 @@ fn cleanup(config: &Path) -> Result<(), Problem> {
     crate::run::runtime()?.block_on(farm_traffic::cleanup(&pin_dir, &table, &socket))
 }
 
+fn packages(config: &Path, command: &[OsString]) -> Result<ExitCode, Problem> {
+    let data_dir = Config::load(config, None)?.data_dir;
+    let Some((program, arguments)) = command.split_first() else {
+        return open_scratch_directories(&data_dir).map(|()| ExitCode::SUCCESS);
+    };
+    let _upgrading = farm_mirror::packages::lock(&data_dir)?;
+    open_scratch_directories(&data_dir)?;
+    // The exit codes are those of a shell.
+    let code = match Command::new(program).args(arguments).status() {
+        Ok(status) => status.code().or(status.signal().map(|signal| 128 + signal)),
+        Err(error) => {
+            eprintln!("farmd: cannot run {}: {error}", program.display());
+            Some(127)
+        }
+    };
+    Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
 /// One page for the daemon, and one for each of its commands.
 fn manual(directory: &Path) -> Result<(), Problem> {
     let mut farmd = Arguments::command().disable_help_subcommand(true);
@@ -236,6 +266,14 @@ mod tests {
             "systemd would kill a hand-over"
         );
         assert!(!arguments.check && example.ends_with(&format!("; {installed}.")), "{installed}: {example}");
+    }
+
+    #[test]
+    fn the_command_of_an_upgrade_keeps_its_options() {
+        let arguments =
+            Arguments::try_parse_from(["farmd", "packages", "dnf", "-y", "--config", "x"]).unwrap();
+        let Some(Part::Packages { command }) = arguments.part else { panic!("another command") };
+        assert_eq!(command, ["dnf", "-y", "--config", "x"]);
     }
 
     #[test]

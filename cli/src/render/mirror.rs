@@ -35,6 +35,10 @@ pub(super) fn details(mirror: &MirrorView<'_>) -> String {
     lines.extend(
         mirror.verified().map(|result| format!("verified at {}: {}", time(result.at_ms), verified(result))),
     );
+    lines.extend(mirror.servers.into_iter().filter_map(|server| {
+        let packages = Some(&server.replica()?.packages).filter(|packages| !packages.is_empty())?;
+        Some(format!("packages on {}: {}", server.name, packages.join(", ")))
+    }));
     lines.extend(mirror.kept().map(|(node, file)| format!("earlier copy kept on {node}: {file}")));
     format!("  {}\n", lines.join("\n  "))
 }

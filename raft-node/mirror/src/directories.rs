@@ -15,12 +15,12 @@ use nix::libc::{O_DIRECTORY, O_NOFOLLOW};
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use serde::{Deserialize, Serialize};
 
-use crate::Plan;
 use crate::copy::walk;
 use crate::error::{At, Result, quoted};
 use crate::mounts::MountTable;
 use crate::users::{self, FileId};
 use crate::volume::rename;
+use crate::{Plan, Scratch};
 
 /// A replicated directory, as the manifest has it.
 #[derive(Serialize, Deserialize)]
@@ -33,13 +33,19 @@ pub(crate) struct Directory {
     pub outgoing: PathBuf,
 }
 
+const MANIFEST: &str = "directories.json";
+
 fn manifest(plan: &Plan) -> PathBuf {
-    plan.home.join("directories.json")
+    plan.home.join(MANIFEST)
 }
 
 /// The directories of the manifest. There are none before the first [`seal`].
 pub(crate) fn recorded(plan: &Plan) -> Result<Vec<Directory>> {
-    let path = manifest(plan);
+    recorded_in(&plan.home)
+}
+
+pub(crate) fn recorded_in(home: &Path) -> Result<Vec<Directory>> {
+    let path = home.join(MANIFEST);
     match fs::read(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         read => serde_json::from_slice(&read.at(&path)?).at(&path),
@@ -64,6 +70,7 @@ pub(crate) fn seal(plan: &Plan) -> Result<Vec<Directory>> {
 
 /// Renames the `content` of each directory back to its path, and deletes the manifest.
 pub(crate) fn release(plan: &Plan, content: impl Fn(&Directory) -> &PathBuf) -> Result<()> {
+    Scratch::of(&plan.home).close()?;
     for directory in recorded(plan)? {
         let (content, path) = (content(&directory), &directory.path);
         if path.exists() {
@@ -189,7 +196,7 @@ fn open(path: &Path) -> io::Result<File> {
     File::options().read(true).custom_flags(O_DIRECTORY | O_NOFOLLOW).open(path)
 }
 
-fn is_immutable(path: &Path) -> io::Result<bool> {
+pub(crate) fn is_immutable(path: &Path) -> io::Result<bool> {
     Ok(ioctl_getflags(open(path)?)?.contains(IFlags::IMMUTABLE))
 }
 

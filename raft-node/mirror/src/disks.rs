@@ -20,8 +20,8 @@ use crate::mounts::{self, MountTable};
 use crate::retry::retry;
 use crate::volume::{Volume, free_bytes, remove_tree, set_fallback_aside};
 use crate::{
-    Disk, Engine, EngineConfig, EngineStatus, LinkState, LocalCopy, Plan, Storage, Survey, directories,
-    preflight,
+    Disk, Engine, EngineConfig, EngineStatus, LinkState, LocalCopy, Plan, Scratch, Storage, Survey,
+    directories, preflight,
 };
 
 /// The storage of this machine.
@@ -209,6 +209,8 @@ impl LocalCopy for DiskCopy {
                 if self.engine.needs_flushes() { mounts::mount } else { mounts::mount_without_flushes };
             mount(&self.engine.device(), &self.root)?;
         }
+        // After the mount above, because from then on no scratch directory is opened.
+        Scratch::of(&self.plan.home).close()?;
         let table = MountTable::read()?;
         let mut missing =
             directories.iter().filter(|d| table.device_at(&d.path) != table.device_at(&self.root));

@@ -230,6 +230,36 @@ fn an_unmounted_directory_is_empty_and_immutable_despite_a_visitor() {
 }
 
 #[test]
+fn what_a_package_writes_on_a_secondary_never_reaches_the_volume() {
+    let server = Server::new();
+    let (copy, scratch) = (server.start(), Scratch::of(&server.plan.home));
+    let before = server.content();
+    scratch.open().unwrap();
+    assert_eq!(server.content(), before, "a primary keeps its volume");
+
+    copy.unmount().unwrap();
+    scratch.open().unwrap();
+    fs::write(server.data.join("flag"), "").unwrap();
+    // The next call of dpkg, and a secondary that connects again.
+    scratch.open().unwrap();
+    copy.seal().unwrap();
+    scratch.close_if_idle(&server.disk).unwrap();
+    assert!(server.data.join("flag").exists());
+
+    fs::create_dir(server.data.join("base")).unwrap();
+    let mut script = server.visitor();
+    copy.mount().unwrap();
+    assert_eq!(script.wait().unwrap().signal(), Some(nix::libc::SIGKILL));
+    assert_eq!(server.content(), before);
+    copy.unmount().unwrap();
+    fs::write(server.data.join("flag"), "").unwrap_err();
+
+    scratch.open().unwrap();
+    assert_eq!(copy.move_out(true).unwrap(), None);
+    assert_eq!(server.content(), before);
+}
+
+#[test]
 fn the_volume_keeps_its_space_and_works_on_a_full_disk() {
     let server = Server::new();
     let copy = server.start();

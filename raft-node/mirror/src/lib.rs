@@ -26,12 +26,14 @@ mod md;
 mod mounts;
 mod preflight;
 mod retry;
+mod scratch;
 mod storage;
 mod tool;
 mod users;
 mod volume;
 
 pub mod fake;
+pub mod packages;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -40,6 +42,7 @@ pub use engine::{Disk, Engine, EngineConfig, EngineStatus, Link, LinkState, Prog
 pub use error::Result;
 pub use executor::{Executor, Observed};
 pub use preflight::{check_engine, check_owners};
+pub use scratch::Scratch;
 pub use storage::{LocalCopy, Owner, Plan, Storage, Survey};
 
 /// Ignores poisoning, because no value in this crate is left half changed by a panic.

@@ -54,7 +54,8 @@ pub(super) fn reported(state: &ClusterState, reports: &NodeReports) -> Vec<v1::C
 /// `now_ms` is Unix time.
 pub(super) fn conditions(mirror: &MirrorView<'_>, now_ms: u64) -> Vec<v1::Condition> {
     let faults = mirror.servers.into_iter().filter_map(|server| fault(mirror.name, server));
-    faults.chain(redundancy(mirror, now_ms)).chain(difference(mirror)).chain(space(mirror)).collect()
+    let found = faults.chain(redundancy(mirror, now_ms)).chain(difference(mirror)).chain(space(mirror));
+    found.chain(versions(mirror)).collect()
 }
 
 fn show(module: &str) -> String {
@@ -175,6 +176,30 @@ fn difference(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
         cause,
         &format!("farmctl module verify {module} --wait"),
     ))
+}
+
+/// A server that reports no packages may have an earlier version of Farm.
+fn versions(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
+    let [first, second] = mirror.servers;
+    let (one, two) = (&first.replica()?.packages, &second.replica()?.packages);
+    if one.is_empty() || two.is_empty() || one == two {
+        return None;
+    }
+    let only = |own: &[String], peer: &[String]| {
+        let differing: Vec<_> = own.iter().filter(|package| !peer.contains(package)).collect();
+        Fact::all_of(if differing.is_empty() { own.iter().collect() } else { differing })
+    };
+    let module = mirror.name;
+    let cause = fact!(
+        "mirror_versions_differ",
+        "the versions of {module} differ: {node} has {packages}, but {peer} has {others}; upgrade the older server",
+        module,
+        node = first.name,
+        packages = only(one, two),
+        peer = second.name,
+        others = only(two, one)
+    );
+    Some(condition(ConditionCode::MirrorVersionsDiffer, module, cause, &show(module)))
 }
 
 fn space(mirror: &MirrorView<'_>) -> Option<v1::Condition> {

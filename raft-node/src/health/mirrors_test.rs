@@ -78,6 +78,10 @@ fn verified(at_ms: u64, different_bytes: u64) -> impl FnOnce(&mut v1::Replica) {
     move |replica| replica.verified = Some(v1::Verification { at_ms, different_bytes })
 }
 
+fn has(version: &str) -> impl FnOnce(&mut v1::Replica) {
+    move |replica| replica.packages = vec!["common 248".into(), format!("server {version}")]
+}
+
 #[test]
 fn a_mirror_that_is_synchronized_or_stopped_has_no_condition() {
     let repaired = Reported::healthy().with(1, verified(1, 4096)).with(2, verified(2, 0));
@@ -87,6 +91,8 @@ fn a_mirror_that_is_synchronized_or_stopped_has_no_condition() {
         Reported::healthy().silent(2),
         Reported::alone().stopped(1).stopped(2),
         repaired,
+        Reported::healthy().with(1, has("15.8")),
+        Reported::healthy().with(1, has("15.8")).with(2, has("15.8")),
     ] {
         assert_eq!(conditions(&reported.view(), 60_000), []);
     }
@@ -109,6 +115,12 @@ fn each_risk_has_one_condition() {
         (Reported::alone().with(2, |r| r.disk_failed = true), 0, ("mirror_disk_failed", red), "on node2"),
         (Reported::healthy().with(1, verified(1, 4096)), 0, ("mirror_differs", red), "4 KiB"),
         (Reported::healthy().with(1, |r| r.free_bytes = Some(99)), 0, ("mirror_space_low", yellow), "10%"),
+        (
+            Reported::healthy().with(1, has("15.8")).with(2, has("15.9")),
+            0,
+            ("mirror_versions_differ", yellow),
+            "node1 has server 15.8, but node2 has server 15.9",
+        ),
     ] {
         let [found] = conditions(&reported.view(), now_ms).try_into().expect(expected.0);
         assert_eq!((&*found.code, found.passing), expected);

@@ -38,6 +38,7 @@ use farm_telemetry::redact::Redact;
 pub use home::Home;
 use keeper::Keeper;
 use mirror::Volumes;
+pub use mirror::packages::open_scratch_directories;
 pub use mirror::{MirrorRoute, distrust_volumes, first_port, mirrors_handed_over};
 use readiness::Wanted;
 pub use runs::{RunLabels, Runs};

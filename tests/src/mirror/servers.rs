@@ -59,8 +59,7 @@ impl Servers {
     /// # Errors
     /// The first step that failed.
     pub fn install(&self) -> Result<()> {
-        const PACK: &str =
-            "strip usr/bin/*; tar -cf farm.tar usr/bin/* usr/lib/sysctl.d/* usr/lib/systemd/system/*";
+        const PACK: &str = "strip usr/bin/*; tar -cf farm.tar usr/bin/* usr/lib/sysctl.d/* usr/lib/systemd/system/* etc/dpkg/*/farm";
         const UNPACK: &str = "tar -xiC / -b 2048; sysctl -qp /usr/lib/sysctl.d/99-farm-sysctl.conf
             systemctl enable --quiet farmd farm-applications; sync
             systemctl kill --signal=KILL farmd || true; systemctl start farm-applications

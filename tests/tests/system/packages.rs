@@ -116,7 +116,7 @@ fn build(directory: &Path) -> Result<File> {
         scripts/packages.sh "$out" "{CURRENT}=$BUILT" "{BEFORE}=$BUILT" "{TOO_OLD}=$out/old"
         cd "$out"; tar -cf packages.tar *.deb *.rpm
         diff <(dpkg-deb --fsys-tarfile farm_{CURRENT}-*.deb | tar -t | sed -n 's,^\./\(.*[^/]\)$,/\1,p' |
-            sed 's,/doc/farm/copyright,/licenses/farm/LICENSE,; s,/vendor-completions/_,/site-functions/_,' | sort) \
+            sed '/dpkg.cfg.d/d; s,/doc/farm/copyright,/licenses/farm/LICENSE,; s,/vendor-completions/_,/site-functions/_,' | sort) \
             <(rpm -qp --queryformat '[%{{FILEMODES:perms}} %{{FILENAMES}}\n]' farm-{CURRENT}-*.rpm | sed -n 's/^-[^ ]* //p' | sort) >&2"#,
         directory.display()
     ))?;

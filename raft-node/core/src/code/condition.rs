@@ -115,6 +115,7 @@ codes! {
     MirrorInDoubt = "mirror_in_doubt" => red("The copies of {name} must be compared", "Les copies de {name} doivent être comparées");
     MirrorResynchronizing = "mirror_resynchronizing" => yellow("{name} is being resynchronized", "{name} est en cours de resynchronisation");
     MirrorSpaceLow = "mirror_space_low" => yellow("The volume of {name} is nearly full", "Le volume de {name} est presque plein");
+    MirrorVersionsDiffer = "mirror_versions_differ" => yellow("The servers of {name} have different versions", "Les serveurs de {name} ont des versions différentes");
     NetworkLost = "network_lost" => yellow("The network {name} has a fault", "Le réseau {name} est perturbé");
     NoFilter = "no_filter" => red("{name} has no filter", "{name} n’a pas de filtre").fails(Fails::Server);
     NoLeader = "no_leader" => red("The farm has no leader", "La ferme n’a pas de leader").symptom();

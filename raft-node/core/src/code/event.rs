@@ -168,6 +168,7 @@ codes! {
     MirrorHandoverCancelled = "mirror_handover_cancelled" => NORMAL.part(Follows);
     MirrorMovedOut = "mirror_moved_out" => NORMAL;
     MirrorPrimary = "mirror_primary" => NORMAL.part(Follows);
+    MirrorUpgrade = "mirror_upgrade" => NORMAL.part(Follows);
     MirrorVerified = "mirror_verified" => NORMAL;
     ModuleApplied = "module_applied" => NORMAL.part(Changed);
     ModuleClosed = "module_closed" => NORMAL.part(Follows);

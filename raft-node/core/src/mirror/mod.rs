@@ -10,6 +10,7 @@ mod event;
 mod ledger;
 mod request;
 mod suspect;
+mod upgrade;
 
 use core::fmt;
 use core::ops::{Index, IndexMut};
@@ -18,6 +19,7 @@ pub use decide::{Application, Decision, Observation, Replica, Step, Wait, Wish};
 pub use engine::{Connection, Data, EngineRole, EngineState};
 pub use event::MirrorEvent;
 pub use ledger::{Entry, Ledger, Reason, Record, Report, Void};
+pub use upgrade::Excuses;
 
 use crate::command::{Body, Command};
 use crate::id::{Generation, NodeId};

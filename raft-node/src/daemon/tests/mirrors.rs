@@ -293,3 +293,38 @@ fn a_server_that_missed_the_removal_keeps_its_volume_aside() {
     trio.until(|trio| !trio.has_volume(B));
     assert_eq!(trio.disks.kept(B).len(), 1);
 }
+
+#[test]
+fn an_upgrade_excuses_the_application_but_not_its_server() {
+    let mut trio = Trio::running();
+    let waits = |trio: &Trio| trio.life(A).coded_doing.is_some_and(|doing| doing.code == "step_packages");
+    // Without an upgrade, the second failure would exceed the restart limit.
+    for restarts in 1..=2 {
+        let upgrade = trio.upgrade(A);
+        trio.group(A).kill().unwrap();
+        trio.until(waits);
+        assert_eq!(trio.calls(A).matches("stop_prim").count(), restarts - 1);
+        drop(upgrade);
+        trio.until_redundant(A);
+    }
+    assert_eq!((trio.calls(B), trio.life(A).loops), ("start_second".into(), 0));
+
+    let _upgrade = trio.upgrade(A);
+    trio.group(A).kill().unwrap();
+    trio.until(waits);
+    trio.lose_power(A);
+    trio.until_in(B, Place::Alone);
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_upgrade_excuses_a_failed_start_and_does_not_delay_a_swap() {
+    let mut trio = Trio::running();
+    let _upgrade = trio.upgrade(A);
+    trio.set(A, "fail-start_prim", true);
+    trio.control(Some(A), ModuleAction::Restart);
+    trio.until(|trio| trio.life(A).coded_doing.is_some_and(|doing| doing.code == "step_packages"));
+    assert_eq!((trio.calls(B), trio.count_events(A, "mirror_upgrade")), ("start_second".into(), 1));
+    swap(&trio);
+    trio.until_redundant(B);
+}

@@ -249,6 +249,11 @@ impl Trio {
         if on { fs::write(path, "") } else { fs::remove_file(path) }.unwrap();
     }
 
+    /// A package manager runs on `node` until the result is dropped.
+    pub fn upgrade(&self, node: usize) -> fs::File {
+        farm_mirror::packages::lock(&self.directory.path().join(NAMES[node])).unwrap()
+    }
+
     pub fn has_volume(&self, node: usize) -> bool {
         self.directory.path().join(NAMES[node]).join("mirror/shop/layout.json").exists()
     }

@@ -34,6 +34,9 @@ impl ActiveKeeper {
         if self.waits_for_thaw(step) {
             return fact!("step_frozen", "waiting for its volume, which is frozen");
         }
+        if self.waits_for_packages(step) {
+            return fact!("step_packages", "waiting for the upgrade of its packages");
+        }
         match step {
             Step::Run(run) => {
                 let (key, limit) = limit(&run, &self.running.definition);

@@ -190,7 +190,7 @@ impl ActiveKeeper {
         // In this order, because the driver shows a verification before it clears the request.
         let asked = mirror.requests.verify.load(Ordering::Acquire).then(v1::ReplicaProgress::default);
         let replica = mirror.views.borrow().replica.clone();
-        Some(v1::Replica { verify: replica.verify.or(asked), ..replica })
+        Some(v1::Replica { verify: replica.verify.or(asked), packages: self.installed_packages(), ..replica })
     }
 
     pub(super) fn verify(&self) -> Result<(), Problem> {

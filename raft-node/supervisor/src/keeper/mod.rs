@@ -9,6 +9,7 @@ mod program;
 mod resume;
 mod shown;
 pub(crate) mod standby;
+mod upgrade;
 mod work;
 
 use std::future::pending;
@@ -33,6 +34,7 @@ use standby::Standing;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
+use upgrade::Upgrade;
 
 use super::home::Home;
 use super::memory::Memory;
@@ -116,6 +118,8 @@ struct ActiveKeeper {
     shut: bool,
     /// `None` unless the module is a mirror.
     mirror: Option<Mirroring>,
+    /// `None` unless the module is a mirror.
+    upgrade: Option<Upgrade>,
     /// `None` unless it is a standby module.
     standing: Option<Standing>,
 }
@@ -141,8 +145,8 @@ impl Keeper {
         loop {
             let due = kept.settle();
             if work.is_none() {
-                work =
-                    kept.life.step().filter(|step| !kept.waits_for_thaw(*step)).map(|step| kept.start(step));
+                let step = kept.life.step().filter(|step| !kept.waits_for_thaw(*step));
+                work = step.filter(|step| !kept.waits_for_packages(*step)).map(|step| kept.start(step));
             }
             kept.report();
             if kept.clean_up_if_removed() {
@@ -162,6 +166,7 @@ impl Keeper {
                 () = until(due) => {}
                 () = standby::poll(kept.polls_lease()) => {}
                 () = mirror::changed(kept.mirror.as_mut()) => {}
+                () = upgrade::changed(kept.upgrade.as_mut()) => {}
                 changed = states.changed() => {
                     if changed.is_err() {
                         break;
@@ -253,6 +258,7 @@ impl ActiveKeeper {
     /// Applies the results of checks and pending requests. Returns when the next retry is due or a disabled check expires.
     fn settle(&mut self) -> Option<UnixTime> {
         self.follow_driver();
+        self.update_upgrade();
         // No event reports that the peer has stopped responding.
         let peer_poll = self.is_yielding().then(|| UnixTime(now_ms() + PEER_POLL_MS));
         let due = [self.supervision.expire(UnixTime(now_ms())), self.retry(), peer_poll]
@@ -268,6 +274,10 @@ impl ActiveKeeper {
                 continue;
             };
             self.why = begun.why;
+            // What a module waits for is outside the application.
+            if request != Request::Wait && self.excuse_failure() {
+                continue;
+            }
             self.handle(Input::Ask(request, By::Automatism));
         }
         self.instruct_driver(gate);
@@ -333,7 +343,7 @@ impl ActiveKeeper {
                 self.keeper.note(EventCode::ScriptFailed, why.clone());
                 self.log(&why);
                 self.why = why;
-                Ended::Badly
+                if self.excuse_start(was) { Ended::Well } else { Ended::Badly }
             }
         };
         if was == Some(Step::Kill) && ended == Ended::Well {

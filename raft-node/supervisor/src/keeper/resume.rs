@@ -77,10 +77,12 @@ impl ActiveKeeper {
             asked,
             retry_at: None,
             mirror: None,
+            upgrade: None,
             standing: None,
         };
         kept.standing = kept.start_standing(&kept.remembered);
         kept.mirror = kept.start_driver();
+        kept.follow_packages();
         (kept, verdicts)
     }
 }

@@ -29,6 +29,7 @@ impl ActiveKeeper {
             Step::Run(_) | Step::Close { .. } | Step::Kill | Step::KillRole => false,
         };
         if let Step::Run(run) = step {
+            self.stop_waiting_for_packages();
             self.restore_files();
             self.time_kill(run);
         }

@@ -10,6 +10,7 @@
 
 mod driver;
 mod pace;
+pub(crate) mod packages;
 mod route;
 mod suspect;
 mod verification;
