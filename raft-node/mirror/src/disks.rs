@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use farm_core::fact;
-use farm_core::mirror::VolumeId;
+use farm_core::mirror::{Content, VolumeId};
 use farm_files::PUBLIC_DIRECTORY;
 use farm_module::EngineKind;
 use nix::errno::Errno;
@@ -20,7 +20,7 @@ use crate::mounts::{self, MountTable};
 use crate::retry::retry;
 use crate::volume::{Volume, free_bytes, remove_tree, set_fallback_aside};
 use crate::{
-    Disk, Engine, EngineConfig, EngineStatus, LinkState, LocalCopy, Plan, Scratch, Storage, Survey,
+    Disk, Engine, EngineConfig, EngineStatus, LinkState, LocalCopy, Plan, Scratch, Storage, Survey, content,
     directories, preflight,
 };
 
@@ -38,6 +38,14 @@ impl Storage for Disks {
 
     fn has_volume(&self, plan: &Plan) -> bool {
         Volume::exists(&plan.home)
+    }
+
+    fn content(&self, plan: &Plan, in_volume: bool) -> Result<Vec<Content>> {
+        if in_volume {
+            Ok(vec![content::of_image(&Volume::image_in(&plan.home))?])
+        } else {
+            content::of_directories(plan)
+        }
     }
 
     fn restore_directories(&self, plan: &Plan) -> Result<()> {

@@ -260,6 +260,32 @@ fn what_a_package_writes_on_a_secondary_never_reaches_the_volume() {
 }
 
 #[test]
+fn the_files_of_a_copy_are_measured_without_mounting_it() {
+    let server = Server::new();
+    let measure = |in_volume| Content::total(&Disks.content(&server.plan, in_volume).unwrap());
+    let original = measure(false);
+    assert!(original.bytes > 0 && original.changed_s > 0);
+    server.open();
+    Disks.content(&server.plan, true).unwrap_err();
+
+    let copy = server.start();
+    copy.unmount().unwrap();
+    let before = measure(true);
+    assert_eq!((measure(false), before.changed_s), (original, original.changed_s));
+
+    copy.mount().unwrap();
+    let later = original.changed_s + 1000;
+    for (name, changed_s) in [("kept", later), ("deleted", later + 1)] {
+        let file = File::create(server.data.join(name)).unwrap();
+        file.set_len(5 << 30).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(changed_s)).unwrap();
+    }
+    fs::remove_file(server.data.join("deleted")).unwrap();
+    copy.unmount().unwrap();
+    assert_eq!(measure(true), Content { bytes: before.bytes + (5 << 30), changed_s: later });
+}
+
+#[test]
 fn the_volume_keeps_its_space_and_works_on_a_full_disk() {
     let server = Server::new();
     let copy = server.start();

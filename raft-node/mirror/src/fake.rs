@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use farm_core::Fact;
-use farm_core::mirror::VolumeId;
+use farm_core::mirror::{Content, VolumeId};
 use tokio::sync::Notify;
 
 use crate::error::failed;
@@ -43,6 +43,8 @@ struct Server {
     mounted: bool,
     ahead: bool,
     has_files: bool,
+    /// When those files were last changed, in seconds since 1970.
+    changed_s: u64,
     kept: Vec<PathBuf>,
     changed: Arc<Notify>,
 }
@@ -57,6 +59,12 @@ impl Pair {
     /// Gives the directories some content to move in.
     pub fn put_files(&self, side: usize) {
         self.world().servers[side].has_files = true;
+    }
+
+    /// Like [`put_files`](Self::put_files), with their newest change in seconds since 1970.
+    pub fn put_files_of(&self, side: usize, changed_s: u64) {
+        self.put_files(side);
+        self.world().servers[side].changed_s = changed_s;
     }
 
     /// Writes as the application would, and returns whether the write was acknowledged.
@@ -264,6 +272,12 @@ impl Storage for Side {
 
     fn has_volume(&self, _: &Plan) -> bool {
         self.pair.world().servers[self.index].id.is_some()
+    }
+
+    fn content(&self, _: &Plan, in_volume: bool) -> Result<Vec<Content>> {
+        let server = &self.pair.world().servers[self.index];
+        let bytes = if in_volume { server.writes.len() as u64 } else { u64::from(server.has_files) };
+        Ok(vec![Content { bytes, changed_s: server.changed_s }])
     }
 
     fn restore_directories(&self, _: &Plan) -> Result<()> {

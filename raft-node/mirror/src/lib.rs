@@ -14,6 +14,7 @@
 
 #![forbid(unsafe_code)]
 
+mod content;
 mod copy;
 mod directories;
 mod disks;

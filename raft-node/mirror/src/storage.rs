@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use farm_core::Problem;
-use farm_core::mirror::VolumeId;
+use farm_core::mirror::{Content, VolumeId};
 use farm_module::EngineKind;
 use tokio::sync::Notify;
 
@@ -38,6 +38,12 @@ pub trait Storage: Send + Sync {
 
     /// Whether the volume exists.
     fn has_volume(&self, plan: &Plan) -> bool;
+
+    /// Measures the files in the volume as a whole, or else those that each directory has outside it. It changes nothing.
+    ///
+    /// # Errors
+    /// Those of the file system, or the volume has none that can be read.
+    fn content(&self, plan: &Plan, in_volume: bool) -> Result<Vec<Content>>;
 
     /// Gives the directories their content from before Farm, for a mirror that has no volume any more.
     ///

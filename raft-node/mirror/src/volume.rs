@@ -76,7 +76,11 @@ impl Volume {
     }
 
     pub fn exists(home: &Path) -> bool {
-        home.join(CURRENT).join(IMAGE).exists()
+        Self::image_in(home).exists()
+    }
+
+    pub fn image_in(home: &Path) -> PathBuf {
+        home.join(CURRENT).join(IMAGE)
     }
 
     pub fn image(&self) -> PathBuf {

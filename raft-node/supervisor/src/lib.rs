@@ -26,6 +26,7 @@ pub use context::{Context, Network, Settings};
 use farm_consensus::Cluster;
 use farm_core::code::EventCode;
 use farm_core::life::{By, Request};
+use farm_core::mirror::Content;
 use farm_core::model::{Membership, ModuleKind, ModuleName, Node, Readiness, Role};
 use farm_core::state::ClusterState;
 use farm_core::time::UnixTime;
@@ -214,6 +215,14 @@ impl Modules {
     /// Checks whether this server can hold the data of a new mirror.
     pub async fn preflight(&self, definition: &Definition) -> Survey {
         self.volumes.preflight(definition).await
+    }
+
+    /// Measures this server's copy of the data of a mirror: its volume, or else each of its directories.
+    ///
+    /// # Errors
+    /// They cannot be read.
+    pub async fn content(&self, definition: &Definition, in_volume: bool) -> Result<Vec<Content>, Problem> {
+        self.volumes.content(definition, in_volume).await
     }
 
     /// The status of every application on this node.

@@ -102,7 +102,8 @@ impl<'a> Module<'a> {
     /// It does not become redundant.
     pub fn start(&self) -> Result<Roles<'a>> {
         let first = &self.servers.guests[0];
-        for words in ["apply", "prim node1 --wait", "start --wait"] {
+        // The files of node2 may be newer, because both servers were prepared at the same time.
+        for words in ["apply", "prim node1 --force --yes --wait", "start --wait"] {
             self.command(first, words)?;
         }
         self.await_redundancy()

@@ -60,9 +60,18 @@ pub(super) async fn prim(prim: Prim, global: &Global, out: &mut Output<'_>) -> R
     } else {
         let request =
             v1::ModulePrimRequest { module: args.module.clone(), node: prim.node, dry_run: args.dry_run };
-        daemon.call(LONG, async |mut c| c.module_prim(request).await).await?
+        let change = daemon.call(LONG, async |mut c| c.module_prim(request).await).await?;
+        show_copies(&change, out)?;
+        change
     };
     report(&daemon, args, &change, global, out).await
+}
+
+fn show_copies(change: &v1::PrimaryChange, out: &mut Output<'_>) -> Result<(), Error> {
+    if !change.copies.is_empty() && !out.json {
+        out.line(&change.copies)?;
+    }
+    Ok(())
 }
 
 async fn force(daemon: &Daemon, prim: &Prim, out: &mut Output<'_>) -> Result<v1::PrimaryChange, Error> {
@@ -74,7 +83,8 @@ async fn force(daemon: &Daemon, prim: &Prim, out: &mut Output<'_>) -> Result<v1:
         generation,
     };
     let asked = request(true, String::new());
-    let plan = daemon.call(ORDINARY, async |mut c| c.module_force(asked).await).await?;
+    let plan = daemon.call(LONG, async |mut c| c.module_force(asked).await).await?;
+    show_copies(&plan, out)?;
     if !plan.loss.is_empty() && !out.json {
         out.line(&format!("DATA LOSS: {}", plan.loss))?;
     }

@@ -8,7 +8,7 @@ use super::*;
 
 pub(super) fn change(loss: &str) -> v1::PrimaryChange {
     let (from, to, generation) = ("node1".into(), "node2".into(), "7".into());
-    v1::PrimaryChange { from, to, generation, loss: loss.into(), coded_loss: None, standby: false }
+    v1::PrimaryChange { from, to, generation, loss: loss.into(), ..Default::default() }
 }
 
 /// `web` is a mirror with these states on node1 and node2.

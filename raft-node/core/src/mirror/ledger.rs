@@ -198,7 +198,8 @@ impl Ledger {
     }
 
     /// Whether no volume is known to have held data.
-    pub(crate) fn is_unused(&self) -> bool {
+    #[must_use]
+    pub fn is_unused(&self) -> bool {
         self.record.is_none() && self.reports.iter().flatten().all(|report| report.data == Data::Blank)
     }
 

@@ -4,6 +4,7 @@
 //! at a time ([`Replica`]). The leader only says when the other server should take over; the data does not depend on that, on a
 //! lease or on a clock. docs/protocol.md has the rules.
 
+mod content;
 mod decide;
 mod engine;
 mod event;
@@ -15,6 +16,7 @@ mod upgrade;
 use core::fmt;
 use core::ops::{Index, IndexMut};
 
+pub use content::Content;
 pub use decide::{Application, Decision, Observation, Replica, Step, Wait, Wish};
 pub use engine::{Connection, Data, EngineRole, EngineState};
 pub use event::MirrorEvent;

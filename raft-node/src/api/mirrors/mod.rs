@@ -1,9 +1,11 @@
 //! Calls that choose the primary of a mirror or verify it. `farm_core::mirror` decides what is allowed.
 
+mod copies;
 pub(super) mod preflight;
 
 use std::time::Duration;
 
+use copies::Copies;
 use farm_core::command::Command;
 use farm_core::id::NodeId;
 use farm_core::mirror::{Mirror, MirrorGeneration, Side};
@@ -90,16 +92,40 @@ async fn plan(
     let (node, peer) = (&mirror.pair.servers[side], &mirror.pair.servers[side.peer()]);
     let (reached, peer_responds) = tokio::join!(ensure_responds(handles, node), responds(handles, peer));
     reached?;
+    let Copies { shown, warning } = copies::compare(handles, &snapshot.state, module, mirror, side).await;
+    let refuse = |problem: Problem| {
+        if problem.code != "mirror_data_loss" {
+            return refused(&problem);
+        }
+        refused(&Problem::new(
+            "mirror_data_loss",
+            Fact::sequence([problem.observed(), shown.clone()]),
+            problem.cure,
+        ))
+    };
+    if let Some(warning) = warning.clone().filter(|_| !force) {
+        return Err(refuse(Problem::new(
+            "mirror_data_loss",
+            warning,
+            format!("farmctl module prim {module} {node} --force"),
+        )));
+    }
+    let with_copies = |change: v1::PrimaryChange| v1::PrimaryChange {
+        coded_copies: coded(&shown),
+        copies: shown.text.clone(),
+        ..change
+    };
     if mirror.ledger.record.is_none() && !is_willing(mirror, side) {
         if is_dry_run {
-            return Ok((describe(mirror, node, Fact::default()), None));
+            return Ok((with_copies(describe(mirror, node, warning.unwrap_or_default())), None));
         }
         start_first(handles, module, node, side).await?;
     }
     let snapshot = handles.cluster.snapshot();
     let mirror = find(&snapshot.state, module)?;
-    let command = snapshot.state.make_primary(module, node, force, peer_responds).map_err(|p| refused(&p))?;
-    Ok((describe(mirror, node, mirror.loss(module, side).unwrap_or_default()), command))
+    let command = snapshot.state.make_primary(module, node, force, peer_responds).map_err(refuse)?;
+    let loss = mirror.loss(module, side).or(warning).unwrap_or_default();
+    Ok((with_copies(describe(mirror, node, loss)), command))
 }
 
 /// Starts a new mirror on `node`, and waits for its report, because the command names its volume.
@@ -142,7 +168,7 @@ fn describe(mirror: &Mirror, to: &str, loss: Fact) -> v1::PrimaryChange {
         coded_loss: coded(&loss),
         loss: loss.text,
         generation: format!("{:x}-{index}", cluster.nonce),
-        standby: false,
+        ..Default::default()
     }
 }
 

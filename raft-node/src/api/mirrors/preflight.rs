@@ -124,6 +124,9 @@ pub(in crate::api) async fn answer(
     draft: &Definition,
     request: v1::PreflightRequest,
 ) -> Result<v1::PreflightResponse, Status> {
+    if request.measure {
+        return Ok(super::copies::answer(modules, draft, request.in_volume).await);
+    }
     let (problems, owners) = if request.peer.is_empty() {
         let survey = modules.preflight(draft).await;
         let owners = survey.owners.into_iter().map(|Owner { is_group, name, id }| v1::FileOwner {
@@ -141,5 +144,6 @@ pub(in crate::api) async fn answer(
         let compared = tokio::task::spawn_blocking(move || check_owners(&request.peer, &owners.collect()));
         (compared.await.map_err(|error| Status::internal(error.to_string()))?, Vec::new())
     };
-    Ok(v1::PreflightResponse { refusals: problems.into_iter().map(problem_to_wire).collect(), owners })
+    let refusals = problems.into_iter().map(problem_to_wire).collect();
+    Ok(v1::PreflightResponse { refusals, owners, content: Vec::new() })
 }

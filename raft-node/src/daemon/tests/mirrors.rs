@@ -328,3 +328,30 @@ fn an_upgrade_excuses_a_failed_start_and_does_not_delay_a_swap() {
     swap(&trio);
     trio.until_redundant(B);
 }
+
+#[test]
+#[ignore = "slow"]
+fn older_files_become_the_data_only_after_a_confirmation() {
+    let mut trio = Trio::new();
+    trio.disks.put_files_of(A, 86_400);
+    trio.disks.put_files_of(B, 2 * 86_400);
+    let prim = |node: usize, dry_run| {
+        let request = v1::ModulePrimRequest { module: MODULE.into(), node: NAMES[node].into(), dry_run };
+        trio.call(A, async |api| Ok(tonic::Response::new(api.module_prim(local(request)).await)))
+    };
+    let newer = prim(B, true).unwrap().into_inner();
+    assert!(newer.loss.is_empty(), "{newer:?}");
+    assert!(["1970-01-02", "1970-01-03"].iter().all(|day| newer.copies.contains(day)), "{newer:?}");
+    let refusal = prim(A, false).unwrap_err();
+    assert_eq!(refusal.metadata().get("farm-code").unwrap(), "mirror_data_loss");
+    assert!(!trio.life(A).wanted);
+
+    let mut force =
+        v1::ModuleForceRequest { module: MODULE.into(), node: NAMES[A].into(), ..Default::default() };
+    let dry_run = v1::ModuleForceRequest { dry_run: true, ..force.clone() };
+    let planned = trio.call(A, async |api| api.module_force(local(dry_run)).await);
+    assert_eq!(planned.coded_loss.unwrap().code, "copies_older");
+    force.generation = planned.generation;
+    trio.call(A, async |api| api.module_force(local(force)).await);
+    trio.until_in(A, Place::Alone);
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use farm_core::code::EventCode;
-use farm_core::mirror::Side;
+use farm_core::mirror::{Content, Side};
 use farm_core::model::ModuleName;
 use farm_core::{Fact, Problem, fact};
 use farm_host::file::{self, PRIVATE_DIRECTORY};
@@ -80,6 +80,24 @@ impl Volumes {
         let plan = self.plan(&definition.name, Layout::new(replicate, 0, Side::A));
         let (storage, units) = (self.storage.clone(), definition.units());
         blocking(move || storage.preflight(&plan, &units)).await
+    }
+
+    pub(crate) async fn content(
+        &self,
+        definition: &Definition,
+        in_volume: bool,
+    ) -> Result<Vec<Content>, Problem> {
+        let name = &definition.name;
+        let replicate = definition.replicate.as_ref().ok_or_else(|| undefined(name))?;
+        // Until the data of an earlier module is moved out, the directories do not have what a start would use.
+        drop(self.moving_out.lock().await);
+        if self.load(name)?.is_some_and(|layout| layout.removal.is_some()) {
+            let fact =
+                fact!("mirror_moving_out", "the data of an earlier {name} is still in its volume", name);
+            return Err(Problem::new("mirror_not_ready", fact, format!("farmctl module log {name}")));
+        }
+        let (storage, plan) = (self.storage.clone(), self.plan(name, Layout::new(replicate, 0, Side::A)));
+        blocking(move || storage.content(&plan, in_volume)).await
     }
 
     /// Opens the storage of a module, after the data of an earlier one with its name has been moved out.

@@ -67,14 +67,19 @@ fn only_a_form_that_shows_the_loss_can_force() {
     let visit = visit(English, UserRole::Admin, None);
     let render = |loss: &str| {
         let (from, to, generation) = ("node1".into(), "node2".into(), "1.7".into());
-        let change =
-            v1::PrimaryChange { from, to, generation, loss: loss.into(), coded_loss: None, standby: false };
+        let (loss, copies) = (loss.into(), "node2 has no files".into());
+        let change = v1::PrimaryChange { from, to, generation, loss, copies, ..Default::default() };
         fake::render(&visit, &primary::page(&visit, &Ok(change), &Markup::default()).unwrap())
     };
     let swap = render("");
     assert!(swap.contains("stops on node1 and starts on node2") && !swap.contains("generation"), "{swap}");
     let force = render("node2 is outdated");
-    let parts =
-        ["node2 is outdated", r#"name="generation" value="1.7""#, "checkbox", "Force the start on node2"];
+    let parts = [
+        "node2 has no files",
+        "node2 is outdated",
+        r#"name="generation" value="1.7""#,
+        "checkbox",
+        "Force the start on node2",
+    ];
     assert!(parts.map(|part| force.find(part).expect(part)).is_sorted(), "{force}");
 }

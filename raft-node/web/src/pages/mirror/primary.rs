@@ -63,6 +63,9 @@ pub(super) fn page(visit: &Visit, plan: &Result<v1::PrimaryChange>, error: &Mark
             (ui::problem(t.0, plan.as_ref().err()))
             @if let (Ok(change), Some(mirror)) = (plan, MirrorView::of(&visit.status, status)) {
                 form #primary .card.pad.stack method="post" {
+                    @if !change.copies.is_empty() {
+                        p { (facts::say(t.0, &change.copies, change.coded_copies.as_ref())) "." }
+                    }
                     @if change.loss.is_empty() { (without_loss(t, &mirror, change)) } @else { (with_loss(t, change)) }
                 }
             }
