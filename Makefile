@@ -50,7 +50,7 @@ install: ## what make build built, into DESTDIR: below PREFIX, which is /usr
 	sed -i 's|=/usr/bin/farm|=$(PREFIX)/bin/farm|' $(DESTDIR)$(PREFIX)/lib/systemd/system/farm*.service
 	install -D -m 0644 -t $(DESTDIR)$(PREFIX)/lib/sysctl.d conf/99-farm-sysctl.conf
 	sed 's|/usr/bin/farm|$(PREFIX)/bin/farm|g' conf/farm.dpkg | install -D -m 0644 /dev/stdin $(DESTDIR)/etc/dpkg/dpkg.cfg.d/farm
-	install -D -m 0644 -t $(SHARE)/farm conf/farmd.toml conf/witness.toml conf/prometheus-rules.yml conf/grafana-farm.json
+	install -D -m 0644 -t $(SHARE)/farm conf/farmd.toml conf/witness.toml conf/prometheus-rules.yml conf/grafana-farm.json conf/selinux/*.cil
 	cp -r conf/modules $(SHARE)/farm
 	rm -r $(SHARE)/farm/modules/shared
 	for bin in $(SHARE)/farm/modules/*/bin; do cp conf/modules/shared/bin/* $$bin; done

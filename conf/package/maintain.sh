@@ -29,8 +29,18 @@ check_level() {
     }
 }
 
+has_selinux() { [ -e /etc/selinux/config ] && command -v semodule >/dev/null; }
+
+# Keeps restorecon out of the volumes of mirrors. Building the policy takes seconds, so this is done once.
+add_policy() {
+    has_selinux || return 0
+    semodule --list-modules 2>/dev/null | grep -qw farm || semodule --install /usr/share/farm/farm.cil ||
+        say "the SELinux module was not installed. Before you use a mirror, run: farmctl doctor"
+}
+
 # After the first installation. Without a configuration nothing is started.
 installed() {
+    add_policy
     has_systemd || return 0
     systemctl daemon-reload
     apply_settings
@@ -51,6 +61,7 @@ start() {
 
 # After an upgrade or a downgrade. Applications are left alone.
 upgraded() {
+    add_policy
     has_systemd || return 0
     systemctl daemon-reload
     apply_settings
@@ -122,6 +133,7 @@ stopped() {
 
 # After the removal. /etc/farm and /var/lib/farm stay.
 removed() {
+    ! has_selinux || semodule --remove farm 2>/dev/null || true
     has_systemd || return 0
     systemctl daemon-reload
     systemctl reset-failed 'farm*' 2>/dev/null || true

@@ -28,6 +28,7 @@ mod mounts;
 mod preflight;
 mod retry;
 mod scratch;
+mod selinux;
 mod storage;
 mod tool;
 mod users;
@@ -44,6 +45,7 @@ pub use error::Result;
 pub use executor::{Executor, Observed};
 pub use preflight::{check_engine, check_owners};
 pub use scratch::Scratch;
+pub use selinux::selinux_risks;
 pub use storage::{LocalCopy, Owner, Plan, Storage, Survey};
 
 /// Ignores poisoning, because no value in this crate is left half changed by a panic.

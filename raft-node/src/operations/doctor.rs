@@ -25,7 +25,7 @@ use farm_traffic::HostView;
 use futures::future::join_all;
 use tokio::sync::watch;
 
-use super::mirrors::engine_findings;
+use super::mirrors::{engine_findings, selinux_findings};
 use crate::config::{self, Config, XdpMode};
 
 /// The verdicts that count flooded frames: those for a virtual IP that every node receives.
@@ -73,7 +73,9 @@ impl Doctor {
         facts.clients = self.clients(self.accepted().saturating_sub(accepted), timing.silence());
         let mut findings = farm_doctor::judge(&facts);
         findings.extend(self.module_files(&state));
-        findings.extend(engine_findings(&self.credentials.vault(), &state, &state.name_of(self.me)).await);
+        let (vault, name) = (self.credentials.vault(), state.name_of(self.me));
+        findings.extend(engine_findings(&vault, &state, &name).await);
+        findings.extend(selinux_findings(&vault, &state, &name, &self.config.data_dir).await);
         let after = self.flooded(&state);
         let known = |(network, mtu): (String, Result<u16, _>)| Some((network, mtu.ok()?.into()));
         v1::ExamineResponse {

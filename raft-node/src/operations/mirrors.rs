@@ -1,6 +1,7 @@
 //! What `doctor` and the firewall need to know about mirrors.
 
 use std::net::IpAddr;
+use std::path::Path;
 
 use farm_auth::Vault;
 use farm_core::fact;
@@ -8,7 +9,7 @@ use farm_core::model::ModuleName;
 use farm_core::state::ClusterState;
 use farm_doctor::{Finding, Level};
 use farm_module::{Definition, Replicate};
-use farm_supervisor::MirrorRoute;
+use farm_supervisor::{MirrorRoute, volume_home};
 use farm_view::firewall::{Rule, Side};
 use farm_view::mirror::MirrorView;
 
@@ -57,6 +58,36 @@ pub async fn engine_findings(vault: &Vault, state: &ClusterState, node: &str) ->
         Err(problem) => Finding::new("mirror_engine", Level::Fault, module, problem.observed(), problem.cure),
     });
     tokio::task::spawn_blocking(|| findings.collect()).await.unwrap_or_default()
+}
+
+/// What SELinux would do to the mirrors of this server, `node`. There are no findings if it is disabled.
+pub async fn selinux_findings(
+    vault: &Vault,
+    state: &ClusterState,
+    node: &str,
+    data_dir: &Path,
+) -> Vec<Finding> {
+    let own = state.mirrors().filter(|(_, mirror)| mirror.pair.side_of(node).is_some());
+    let mirrors: Vec<_> = own
+        .filter_map(|(name, _)| {
+            Some((name.0.clone(), volume_home(data_dir, name), replicate(vault, state, name)?.engine))
+        })
+        .collect();
+    let examine = move || {
+        let mut findings = Vec::new();
+        for (module, home, engine) in mirrors {
+            let Some(risks) = farm_mirror::selinux_risks(&home, engine) else { continue };
+            if risks.is_empty() {
+                let fact = fact!("selinux_harmless", "SELinux has no known conflict with this mirror");
+                findings.push(Finding::ok("mirror_selinux", &module, fact));
+            }
+            for (fact, cure) in risks {
+                findings.push(Finding::new("mirror_selinux", Level::Warning, &module, fact, cure));
+            }
+        }
+        findings
+    };
+    tokio::task::spawn_blocking(examine).await.unwrap_or_default()
 }
 
 /// Whether a running mirror would survive the loss of its primary, and which earlier copies take up space.

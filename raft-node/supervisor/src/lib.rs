@@ -40,7 +40,7 @@ pub use home::Home;
 use keeper::Keeper;
 use mirror::Volumes;
 pub use mirror::packages::open_scratch_directories;
-pub use mirror::{MirrorRoute, distrust_volumes, first_port, mirrors_handed_over};
+pub use mirror::{MirrorRoute, distrust_volumes, first_port, mirrors_handed_over, volume_home};
 use readiness::Wanted;
 pub use runs::{RunLabels, Runs};
 pub use scripts::{LOG_LIMITS, Verb};

@@ -28,6 +28,7 @@ use farm_core::state::ClusterState;
 pub use route::{MirrorRoute, first_port};
 pub use suspect::distrust_volumes;
 pub(crate) use view::{Permit, View};
+pub use volumes::volume_home;
 pub(crate) use volumes::{Removal, Volumes};
 
 use crate::Context;

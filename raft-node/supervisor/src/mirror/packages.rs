@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::blocking;
-use super::volumes::DIRECTORY;
+use super::volumes::{DIRECTORY, volume_home};
 use crate::Context;
 
 /// No event reports the end of a lock.
@@ -48,7 +48,7 @@ pub(crate) async fn follow(
     installed: watch::Sender<Installed>,
 ) {
     let data_dir = &context.settings.data_dir;
-    let scratch = Scratch::of(&data_dir.join(DIRECTORY).join(&name.0));
+    let scratch = Scratch::of(&volume_home(data_dir, &name));
     let (mut queried, mut failure) = (None, None);
     loop {
         let current = units.borrow().clone();

@@ -24,6 +24,12 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// The directory of all volumes, below `data_dir`.
 pub(super) const DIRECTORY: &str = "mirror";
 
+/// The directory that has the volume of a mirror.
+#[must_use]
+pub fn volume_home(data_dir: &Path, name: &ModuleName) -> PathBuf {
+    data_dir.join(DIRECTORY).join(&name.0)
+}
+
 /// The contents of `layout.json`. The definition is gone when the data is moved out, so this file repeats a part of it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Layout {
