@@ -54,6 +54,7 @@ all() {
             lab $release $engine refusals move-data resync force operate ledger campaign verify remove
             lab $release $engine interrupted-swap interrupted-failover
             lab $release $engine postgresql kill-primary freeze-primary blackout-secondary-first swap remove mariadb kill-primary swap remove share virtual-machine
+            lab $release $engine old-data busy-resync upgrade-postgresql upgrade-mariadb upgrade-samba
             lab $release $engine router tie-break ledger kill-primary cut-from-peer isolate-primary blackout-outdated-first verify remove
         done
     done

@@ -19,7 +19,7 @@ pub struct Servers {
     pub lab: Lab,
     /// `node1` and `node2`.
     pub guests: [Guest; 2],
-    image: PathBuf,
+    pub(super) image: PathBuf,
 }
 
 impl Servers {

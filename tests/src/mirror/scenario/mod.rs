@@ -3,11 +3,13 @@
 mod bench;
 mod daemon;
 mod data;
+mod first_start;
 mod operate;
 mod outdated;
 mod planted;
 mod refusals;
 mod templates;
+mod upgrade;
 
 use anyhow::{Result, bail, ensure};
 
@@ -38,6 +40,16 @@ pub enum Scenario {
     Share,
     /// A virtual machine boots on the peer with what it wrote
     VirtualMachine,
+    /// apt upgrades PostgreSQL, first on the primary; a server that dies during an upgrade still fails over
+    UpgradePostgresql,
+    /// apt upgrades MariaDB, first on the secondary
+    UpgradeMariadb,
+    /// apt upgrades Samba
+    UpgradeSamba,
+    /// The files from before a removed mirror do not become its data unasked
+    OldData,
+    /// A busy PostgreSQL is not restarted during the first resynchronization
+    BusyResync,
     /// Measures failover, swap and throughput of PostgreSQL
     Bench,
 }
@@ -60,6 +72,11 @@ impl Scenario {
             Self::Operate => operate::run(servers, engine),
             Self::Share => templates::share(servers, engine),
             Self::VirtualMachine => templates::virtual_machine(servers, engine),
+            Self::UpgradePostgresql => upgrade::postgresql(servers, engine),
+            Self::UpgradeMariadb => upgrade::mariadb(servers, engine),
+            Self::UpgradeSamba => upgrade::samba(servers, engine),
+            Self::OldData => first_start::old_data(servers, engine),
+            Self::BusyResync => first_start::busy_resync(servers, engine),
             Self::Bench => bench::run(servers, engine),
         }
     }
