@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_units_of_the_first_version_open_and_are_guarded_with_their_templates() {
+    fn a_list_of_units_of_the_first_version_opens() {
         let home = tempfile::tempdir().unwrap();
         fs::write(home.path().join("units"), "db\ndb@one.service\ndb.socket").unwrap();
         let units = Scratch::of(home.path()).units();
