@@ -143,6 +143,7 @@ impl World {
             services: Vec::new(),
             weights: BTreeMap::new(),
             other_weight: None,
+            hold: None,
             drain: None,
             application: true,
             pair: None,

@@ -539,6 +539,7 @@ fn outline() -> impl Strategy<Value = Outline> {
             other_weight: weights.values().next().copied(),
             weights,
             drain,
+            hold: drain.map(|drain| Span::millis(drain.as_millis() / 2)),
             application,
             pair,
         },
@@ -573,6 +574,7 @@ fn a_module() -> impl Strategy<Value = Module> {
                 other_weight: weights.values().next().copied(),
                 weights,
                 drain,
+                hold: (slot % 3 == 0).then_some(Span::seconds(slot.into())),
                 definition,
                 mirror,
                 priorities,
@@ -933,4 +935,13 @@ fn a_standby_module_of_the_first_version_opens() {
     let claim = Command::any(StandbyEntry::Claim(two, 7).of(&ModuleName("a".into())));
     let bytes = b"\x08\x05\xba\x03\x09\x0a\x01a\x7a\x04\x08\x02\x10\x07";
     assert_eq!(farm_wire::decode::<Command>(bytes).unwrap(), claim);
+}
+
+#[test]
+fn a_hold_time_of_feature_level_5_stays_readable() {
+    let message: v1::ModuleApply = prost::Message::decode(&b"\x10\x01\x88\x05\xdc\x0b"[..]).unwrap();
+    let outline = Outline::from_wire(message).unwrap();
+    assert_eq!(outline.hold, Some(Span::millis(1_500)));
+    let apply = Body::ModuleApply { module: ModuleName("a".into()), outline, content: [].into() };
+    assert_eq!(Command::any(apply).level.0, 5);
 }

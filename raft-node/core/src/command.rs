@@ -336,7 +336,9 @@ impl Body {
             Self::TakeOver { .. } => (1, &[Epoch, Electors]),
             Self::Standby { entry, .. } => (5, standby_traits(*entry)),
             Self::ModulePut { kind: ModuleKind::Standby, .. } => (5, &[Asked, Epoch, CanWait]),
-            Self::ModuleApply { outline, .. } if outline.has_reserves() || outline.other_weight.is_some() => {
+            Self::ModuleApply { outline, .. }
+                if outline.has_reserves() || outline.other_weight.is_some() || outline.hold.is_some() =>
+            {
                 (5, &[Asked, Epoch, Repeatable, CanWait])
             }
             Self::ModulePut { kind: ModuleKind::Mirror, .. }

@@ -463,6 +463,8 @@ pub struct Module {
     pub other_weight: Option<Weight>,
     /// Drain timeout: how long connections may stay on their previous node after a planned change; `None` if not set.
     pub drain: Option<Span>,
+    /// Hold time: how long a failed server may take to come back with its connections; `None` if not set.
+    pub hold: Option<Span>,
     /// Its definition, if it was created by `module apply`.
     pub definition: Option<Definition>,
     /// Its servers and their record, if it is a mirror.
@@ -487,6 +489,7 @@ impl Module {
             weights: BTreeMap::new(),
             other_weight: None,
             drain: None,
+            hold: None,
             definition: None,
             mirror: None,
             priorities: BTreeMap::new(),
@@ -577,6 +580,8 @@ pub struct Outline {
     pub other_weight: Option<Weight>,
     /// Drain timeout; `None` if not set.
     pub drain: Option<Span>,
+    /// Hold time; `None` if not set.
+    pub hold: Option<Span>,
     /// Whether it has scripts.
     pub application: bool,
     /// The servers of a mirror.

@@ -104,6 +104,8 @@ pub struct Definition {
     pub loop_interval: Span,
     /// The drain timeout after a planned change; `None` if not set.
     pub drain: Option<Span>,
+    /// How long a failed server may take to come back with its connections; `None` if not set.
+    pub hold: Option<Span>,
     /// Who may read its files; `None` if not set.
     pub visibility: Option<Visibility>,
     /// Variables of the scripts, besides those of Farm.
@@ -169,6 +171,7 @@ impl Definition {
             maxloop: 3,
             loop_interval: LOOP_INTERVAL,
             drain: None,
+            hold: None,
             visibility: None,
             env: BTreeMap::new(),
             scripts: Scripts::default(),

@@ -140,6 +140,7 @@ impl Changes {
             if *span == Span::ZERO { fact!("diff_no_limit", "no limit") } else { verbatim(span) }
         });
         self.value(now, "drain", (&old.drain, &new.drain), |drain| or_nothing(drain.as_ref()));
+        self.value(now, "hold", (&old.hold, &new.hold), |hold| or_nothing(hold.as_ref()));
     }
 
     fn choice(&mut self, old: &Definition, new: &Definition) {

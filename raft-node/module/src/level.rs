@@ -54,6 +54,7 @@ impl Definition {
             .or_else(|| self.has_priorities.then(|| "[priorities]".into()))
             .or_else(|| self.wrapper.as_ref().map(|_| "[scripts] wrapper".into()))
             .or_else(|| self.other_weight.map(|_| "[weights] \"*\"".into()))
+            .or_else(|| self.hold.map(|_| "hold".into()))
             .or_else(|| variable.map(|name| format!("[env] {name}")))
             .or_else(in_lists)
     }

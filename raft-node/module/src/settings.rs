@@ -58,6 +58,7 @@ pub(crate) fn read(
     (definition.services, definition.traffic) = traffic::read(&mut reader, &mut root, kind);
     read_weights(&mut reader, &mut root, definition);
     standby::read(&mut reader, &mut root, definition, files);
+    read_hold(&mut reader, &mut root, definition);
     let watches = ["process", "check"].into_iter().find(|key| root.contains(key));
     definition.processes = process::read(&mut reader, &mut root, definition.kind);
     read_checks(&mut reader, &mut root, definition, files);
@@ -115,6 +116,22 @@ fn read_plain<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition: &mu
     definition.drain = reader.duration(root, "drain", Duration::ZERO..=most, "5m").map(span);
     let visibilities = [Visibility::Private, Visibility::Public].map(|choice| (choice.name(), choice));
     definition.visibility = reader.choice(root, "files", &visibilities);
+}
+
+/// Call it after [`standby::read`], which finds `start_prim`.
+fn read_hold<'t>(reader: &mut Reader<'t>, root: &mut Table<'t>, definition: &mut Definition) {
+    if definition.kind != ModuleKind::Mirror && definition.stop_after.is_none() {
+        let most = Duration::from_nanos(limits::DRAIN.0);
+        definition.hold = reader.duration(root, "hold", Duration::ZERO..=most, "3s").map(span);
+    } else if root.contains("hold")
+        && let Some(given) = reader.word(root, "hold")
+    {
+        let fact = fact!(
+            "hold_unused",
+            "hold is always 0 in a mirror and in a standby module with bin/start_prim, because a failover ends the application"
+        );
+        reader.found.line(given.line, fact, fact!("remove_key", "remove {key}", key = "hold"));
+    }
 }
 
 /// Never cut off: a year of nanoseconds fits.

@@ -252,6 +252,7 @@ fn outline(
         weights: weights.collect(),
         other_weight: definition.other_weight,
         drain: definition.drain,
+        hold: definition.hold,
         application: definition.has_application(),
         pair,
         priorities: definition.priorities.iter().filter_map(|(name, p)| Some((id(name)?, *p))).collect(),

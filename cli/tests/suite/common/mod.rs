@@ -101,6 +101,7 @@ fn module() -> v1::ModuleStatus {
             weights: vec![v1::NodeWeight { node: 3, weight: 100 }],
             assignment: None,
             drain_ms: None,
+            hold_ms: None,
             slot: 0,
             definition: None,
             mirror: None,

@@ -45,6 +45,7 @@ impl ClusterState {
         module.weights.clone_from(&outline.weights);
         module.other_weight = outline.other_weight;
         module.drain = outline.drain;
+        module.hold = outline.hold;
         // A client that did not get the answer may retry.
         if newest(module).is_none_or(|revision| revision.content != *content) {
             define(module, outline, Revision { number, content: content.clone() });

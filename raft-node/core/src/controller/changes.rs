@@ -8,7 +8,7 @@ use crate::command::{Body, Evidence, ModuleBuckets, Transfer};
 use crate::id::{Epoch, NodeId};
 use crate::model::{BucketSet, Membership, Module, ModuleName, Node, Phase, Readiness, Role, Weight};
 use crate::planner::{Claim, plan};
-use crate::time::Span;
+use crate::time::{BootTime, Span};
 
 /// Renewals that a step waits for the other buckets of its change (fast: 50 ms), so that one entry covers them all.
 const GATHER_RENEWALS: u64 = 2;
@@ -306,18 +306,40 @@ impl View<'_> {
         said.unwrap_or(self.controller.patience.drain)
     }
 
+    /// When the connections of `module` on `node` are given up; `None` unless it has failed. A node that has missed
+    /// renewals still serves its connections until its lease has expired.
+    fn end_of_hold(&self, module: &Module, node: NodeId) -> Option<BootTime> {
+        let presence = &self.controller.presence;
+        let failed_at = if self.is_silent(node) {
+            self.has_lapsed(node).then(|| presence.missed_at(node, self.state, self.observed, self.timing))
+        } else if self.is_cut_off(module, node) {
+            presence.reachability_since(node)
+        } else {
+            presence.idle_since(node)
+        };
+        // The application of a mirror runs on another server by now.
+        let hold = module.mirror.as_ref().map(|_| Span::ZERO).or(module.hold);
+        Some(failed_at? + hold.unwrap_or(self.controller.patience.hold))
+    }
+
+    /// The next time at which the connections of a failed node are given up.
+    pub(super) fn next_end_of_hold(&self) -> Option<BootTime> {
+        let ends = self.modules().flat_map(|(_, module, groups)| {
+            let activated = groups.iter().filter(|g| g.state.phase == Phase::Activate);
+            activated.filter_map(move |g| self.end_of_hold(module, g.state.previous?))
+        });
+        ends.filter(|end| *end > self.now).min()
+    }
+
     fn drained(&self, module: &ModuleName, group: &Group) -> Vec<usize> {
         let all = || group.buckets.iter().collect();
         let Some(previous) = group.state.previous else { return all() };
         if !self.all_reported(group.state.changed) {
             return Vec::new();
         }
-        let (silent_for, known_for) = (self.silent_for(previous), self.known_for(group.state.changed));
-        // A briefly unreachable node still has its connections.
-        let cut_off = self.state.modules.get(module).is_some_and(|m| self.is_cut_off(m, previous));
-        let gone_for = if cut_off { known_for } else { silent_for.min(known_for) };
-        let dead = gone_for >= self.controller.patience.hold;
-        if dead || known_for >= self.drain_limit(module, previous) {
+        let end_of_hold = self.state.modules.get(module).and_then(|m| self.end_of_hold(m, previous));
+        let dead = end_of_hold.is_some_and(|end| end <= self.now);
+        if dead || self.known_for(group.state.changed) >= self.drain_limit(module, previous) {
             return all();
         }
         let report = self.observed.drains.get(&(previous, module.clone()));

@@ -42,8 +42,8 @@ pub struct Patience {
     pub drain: Span,
     /// How long to wait for a node that responds but does not apply new epochs.
     pub lag: Span,
-    /// How long segments of unknown connections stay unanswered after the previous owner has failed. If only its daemon
-    /// died, the connections can then continue.
+    /// How long segments of unknown connections stay unanswered after the previous owner has failed, unless the module sets
+    /// its own time. If only its daemon died, the connections can then continue.
     pub hold: Span,
     /// How long a voter may be unreachable before it is replaced or removed.
     pub evict: Span,
@@ -376,7 +376,7 @@ impl Controller {
             self.in_flight = true;
             effects.push(Effect::Propose(command));
         }
-        self.next = self.wake(now, observed, &timing);
+        self.next = self.wake(now, state, observed, &timing);
         effects
     }
 
@@ -472,8 +472,9 @@ impl Controller {
         body.map(|body| Command::at(state.epoch, body))
     }
 
-    fn wake(&self, now: BootTime, observed: &Observed, timing: &Timing) -> BootTime {
-        let next = [self.presence.next(now, observed, timing), self.reports.next(now)];
+    fn wake(&self, now: BootTime, state: &ClusterState, observed: &Observed, timing: &Timing) -> BootTime {
+        let hold = View::new(self, now, state, observed, timing).next_end_of_hold();
+        let next = [self.presence.next(now, observed, timing), self.reports.next(now), hold];
         next.into_iter().flatten().fold(now + timing.renewal, BootTime::min)
     }
 }

@@ -208,6 +208,27 @@ impl Presence {
         self.nodes.get(&id).and_then(|s| s.silent_since).map_or(Span::ZERO, |since| now.since(since))
     }
 
+    /// When the first renewal was due that a silent node has missed. It cannot have failed later.
+    pub(super) fn missed_at(
+        &self,
+        id: NodeId,
+        state: &ClusterState,
+        observed: &Observed,
+        timing: &Timing,
+    ) -> BootTime {
+        self.last_heard(id, observed) + silence(state, id, timing) + timing.renewal - timing.silence()
+    }
+
+    /// Since when `id` has had no lease, if that counts as a failure by now.
+    pub(super) fn idle_since(&self, id: NodeId) -> Option<BootTime> {
+        self.nodes.get(&id).filter(|s| s.idle)?.unleased_since
+    }
+
+    /// When [`Self::reachability`] last changed.
+    pub(super) fn reachability_since(&self, id: NodeId) -> Option<BootTime> {
+        self.nodes.get(&id).map(|s| s.reach.1)
+    }
+
     /// Whether `id` serves and follows the epochs.
     pub(super) fn is_current(&self, id: NodeId) -> bool {
         self.serves(id) && self.nodes.get(&id).is_some_and(|s| s.current)

@@ -346,6 +346,7 @@ fn outline(services: &[Service]) -> Outline {
         pair: None,
         priorities: [].into(),
         other_weight: None,
+        hold: None,
         standby: None,
     }
 }

@@ -7,6 +7,7 @@ mod decider;
 mod drill;
 mod elector;
 mod electors;
+mod hold;
 mod holder;
 mod incident;
 mod keys;

@@ -53,6 +53,7 @@ fn outline(state: &ClusterState, servers: [&str; 2], prefer: Option<&str>) -> Ou
         pair: Some(state.pair(&web(), &servers.map(String::from), prefer).unwrap()),
         priorities: BTreeMap::new(),
         other_weight: None,
+        hold: None,
         standby: None,
     }
 }

@@ -32,6 +32,7 @@ fn definition(standby: Option<StandbySettings>, priorities: [u16; 3]) -> Body {
         services: vec![(service(80), Mode::Directed)],
         weights: BTreeMap::new(),
         other_weight: None,
+        hold: None,
         drain: None,
         application: standby.is_some_and(|settings| settings.scripts),
         pair: None,

@@ -357,6 +357,11 @@ impl World {
 
     /// The service is one of a module with an application, which serves where [`World::readiness`] says so.
     pub fn module_apply(&mut self) {
+        self.module_apply_with(None);
+    }
+
+    /// The same with a hold time.
+    pub fn module_apply_with(&mut self, hold: Option<Span>) {
         let outline = Outline {
             kind: ModuleKind::Farm,
             services: vec![(service(80), Mode::Directed)],
@@ -366,6 +371,7 @@ impl World {
             pair: None,
             priorities: BTreeMap::new(),
             other_weight: None,
+            hold,
             standby: None,
         };
         self.propose(Body::ModuleApply { module: module(), outline, content: [1, 2, 3].into() });

@@ -83,3 +83,17 @@ fn older_versions_could_not_read_them() {
         );
     }
 }
+
+#[test]
+fn only_a_module_whose_connections_can_continue_has_a_hold_time() {
+    let (unset, set) =
+        (parse("kind = 'farm'", &[]).unwrap(), parse("kind = 'farm'\nhold = '0s'", &[]).unwrap());
+    assert_eq!((unset.hold, set.hold), (None, Some(Span::ZERO)));
+    assert!(unset.ensure_supported(FeatureLevel(4)).is_ok() && set.ensure_supported(FeatureLevel(5)).is_ok());
+    assert_eq!(set.ensure_supported(FeatureLevel(4)).unwrap_err().code, "level_not_final");
+    assert_eq!(standby("hold = '10s'", &["start_both"]).hold, Some(Span::seconds(10)));
+    for kind in ["standby", "mirror"] {
+        let found = parse(&format!("kind = '{kind}'\nhold = '1s'"), &["start_prim"]).unwrap_err();
+        assert!(found.iter().any(|finding| finding.fact.code == "hold_unused"), "{kind}: {found:?}");
+    }
+}

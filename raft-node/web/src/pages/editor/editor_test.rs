@@ -104,6 +104,7 @@ fn the_examples_are_valid_and_the_defaults_are_those_of_the_parser() {
     let meaning = |draft: &Draft| Definition {
         files: Files::default(),
         drain: None,
+        hold: None,
         ..Definition::parse("booking", draft.files.clone()).unwrap()
     };
     let implicit = meaning(&draft);

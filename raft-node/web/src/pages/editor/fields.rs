@@ -146,7 +146,10 @@ impl Fields {
                 .map(|row| criterion(t, text, row))
                 .collect(),
             checks: checks.filter_map(|table| check(t, text, table)).collect(),
-            options: options(t, text),
+            options: options(t, text)
+                .into_iter()
+                .chain((!is_mirror && !is_standby).then(|| hold(t, text)))
+                .collect(),
             application,
             vips,
             services,
@@ -268,6 +271,10 @@ fn check(t: Texts, text: &SettingsText, table: TablePath) -> Option<Row> {
         target.hint(example),
         Setting::new(text, table.key("action"), t.on_failure(name), kind.action).among(actions),
     ])
+}
+
+fn hold(t: Texts, text: &SettingsText) -> Setting {
+    Setting::new(text, TablePath::Root.key("hold"), t.hold(), "3s").hint(t.hold_hint())
 }
 
 fn options(t: Texts, text: &SettingsText) -> Vec<Setting> {

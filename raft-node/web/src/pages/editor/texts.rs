@@ -154,6 +154,9 @@ crate::language::texts! {
     drain = "Time for open connections", "Délai pour les connexions ouvertes";
     drain_hint = "How long they may last after a stop, for example 30s or 5m.",
         "Leur durée maximale après un arrêt, par exemple 30s ou 5m.";
+    hold = "Time for a failed server to return", "Délai de retour d’un serveur en panne";
+    hold_hint = "After this time its open connections are reset, for example 0s or 3s.",
+        "Passé ce délai, ses connexions ouvertes sont réinitialisées, par exemple 0s ou 3s.";
     maxloop = "Restart limit", "Limite de redémarrages";
     maxloop_hint = "One more failure stops the module on that server.",
         "Une panne de plus arrête le module sur ce serveur.";
