@@ -1,13 +1,15 @@
-//! bpf(2) calls that aya lacks: loading, attaching and test-running a program of raw instructions, and detaching a link
-//! immediately.
+//! bpf(2) calls that aya lacks: loading, attaching and test-running a program of raw instructions, detaching a link
+//! immediately, and reading a map in batches.
 
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use aya::Pod;
+use aya::maps::{HashMap, IterableMap, MapData};
 use nix::sys::resource::{RLIM_INFINITY, Resource, setrlimit};
 
 const BPF_PROG_LOAD: libc::c_long = 5;
@@ -15,6 +17,7 @@ const BPF_OBJ_GET: libc::c_long = 7;
 const BPF_PROG_ATTACH: libc::c_long = 8;
 const BPF_PROG_DETACH: libc::c_long = 9;
 const BPF_PROG_TEST_RUN: libc::c_long = 10;
+const BPF_MAP_LOOKUP_BATCH: libc::c_long = 24;
 const BPF_LINK_CREATE: libc::c_long = 28;
 const BPF_LINK_DETACH: libc::c_long = 34;
 const BPF_PROG_TYPE_XDP: u32 = 6;
@@ -122,6 +125,19 @@ struct LinkDetachAttr {
     link_fd: u32,
 }
 
+/// The `BPF_MAP_LOOKUP_BATCH` arm of `union bpf_attr`.
+#[repr(C)]
+struct BatchAttr {
+    in_batch: u64,
+    out_batch: u64,
+    keys: u64,
+    values: u64,
+    count: u32,
+    map_fd: u32,
+    elem_flags: u64,
+    flags: u64,
+}
+
 fn address<T: ?Sized>(value: &T) -> u64 {
     std::ptr::from_ref(value).cast::<u8>().addr() as u64
 }
@@ -132,6 +148,46 @@ unsafe fn call<T>(command: libc::c_long, attr: &mut T) -> io::Result<libc::c_lon
     // SAFETY: the caller's promise; the size is that of the object.
     let result = unsafe { libc::syscall(libc::SYS_bpf, command, std::ptr::from_mut(attr), size_of::<T>()) };
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
+}
+
+/// Visits the entries of `map`, with one system call for many of them. An entry that exists all the time is visited once.
+pub(crate) fn visit_entries<K: Pod, V: Pod>(
+    map: &HashMap<MapData, K, V>,
+    mut visit: impl FnMut(K, V),
+) -> io::Result<()> {
+    const BATCH: usize = 1024;
+    let (mut keys, mut values) = (Vec::<K>::with_capacity(BATCH), Vec::<V>::with_capacity(BATCH));
+    // The position in a hash map is the number of a chain.
+    let mut position = 0_u32;
+    loop {
+        let token = (&raw mut position).expose_provenance() as u64;
+        let mut attr = BatchAttr {
+            in_batch: token,
+            out_batch: token,
+            keys: keys.as_mut_ptr().expose_provenance() as u64,
+            values: values.as_mut_ptr().expose_provenance() as u64,
+            count: BATCH as u32,
+            map_fd: map.map().fd().as_fd().as_raw_fd().cast_unsigned(),
+            elem_flags: 0,
+            flags: 0,
+        };
+        // SAFETY: the arm fits the command. aya has compared the sizes of `K` and `V` with those of the map, and the kernel
+        // writes at most `count` of each.
+        let is_last = match unsafe { call(BPF_MAP_LOOKUP_BATCH, &mut attr) } {
+            Ok(_) => false,
+            Err(error) if error.raw_os_error() == Some(libc::ENOENT) => true,
+            Err(error) => return Err(error),
+        };
+        // SAFETY: the kernel has written `count` of each, and every bit pattern of a `Pod` is valid.
+        unsafe {
+            keys.set_len(attr.count as usize);
+            values.set_len(attr.count as usize);
+        }
+        keys.drain(..).zip(values.drain(..)).for_each(|(key, value)| visit(key, value));
+        if is_last {
+            return Ok(());
+        }
+    }
 }
 
 /// Loads `program` as an XDP program.

@@ -7,12 +7,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use aya::Pod;
-use aya::maps::{Array, HashMap, Map, MapData, MapError};
+use aya::maps::{Array, HashMap, Map, MapData};
 use farm_common::flow::{Address, protocol};
 use farm_common::layout::{LINKS, MAP_ELSEWHERE, MAP_FLOWS, MAP_PORTS, Port};
 use farm_common::memory::{FlowKey, Known, ServiceKey, Stage};
 use farm_common::verdict::BootTime;
 
+use crate::bpf::visit_entries;
 use crate::clock::boot_now;
 use crate::object::Raw;
 
@@ -82,7 +83,9 @@ impl Memory {
         let listed: BTreeSet<ServiceKey> = self.listed()?;
         let added = &wanted - &listed;
         // The program does not see a flow end while its service is not listed, so flows of an earlier listing may be over.
-        for flow in self.flows_of(&added)? {
+        let mut stale = Vec::new();
+        self.entries_of(&added, |flow, _| stale.push(flow))?;
+        for flow in stale {
             // This fails only if the flow was evicted meanwhile.
             let _ = self.flows.remove(&flow);
         }
@@ -126,31 +129,40 @@ impl Memory {
     /// # Errors
     /// Where the kernel refuses to read a map.
     pub fn flows(&self) -> io::Result<BTreeSet<Remembered>> {
-        let (listed, now) = (self.listed()?, BootTime(boot_now()));
         let mut found = BTreeSet::new();
-        for key in self.flows_of(&listed)? {
-            match self.flows.get(&key, 0) {
-                Ok(word) => found.extend(remembered(&key.0, word, now)),
-                // It went meanwhile.
-                Err(MapError::KeyNotFound) => {}
-                Err(error) => return Err(io::Error::other(error)),
-            }
-        }
+        self.visit(|flow| found.extend([flow]))?;
         Ok(found)
     }
 
-    fn flows_of(&self, services: &BTreeSet<ServiceKey>) -> io::Result<Vec<Raw<FlowKey>>> {
+    /// Like [`Self::flows`], without keeping them.
+    ///
+    /// # Errors
+    /// Where the kernel refuses to read a map.
+    pub fn visit(&self, mut visit: impl FnMut(Remembered)) -> io::Result<()> {
+        let now = BootTime(boot_now());
+        self.entries_of(&self.listed()?, |key, word| {
+            if let Some(flow) = remembered(&key.0, word, now) {
+                visit(flow);
+            }
+        })
+    }
+
+    fn entries_of(
+        &self,
+        services: &BTreeSet<ServiceKey>,
+        mut visit: impl FnMut(Raw<FlowKey>, u64),
+    ) -> io::Result<()> {
         if services.is_empty() {
-            return Ok(Vec::new());
+            return Ok(());
         }
-        let mut keys: Vec<Raw<FlowKey>> =
-            self.flows.keys().collect::<Result<_, _>>().map_err(io::Error::other)?;
-        keys.retain(|key| {
+        visit_entries(&self.flows, |key, word| {
             let single = service_of(&key.0);
-            services.contains(&single)
+            if services.contains(&single)
                 || services.contains(&ServiceKey { port: ServiceKey::RANGES.into(), ..single })
-        });
-        Ok(keys)
+            {
+                visit(key, word);
+            }
+        })
     }
 }
 
