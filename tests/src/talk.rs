@@ -1,6 +1,6 @@
 //! Long-lived TCP connections whose data is checked, and servers: for them, for UDP, for downloads.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -259,6 +259,24 @@ impl Talk {
         ensure!(block == back, "{who}: {back:?} instead of {block:?}");
         self.next += 1;
         Ok(())
+    }
+
+    /// Waits up to `limit` without sending, as a client does for an answer. Returns whether the connection was reset.
+    ///
+    /// # Errors
+    /// It ends in another way, or data arrives.
+    pub fn is_reset_within(&mut self, limit: Duration) -> Result<bool> {
+        self.stream.set_read_timeout(Some(limit.max(Duration::from_millis(1))))?;
+        let read = self.stream.read(&mut [0]).map_err(|error| error.kind());
+        self.stream.set_read_timeout(Some(SILENCE))?;
+        let is_reset = read == Err(ErrorKind::ConnectionReset);
+        ensure!(
+            is_reset || read == Err(ErrorKind::WouldBlock),
+            "{} with {}: {read:?}",
+            self.client,
+            self.node
+        );
+        Ok(is_reset)
     }
 }
 

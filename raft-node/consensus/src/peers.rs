@@ -121,6 +121,7 @@ enum Purpose {
     Examine,
     Probe,
     Service,
+    Lists,
 }
 
 /// Calls any node of the cluster. A question to this node goes straight to its own [`PeerHandler`]. Connections to other
@@ -310,6 +311,19 @@ impl Peers {
     ) -> Result<v1::ConnectionsResponse, Problem> {
         self.ensure_alive(node)?;
         ask!(self, node, connections(request), Purpose::Modules, CALL_TIMEOUT)
+    }
+
+    /// Sends `node` the changes of this node's list of connections. Returns whether it has applied them.
+    ///
+    /// # Errors
+    /// It does not respond, or runs an older version.
+    pub async fn share_connections(
+        &self,
+        node: NodeId,
+        update: v1::ConnectionsUpdate,
+    ) -> Result<bool, Problem> {
+        let answer = ask!(self, node, share_connections(update), Purpose::Lists, CALL_TIMEOUT);
+        answer.map(|answer| answer.applied)
     }
 
     /// Asks `node` to connect to a service on this node.

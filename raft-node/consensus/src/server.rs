@@ -75,6 +75,12 @@ pub trait PeerHandler: Send + Sync + 'static {
         from: Caller,
         request: v1::ConnectionsRequest,
     ) -> Result<v1::ConnectionsResponse, Status>;
+    /// Applies the changes of the caller's list of connections to this node's copy.
+    async fn share_connections(
+        &self,
+        from: Caller,
+        update: v1::ConnectionsUpdate,
+    ) -> Result<v1::ConnectionsUpdateResponse, Status>;
     /// Tries to connect to a service on the caller.
     async fn try_service(
         &self,
@@ -319,6 +325,14 @@ impl v1::peer_server::Peer for PeerService {
     ) -> Result<Response<v1::ConnectionsResponse>, Status> {
         let from = member(&request)?;
         self.answer(self.handler.connections(from, request.into_inner()).await?)
+    }
+
+    async fn share_connections(
+        &self,
+        request: Request<v1::ConnectionsUpdate>,
+    ) -> Result<Response<v1::ConnectionsUpdateResponse>, Status> {
+        let from = server(&request)?;
+        self.answer(self.handler.share_connections(from, request.into_inner()).await?)
     }
 
     async fn try_service(

@@ -25,6 +25,7 @@ pub mod chronicle;
 pub mod code;
 pub mod command;
 pub mod condition;
+pub mod connections;
 pub mod controller;
 pub mod drill;
 pub mod electors;

@@ -15,7 +15,7 @@ const HOPS: u8 = 64;
 const SEGMENT: u8 = 20;
 const SYN: u8 = 0x02;
 const RST: u8 = 0x04;
-const ACK: u8 = 0x10;
+pub(crate) const ACK: u8 = 0x10;
 
 /// One connection attempt.
 #[derive(Clone, Copy, Debug)]
@@ -49,30 +49,36 @@ impl Attempt {
     }
 
     fn frame(&self, sequence: u32, flags: u8) -> io::Result<Vec<u8>> {
-        let (ethertype, header, addresses) = match (self.from.ip(), self.service.ip()) {
-            (IpAddr::V4(from), IpAddr::V4(to)) => {
-                let mut header = header4((from, to), SEGMENT.into(), HOPS);
-                header[9..12].copy_from_slice(&[TCP, 0, 0]);
-                let sum = checksum(&header);
-                header[10..12].copy_from_slice(&sum.to_be_bytes());
-                (libc::ETH_P_IP as u16, header.to_vec(), [from.octets(), to.octets()].concat())
-            }
-            (IpAddr::V6(from), IpAddr::V6(to)) => {
-                let addresses = [from.octets(), to.octets()].concat();
-                let header = [&[0x60, 0, 0, 0, 0, SEGMENT, TCP, HOPS][..], &addresses].concat();
-                (libc::ETH_P_IPV6 as u16, header, addresses)
-            }
-            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => {
-                return Err(io::ErrorKind::InvalidInput.into());
-            }
-        };
-        let mut segment = [self.from.port().to_be_bytes(), self.service.port().to_be_bytes()].concat();
-        segment.extend(sequence.to_be_bytes());
-        segment.extend([0, 0, 0, 0, (SEGMENT / 4) << 4, flags, 0xff, 0xff, 0, 0, 0, 0]);
-        let sum = checksum(&[&addresses[..], &[0, TCP, 0, SEGMENT], &segment].concat());
-        segment[16..18].copy_from_slice(&sum.to_be_bytes());
-        Ok([&self.to[..], &self.mac, &ethertype.to_be_bytes(), &header, &segment].concat())
+        let ethertype = if self.from.is_ipv4() { libc::ETH_P_IP } else { libc::ETH_P_IPV6 } as u16;
+        let packet = packet((self.from, self.service), sequence, flags)?;
+        Ok([&self.to[..], &self.mac, &ethertype.to_be_bytes(), &packet].concat())
     }
+}
+
+/// An IP packet with a TCP segment that has no data, and 0 as its acknowledgement number.
+pub(crate) fn packet((from, to): (SocketAddr, SocketAddr), sequence: u32, flags: u8) -> io::Result<Vec<u8>> {
+    let (header, addresses) = match (from.ip(), to.ip()) {
+        (IpAddr::V4(from), IpAddr::V4(to)) => {
+            let mut header = header4((from, to), SEGMENT.into(), HOPS);
+            header[9..12].copy_from_slice(&[TCP, 0, 0]);
+            let sum = checksum(&header);
+            header[10..12].copy_from_slice(&sum.to_be_bytes());
+            (header.to_vec(), [from.octets(), to.octets()].concat())
+        }
+        (IpAddr::V6(from), IpAddr::V6(to)) => {
+            let addresses = [from.octets(), to.octets()].concat();
+            ([&[0x60, 0, 0, 0, 0, SEGMENT, TCP, HOPS][..], &addresses].concat(), addresses)
+        }
+        (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+    };
+    let mut segment = [from.port().to_be_bytes(), to.port().to_be_bytes()].concat();
+    segment.extend(sequence.to_be_bytes());
+    segment.extend([0, 0, 0, 0, (SEGMENT / 4) << 4, flags, 0xff, 0xff, 0, 0, 0, 0]);
+    let sum = checksum(&[&addresses[..], &[0, TCP, 0, SEGMENT], &segment].concat());
+    segment[16..18].copy_from_slice(&sum.to_be_bytes());
+    Ok([header, segment].concat())
 }
 
 /// The flags of the first segment that acknowledges `next`.

@@ -26,6 +26,7 @@ pub mod applog;
 pub mod cgroup;
 pub mod check;
 pub mod claim;
+pub mod established;
 pub mod fdb;
 pub mod handshake;
 pub mod links;
@@ -44,6 +45,7 @@ pub mod sockets;
 pub mod syntax;
 pub mod sysctl;
 pub mod systemd;
+pub mod tickle;
 
 pub use error::Error;
 pub use farm_files as file;

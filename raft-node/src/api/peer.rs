@@ -25,6 +25,7 @@ use super::mirrors::preflight;
 use super::refuse::status;
 use crate::failover::clients::try_service;
 use crate::failover::effects::Feedback;
+use crate::failover::resets::Lists;
 use crate::membership::admission::Admission;
 use crate::operations::collect::Collector;
 use crate::operations::drill;
@@ -52,6 +53,8 @@ pub struct PeerApi {
     pub admission: Arc<Admission>,
     /// Changes when an entry is appended, which wakes pending expiry queries.
     pub appended: watch::Receiver<u64>,
+    /// The connections of the other servers.
+    pub lists: Lists,
 }
 
 #[tonic::async_trait]
@@ -143,6 +146,18 @@ impl PeerHandler for PeerApi {
         let modules =
             counted.map(|(name, spread)| v1::ModuleSockets { module: name.0, sockets: spread.connections });
         Ok(v1::ConnectionsResponse { modules: modules.collect() })
+    }
+
+    async fn share_connections(
+        &self,
+        from: Caller,
+        update: v1::ConnectionsUpdate,
+    ) -> Result<v1::ConnectionsUpdateResponse, Status> {
+        let caller = from.node.ok_or_else(|| Status::invalid_argument("unknown caller"))?;
+        let applied = self.lists.receive(caller, update).await;
+        Ok(v1::ConnectionsUpdateResponse {
+            applied: applied.ok_or_else(|| Status::invalid_argument("malformed list"))?,
+        })
     }
 
     async fn try_service(

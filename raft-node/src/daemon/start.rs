@@ -29,6 +29,7 @@ use crate::failover::effects::{EffectContext, Effects, Feedback};
 use crate::failover::election::campaign_on_leader_loss;
 use crate::failover::fencing::Fencing;
 use crate::failover::prober::{ProbeResults, ProberContext};
+use crate::failover::resets::{Lists, Resets, list_connections, share_connections};
 use crate::handles::Handles;
 use crate::health::{ConditionSource, Health, Outages, record_log_events, record_observations};
 use crate::membership::admission::Admission;
@@ -120,7 +121,7 @@ impl Member {
 
         let (feedback, inputs) = mpsc::channel(INPUTS_MAX);
         let (drills, drill_calls) = mpsc::channel(drill::CALLS_MAX);
-        let probes = Arc::<ProbeResults>::default();
+        let (probes, lists) = (Arc::<ProbeResults>::default(), Lists::new(tokio::runtime::Handle::current()));
         let roster = SavedRoster::new(h.credentials.clone());
         let report = SelfReport {
             run,
@@ -145,6 +146,7 @@ impl Member {
             collector: collector(&setup, &h, heard.clone()),
             appended,
             admission: h.admission.clone(),
+            lists: lists.clone(),
         });
         h.peers.answer_with(&peer_api);
         raft.serve(listeners, peer_api).await.map_err(|e| {
@@ -165,6 +167,7 @@ impl Member {
         if setup.config.role == Role::Server {
             member.start_host_tasks();
             member.start_prober(probes);
+            member.start_resets(lists);
         }
         member.start_tie_break();
         member.start_membership(&setup, last_at_start);
@@ -269,6 +272,16 @@ impl Member {
             results,
         };
         self.tasks.spawn_urgent(prober.run());
+    }
+
+    fn start_resets(&self, lists: Lists) {
+        let Handles { cluster, peers, journal, lease, host, .. } = &*self.handles;
+        let (list, listed) = watch::channel(Arc::default());
+        self.tasks.spawn(list_connections(cluster.clone(), host.clone(), journal.clone(), list));
+        self.tasks.spawn(share_connections(cluster.clone(), peers.clone(), listed));
+        self.tasks.spawn(
+            Resets { cluster: cluster.clone(), lease: lease.clone(), journal: journal.clone(), lists }.run(),
+        );
     }
 
     /// Starts what applications expect of a virtual IP beyond the filter.

@@ -6,3 +6,4 @@ pub mod effects;
 pub mod election;
 pub mod fencing;
 pub mod prober;
+pub mod resets;

@@ -18,6 +18,7 @@ mod filter;
 mod guarding;
 mod hosted;
 mod link_changes;
+mod listing;
 mod local_clients;
 mod network;
 mod settings;

@@ -107,6 +107,14 @@ impl SocketlessServices {
         Memory::open(&self.pins)?.flows()
     }
 
+    /// Like [`Self::flows`], without keeping them.
+    pub(crate) fn visit(&self, visit: impl FnMut(Remembered)) -> std::io::Result<()> {
+        if self.last_scan().services.is_empty() {
+            return Ok(());
+        }
+        Memory::open(&self.pins)?.visit(visit)
+    }
+
     /// Finds the services in `served` that have no socket here, and makes the filter remember their flows. Returns the
     /// services that lost their sockets, and those that regained one.
     async fn scan(&self, served: &BTreeSet<Service>) -> Result<[BTreeSet<Service>; 2], SocketlessError> {

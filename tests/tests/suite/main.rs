@@ -41,6 +41,7 @@ mod reach;
 mod recover;
 mod refusals;
 mod released;
+mod resets;
 mod restart;
 mod safekit;
 mod secrets;

@@ -94,6 +94,7 @@ async fn call(link: &mut Link, method: &str) -> (Outcome, Outcome) {
         "Connections" => (Answered, call!(connections, v1::ConnectionsRequest::default())),
         "ProbeDraft" => (Forbidden, call!(probe_draft, v1::ProbeDraftRequest::default())),
         "TryService" => (Forbidden, call!(try_service, v1::TryServiceRequest::default())),
+        "ShareConnections" => (Forbidden, call!(share_connections, v1::ConnectionsUpdate::default())),
         "Preflight" => (Forbidden, call!(preflight, v1::PreflightRequest::default())),
         "Firewall" => (Forbidden, call!(firewall, v1::PeerFirewallRequest::default())),
         "Control" => (Forbidden, call!(control, v1::ControlRequest::default())),

@@ -123,8 +123,11 @@ codes! {
     CheckOn = "check_on" => NORMAL;
     CheckUnknown = "check_unknown" => PROBLEM;
     CheckUp = "check_up" => NORMAL.part(Ends);
+    ClientsNotReset = "clients_not_reset" => PROBLEM;
+    ClientsReset = "clients_reset" => ROUTINE;
     ClusterFounded = "cluster_founded" => NORMAL;
     ClusterRenamed = "cluster_renamed" => NORMAL;
+    ConnectionsUnlisted = "connections_unlisted" => PROBLEM;
     ConsoleReverted = "console_reverted" => PROBLEM;
     ContestBegun = "contest_begun" => PROBLEM;
     ContestLost = "contest_lost" => PROBLEM.part(Fault(2)).ended_by(&[LeaseRegained]).cuts();

@@ -3,6 +3,7 @@
 mod access;
 mod apply;
 mod assignment;
+mod connections;
 mod decider;
 mod drill;
 mod elector;

@@ -116,6 +116,8 @@ fn tcp_answer(segment: &Segment) -> Option<Kind> {
         RST_ACK if segment.sequence == 0 => Some(Kind::Refused),
         // A socket that its owner closed in a hurry: nothing was let in for it.
         RST_ACK => None,
+        // The ACK with which a new owner makes the client of a failed server send a segment: no socket sent it.
+        Segment::ACK if segment.acknowledgement == 0 => None,
         Segment::ACK => Some(Kind::Established(segment.acknowledgement)),
         _ => None,
     }

@@ -164,6 +164,14 @@ impl PeerHandler for JoinHandler {
         Err(Status::unimplemented("connections"))
     }
 
+    async fn share_connections(
+        &self,
+        _: Caller,
+        _: v1::ConnectionsUpdate,
+    ) -> Result<v1::ConnectionsUpdateResponse, Status> {
+        Err(Status::unimplemented("share_connections"))
+    }
+
     async fn try_service(
         &self,
         _: Caller,

@@ -1,0 +1,172 @@
+//! Resets the connections of a failed server, so that no client waits for it (docs/adr/0045).
+//!
+//! Each server lists its connections ([`list_connections`]), and sends the changes to all others ([`share_connections`]). When
+//! a bucket has settled, its new owner makes the clients send a segment, which its kernel resets ([`Resets::run`]).
+
+mod listing;
+mod sharing;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use farm_consensus::Cluster;
+use farm_core::code::EventCode;
+use farm_core::connections::{Connection, Connections, Copies};
+use farm_core::fact;
+use farm_core::id::{Epoch, NodeId};
+use farm_core::lease::Timing;
+use farm_host::tickle::Tickler;
+use farm_lease::LeaseHandle;
+use farm_proto::v1;
+use farm_telemetry::journal::Journal;
+use tokio::runtime::Handle;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+pub use self::listing::list_connections;
+pub use self::sharing::share_connections;
+
+/// When each client gets an ACK, in ms. They are repeated, because packets get lost. Linux answers one in 500 ms.
+const ROUNDS: [u64; 5] = [0, 100, 650, 1_500, 3_500];
+/// The sequence number grows by this from round to round, because a client does not answer one that is in its window.
+const SEQUENCE_STEP: u32 = 0x3333_3333;
+/// ACKs without a pause. The limit leaves room on the link for other traffic.
+const BURST: usize = 128;
+/// The pause between two bursts, and between two looks at the filter's epoch.
+const PAUSE: Duration = Duration::from_millis(1);
+/// Publishing a table takes one grace period. If it takes longer, the later rounds reach the clients.
+const PUBLISHED_WITHIN: Duration = Duration::from_secs(1);
+/// Within this time, a server that serves has reported the last connections of its drain as closed.
+const REPORTED_WITHIN: Duration = Duration::from_millis(400);
+
+/// This server's copies of the lists of the others.
+#[derive(Clone)]
+pub struct Lists {
+    copies: Arc<Mutex<Copies>>,
+    /// Applies the updates. Calls arrive on Raft's threads, which must not sort long lists.
+    runtime: Handle,
+}
+
+impl Lists {
+    /// Starts without a list. Updates are applied on `runtime`.
+    #[must_use]
+    pub fn new(runtime: Handle) -> Self {
+        Self { copies: Arc::default(), runtime }
+    }
+
+    /// Applies an update from `node`. Returns whether it fits this server's copy, or `None` if it is malformed.
+    pub async fn receive(&self, node: NodeId, update: v1::ConnectionsUpdate) -> Option<bool> {
+        let lists = self.clone();
+        let apply =
+            async move { sharing::from_wire(&update).map(|update| lists.lock().update(node, update)) };
+        self.runtime.spawn(apply).await.ok().flatten()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Copies> {
+        // A wrong list only makes a client wait, or send one segment too many.
+        self.copies.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Resets the clients of the buckets that this server has taken over.
+#[derive(Clone)]
+pub struct Resets {
+    /// The agreed state.
+    pub cluster: Cluster,
+    /// The lease of this node.
+    pub lease: LeaseHandle,
+    /// The journal.
+    pub journal: Journal,
+    /// The connections of the other servers.
+    pub lists: Lists,
+}
+
+impl Resets {
+    /// Follows the state until Raft ends.
+    pub async fn run(self) {
+        let (mut states, mut running) = (self.cluster.states(), JoinSet::new());
+        loop {
+            let snapshot = states.borrow_and_update().clone();
+            let holders = self.lists.lock().follow(&snapshot.state, self.cluster.me());
+            for holder in holders {
+                running.spawn(self.clone().reset(holder, snapshot.state.epoch));
+            }
+            while running.try_join_next().is_some() {}
+            if states.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn reset(self, holder: NodeId, epoch: Epoch) {
+        let name = self.cluster.snapshot().state.name_of(holder);
+        if self.has_lease(holder) {
+            sleep(REPORTED_WITHIN).await;
+        }
+        // With an older table, the filter would forward the answers to the previous owner.
+        let _ = timeout(PUBLISHED_WITHIN, self.published(epoch)).await;
+        let connections = Arc::new(self.lists.lock().take(holder));
+        if connections.is_empty() {
+            return;
+        }
+        let (start, count) = (Instant::now(), connections.len());
+        let text = fact!(
+            "clients_reset",
+            "resetting the connections that {name} no longer serves: {count}",
+            name,
+            count
+        );
+        self.journal.note_about(EventCode::ClientsReset, &name, text, "");
+        let (mut sequence, mut failure) = (0_u32, None);
+        for at in ROUNDS {
+            sleep_until(start + Duration::from_millis(at)).await;
+            sequence = sequence.wrapping_add(SEQUENCE_STEP);
+            let (lease, connections) = (self.lease.clone(), connections.clone());
+            failure = spawn_blocking(move || send_round(&lease, &connections, sequence)).await.ok().flatten();
+        }
+        if let Some(error) = failure {
+            let text = fact!(
+                "clients_not_reset",
+                "some clients may still wait for {name}, because no packet could be sent to them: {error}; check the routes, \
+                 and the firewall's rules for outgoing packets",
+                name,
+                error
+            );
+            self.journal.note(EventCode::ClientsNotReset, text);
+        }
+    }
+
+    /// Whether `node` is known to hold a lease. Only an elector knows that.
+    fn has_lease(&self, node: NodeId) -> bool {
+        let silence = Timing::of(self.cluster.snapshot().state.profile).silence();
+        self.cluster
+            .heard(node)
+            .is_some_and(|heard| heard.leased && farm_lease::now().since(heard.at) < silence)
+    }
+
+    async fn published(&self, epoch: Epoch) {
+        while self.lease.applied() < epoch {
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Sends one ACK to each client, and returns the last error. Blocks.
+fn send_round(lease: &LeaseHandle, connections: &Connections, sequence: u32) -> Option<std::io::Error> {
+    let (mut rest, mut failure) = (connections.iter(), None);
+    loop {
+        let burst: Vec<Connection> = rest.by_ref().take(BURST).collect();
+        // Without a lease, the filter would drop the answers.
+        if burst.is_empty() || !lease.is_valid() {
+            return failure;
+        }
+        for of_vip in burst.chunk_by(|a, b| a.service.ip() == b.service.ip()) {
+            let error = match Tickler::open(of_vip[0].service.ip()) {
+                Ok(tickler) => of_vip.iter().fold(None, |last, c| tickler.send(*c, sequence).err().or(last)),
+                Err(error) => Some(error),
+            };
+            failure = error.or(failure);
+        }
+        std::thread::sleep(PAUSE);
+    }
+}
