@@ -53,6 +53,8 @@ pub enum Profile {
     Standard,
     /// 250 ms / 2 s / 1–2 s.
     Virtual,
+    /// 5 ms / 20 ms / 75–150 ms, for dedicated servers on one switch.
+    Instant,
 }
 
 /// What a node does.
@@ -129,6 +131,7 @@ impl From<Profile> for v1::Profile {
             Profile::Fast => Self::Fast,
             Profile::Standard => Self::Standard,
             Profile::Virtual => Self::Virtual,
+            Profile::Instant => Self::Instant,
         }
     }
 }

@@ -19,7 +19,7 @@ wire_enum!(ModuleKind = ModuleKind, "Module.kind", { Farm, Light, Mirror, Standb
 wire_enum!(Protocol = Protocol, "Service.protocol", { Tcp, Udp });
 wire_enum!(Criterion = Criterion, "Service.criterion", { SourceAddress, SourcePort, SourceNetwork });
 wire_enum!(Mode = Mode, "VirtualIp.mode", { Directed, Flood });
-wire_enum!(Profile = Profile, "State.profile", { Fast, Standard, Virtual });
+wire_enum!(Profile = Profile, "State.profile", { Fast, Standard, Virtual, Instant });
 wire_enum!(Readiness = Readiness, "NodeReadiness.readiness", { Closed, Closing, Open });
 wire_enum!(Phase = Phase, "BucketGroup.phase", { Stable, Prepare, Move, MoveClosed, Activate });
 

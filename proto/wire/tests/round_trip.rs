@@ -77,7 +77,7 @@ fn mode() -> impl Strategy<Value = Mode> {
 }
 
 fn profile() -> impl Strategy<Value = Profile> {
-    select(vec![Profile::Fast, Profile::Standard, Profile::Virtual])
+    select(vec![Profile::Fast, Profile::Standard, Profile::Virtual, Profile::Instant])
 }
 
 fn vlan() -> impl Strategy<Value = Vlan> {
@@ -944,4 +944,10 @@ fn a_hold_time_of_feature_level_5_stays_readable() {
     assert_eq!(outline.hold, Some(Span::millis(1_500)));
     let apply = Body::ModuleApply { module: ModuleName("a".into()), outline, content: [].into() };
     assert_eq!(Command::any(apply).level.0, 5);
+}
+
+#[test]
+fn the_profile_instant_of_feature_level_5_stays_readable() {
+    assert_eq!(Profile::from_wire(4), Ok(Profile::Instant));
+    assert_eq!(Command::any(Body::ProfileSet(Profile::Instant)).level.0, 5);
 }

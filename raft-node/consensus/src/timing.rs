@@ -28,7 +28,7 @@ impl Timing {
         Self {
             election_min: two_thirds(profile.election_min),
             election_max: two_thirds(profile.election_max),
-            heartbeat: Duration::from_nanos(profile.renewal.0),
+            heartbeat: Duration::from_nanos(profile.beat().0),
         }
     }
 
@@ -61,15 +61,20 @@ mod tests {
     #[test]
     fn the_documents_have_the_election_times() {
         let page = include_str!("../../../docs/operate/ports.md").replace(',', "");
-        for (name, profile) in
-            [("fast", Profile::Fast), ("standard", Profile::Standard), ("virtual", Profile::Virtual)]
-        {
+        for (name, profile) in [
+            ("instant", Profile::Instant),
+            ("fast", Profile::Fast),
+            ("standard", Profile::Standard),
+            ("virtual", Profile::Virtual),
+        ] {
             let Timing { election_min, election_max, heartbeat } = Timing::of(profile);
             let [earliest, latest] = [election_max + election_min, election_max * 2]
                 .map(|time| (time.as_secs_f64() * 1_000.0).round());
             let row = page.lines().find(|line| line.starts_with(&format!("| `{name}` |"))).expect("a row");
             assert!(row.ends_with(&format!("| {earliest}–{latest} ms |")), "{row}: {earliest}–{latest}");
-            assert!(row.contains(&format!("| {} ms |", heartbeat.as_millis())), "{row}");
+            let renewal = lease::Timing::of(profile).renewal.as_millis();
+            assert!(row.contains(&format!("` | {renewal} ms |")), "{row}");
+            assert_eq!(heartbeat, Duration::from_millis(renewal.max(25)));
         }
     }
 }

@@ -309,6 +309,7 @@ impl Body {
     fn traits(&self) -> (u32, &'static [Trait]) {
         use Trait::{Asked, CanWait, Electors, Epoch, Leases, Repeatable, Step};
         match self {
+            Self::Found { profile: Profile::Instant, .. } => (5, &[Epoch, Leases]),
             Self::Found { .. } => (1, &[Epoch, Leases]),
             Self::NodeJoin(_) => (1, &[Epoch, CanWait]),
             Self::NodeAdmit(_) => (3, &[Epoch, CanWait]),
@@ -368,6 +369,7 @@ impl Body {
             Self::ClusterRename(_) => (2, &[Asked, CanWait]),
             Self::TieBreakSet(_) => (1, &[Asked, CanWait]),
             Self::TieBreakTested { .. } => (1, &[]),
+            Self::ProfileSet(Profile::Instant) => (5, &[Asked, Leases, CanWait]),
             Self::ProfileSet(_) => (1, &[Asked, Leases, CanWait]),
             Self::FinalizeLevel(_) => (1, &[Asked, CanWait]),
             Self::Prepare(_) => (1, &[Epoch, Step]),

@@ -202,6 +202,7 @@ pub const fn profile_name(profile: Profile) -> &'static str {
         Profile::Fast => "fast",
         Profile::Standard => "standard",
         Profile::Virtual => "virtual",
+        Profile::Instant => "instant",
     }
 }
 

@@ -403,6 +403,8 @@ pub enum Profile {
     Standard,
     /// 250 / 2,000 / 1,000–2,000 ms.
     Virtual,
+    /// 5 / 20 / 75–150 ms.
+    Instant,
 }
 
 /// The step of a bucket's open change. The table in docs/protocol.md says what each node does.

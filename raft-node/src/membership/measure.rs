@@ -15,7 +15,9 @@ const STALL_WATCH: Duration = Duration::from_secs(2);
 const WRITES: usize = 50;
 /// A stall or write beyond this share of a profile's lease would cost renewals: three may be lost, so a quarter.
 const SHARE_OF_LEASE: u32 = 4;
-/// The profiles that have requirements for the machine, the strictest first.
+/// The profile `instant` needs a wider margin, because a short measurement misses the rare stalls that it does not tolerate.
+const SHARE_OF_INSTANT_LEASE: u32 = 10;
+/// The other profiles that have requirements for the machine, the strictest first.
 const DEMANDING: [Profile; 2] = [Profile::Fast, Profile::Standard];
 
 /// What was measured.
@@ -27,6 +29,8 @@ pub struct Measured {
     pub sync: Duration,
     /// The kernel's clock source.
     pub clock: String,
+    /// Whether the processor reports no hypervisor.
+    pub is_physical: bool,
 }
 
 /// Measures for a few seconds; `dir` is where the log will live. Blocks.
@@ -43,6 +47,7 @@ pub fn measure(dir: &Path) -> std::io::Result<Measured> {
         stall: stall.join().unwrap_or(Duration::MAX),
         sync,
         clock: clock.map_or_else(|_| "unknown".into(), |c| c.trim().into()),
+        is_physical: std::fs::read_to_string("/proc/cpuinfo").is_ok_and(|info| !info.contains(" hypervisor")),
     })
 }
 
@@ -62,6 +67,13 @@ impl Measured {
         }
         let worst = self.stall.max(self.sync);
         let lease = |profile: Profile| Duration::from_nanos(Timing::of(profile).lease.0);
+        if self.is_physical && worst <= lease(Profile::Instant) / SHARE_OF_INSTANT_LEASE {
+            reasons.push(
+                "a physical server; unless all servers are dedicated and on one switch, use the profile fast"
+                    .into(),
+            );
+            return (Profile::Instant, reasons);
+        }
         let fits = DEMANDING.into_iter().find(|profile| worst * SHARE_OF_LEASE <= lease(*profile));
         (fits.unwrap_or(Profile::Virtual), reasons)
     }
@@ -76,12 +88,24 @@ mod tests {
     use super::*;
 
     fn proposed(stall_ms: u64, sync_ms: u64) -> Profile {
+        proposed_on(true, stall_ms, sync_ms)
+    }
+
+    fn proposed_on(is_physical: bool, stall_ms: u64, sync_ms: u64) -> Profile {
         let measured = Measured {
             stall: Duration::from_millis(stall_ms),
             sync: Duration::from_millis(sync_ms),
             clock: "tsc".into(),
+            is_physical,
         };
         measured.propose().0
+    }
+
+    #[test]
+    fn only_a_quick_physical_server_gets_instant() {
+        assert_eq!(proposed_on(true, 1, 2), Profile::Instant);
+        assert_eq!(proposed_on(true, 3, 1), Profile::Fast);
+        assert_eq!(proposed_on(false, 1, 1), Profile::Fast);
     }
 
     #[test]

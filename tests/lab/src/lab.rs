@@ -55,6 +55,8 @@ pub enum Profile {
     Fast,
     /// For one that others keep busy, too.
     Standard,
+    /// For a machine that runs nothing else.
+    Instant,
 }
 
 impl Profile {
@@ -64,6 +66,7 @@ impl Profile {
         match self {
             Self::Fast => "fast",
             Self::Standard => "standard",
+            Self::Instant => "instant",
         }
     }
 
@@ -73,6 +76,7 @@ impl Profile {
         match self {
             Self::Fast => Duration::from_millis(100),
             Self::Standard => Duration::from_millis(500),
+            Self::Instant => Duration::from_millis(20),
         }
     }
 }

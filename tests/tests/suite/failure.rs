@@ -3,7 +3,7 @@
 
 use anyhow::{Result, ensure};
 use farm_lab::witness::BootTime;
-use farm_lab::{FIRST_VIP6, Fault, Mode, Place};
+use farm_lab::{FIRST_VIP6, Fault, Mode, Place, Profile};
 use farm_tests::farm::Farm;
 use farm_tests::fault::{survive, survive_on};
 use farm_tests::load::Load;
@@ -20,6 +20,14 @@ fn follower(farm: &Farm) -> Result<Place> {
 #[ignore = "slow"]
 fn a_followers_node_is_cut_off_and_returns() -> Result<()> {
     let farm = Farm::up("cut", Mode::Directed)?;
+    survive(&farm, follower(&farm)?, Place::Client, Fault::Cut).map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_follower_is_cut_off_and_returns_with_the_profile_instant() -> Result<()> {
+    let farm = Farm::up("instant", Mode::Directed)?.alone();
+    farm.farmctl(ALL[0], &["cluster", "profile", Profile::Instant.name()])?;
     survive(&farm, follower(&farm)?, Place::Client, Fault::Cut).map(drop)
 }
 

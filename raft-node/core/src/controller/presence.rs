@@ -135,7 +135,7 @@ impl Presence {
     }
 
     fn damping(&self, timing: &Timing) -> Damping {
-        Damping { started: self.started, span: Span(timing.renewal.0 * DAMPING_RENEWALS) }
+        Damping { started: self.started, span: Span(timing.beat().0 * DAMPING_RENEWALS) }
     }
 
     fn listen(
@@ -153,7 +153,7 @@ impl Presence {
         let joined = self.looked && heard.is_none();
         let seen = self.nodes.entry(id);
         let seen = seen.or_insert_with(|| Seen::new(now, state.epoch, owns(state, id), joined));
-        seen.follow(heard.map(|h| h.applied), now, state.epoch, Span(timing.renewal.0 * LAG_RENEWALS));
+        seen.follow(heard.map(|h| h.applied), now, state.epoch, Span(timing.beat().0 * LAG_RENEWALS));
         seen.damp(now, damping);
         let awaited = heard.is_none() && seen.silent_since.is_some();
         seen.listen(id, now, missed || awaited)
@@ -192,7 +192,7 @@ impl Presence {
     /// `lost` decides: it reaches `id`, or its own network is down. There must have been time to notice a wider outage.
     pub(super) fn is_better(&self, id: NodeId, lost: NodeId, now: BootTime, timing: &Timing) -> bool {
         let since = self.nodes.get(&lost).map_or(now, |s| s.reach.1);
-        let waited = |renewals| now.since(since) >= Span(timing.renewal.0 * renewals);
+        let waited = |renewals| now.since(since) >= Span(timing.beat().0 * renewals);
         let Some(word) = self.said.get(&lost) else { return false };
         match reach::judge_without(id, lost, &self.said) {
             Reachability::Reached => !word.down || waited(DOWN_RENEWALS),
@@ -257,7 +257,7 @@ impl Presence {
         let eligible = there.map(|(_, s)| s.eligible_at);
         let unreached = self.nodes.values().filter(|s| s.reach.0 == Reachability::Unreached);
         let unreached = unreached.flat_map(|s| {
-            [DOWN_RENEWALS, NOTICED_RENEWALS].map(|renewals| s.reach.1 + Span(timing.renewal.0 * renewals))
+            [DOWN_RENEWALS, NOTICED_RENEWALS].map(|renewals| s.reach.1 + Span(timing.beat().0 * renewals))
         });
         silences.chain(idle).chain(unreached).chain(eligible).filter(|at| *at > now).min()
     }
@@ -270,7 +270,7 @@ fn silence(state: &ClusterState, id: NodeId, timing: &Timing) -> Span {
 }
 
 fn unleased(timing: &Timing) -> Span {
-    Span(timing.renewal.0 * UNLEASED_RENEWALS)
+    Span(timing.beat().0 * UNLEASED_RENEWALS)
 }
 
 /// How long a new or returning node waits for buckets.

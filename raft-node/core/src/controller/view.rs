@@ -186,7 +186,7 @@ impl<'a> View<'a> {
     }
 
     pub(super) fn renewals(&self, count: u64) -> Span {
-        Span(self.timing.renewal.0 * count)
+        Span(self.timing.beat().0 * count)
     }
 }
 

@@ -9,6 +9,8 @@ pub const RATE_ERROR_PERCENT: u64 = 10;
 pub const EPSILON: Span = Span::millis(5);
 /// Missed renewals after which a node counts as unreachable.
 pub const SILENT_RENEWALS: u64 = 3;
+/// See [`Timing::beat`].
+const BEAT_MIN: Span = Span::millis(25);
 
 /// Timing of a profile (docs/protocol.md).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -28,6 +30,7 @@ impl Timing {
     #[must_use]
     pub const fn of(profile: Profile) -> Self {
         let (renewal, lease, election_min, election_max) = match profile {
+            Profile::Instant => (5, 20, 75, 150),
             Profile::Fast => (25, 100, 75, 150),
             Profile::Standard => (100, 500, 300, 600),
             Profile::Virtual => (250, 2_000, 1_000, 2_000),
@@ -38,6 +41,13 @@ impl Timing {
             election_min: Span::millis(election_min),
             election_max: Span::millis(election_max),
         }
+    }
+
+    /// What everything except leases counts as one renewal: heartbeats, probes, damping and the tie-break. These wait for disks,
+    /// routers or ordinary threads, so they do not follow a shorter renewal than that of the profile `fast`.
+    #[must_use]
+    pub const fn beat(&self) -> Span {
+        if self.renewal.0 < BEAT_MIN.0 { BEAT_MIN } else { self.renewal }
     }
 
     /// The time without a renewal after which a node counts as unreachable.
@@ -65,9 +75,9 @@ mod tests {
 
     #[test]
     fn the_wait_of_each_profile_is_the_documented_one() {
-        let waits = [Profile::Fast, Profile::Standard, Profile::Virtual]
+        let waits = [Profile::Instant, Profile::Fast, Profile::Standard, Profile::Virtual]
             .map(|p| wait(Timing::of(p).lease).as_millis());
-        assert_eq!(waits, [128, 617, 2_450]);
+        assert_eq!(waits, [30, 128, 617, 2_450]);
     }
 
     #[test]
@@ -83,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_lease_outlives_three_lost_renewals_in_every_profile() {
-        for profile in [Profile::Fast, Profile::Standard, Profile::Virtual] {
+        for profile in [Profile::Instant, Profile::Fast, Profile::Standard, Profile::Virtual] {
             let timing = Timing::of(profile);
             assert!(timing.lease > timing.silence(), "{profile:?}");
             assert!(timing.election_min < timing.election_max, "{profile:?}");

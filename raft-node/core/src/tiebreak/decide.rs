@@ -15,7 +15,7 @@
 use core::cmp::Ordering;
 
 use crate::lease::Timing;
-use crate::lease::timing::{EPSILON, RATE_ERROR_PERCENT};
+use crate::lease::timing::{EPSILON, RATE_ERROR_PERCENT, SILENT_RENEWALS};
 use crate::time::{BootTime, Span};
 use crate::{Fact, fact};
 
@@ -48,8 +48,8 @@ impl Rules {
     /// Derives the rules from the lease timing.
     #[must_use]
     pub fn of(timing: &Timing) -> Self {
-        let gap = Span(timing.renewal.0 * GAP_TENTHS / 10);
-        let (quiet, back) = (timing.silence(), Span(timing.renewal.0 * BACK_RENEWALS));
+        let gap = Span(timing.beat().0 * GAP_TENTHS / 10);
+        let (quiet, back) = (Span(timing.beat().0 * SILENT_RENEWALS), Span(timing.beat().0 * BACK_RENEWALS));
         let stretched = (back + gap).0 * (100 + RATE_ERROR_PERCENT);
         let other = Span::millis(stretched.div_ceil((100 - RATE_ERROR_PERCENT) * 1_000_000));
         let hold = Span(other.0 - quiet.0) + EPSILON;

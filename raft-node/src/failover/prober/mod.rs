@@ -107,7 +107,7 @@ impl Prober {
         let (mut events, mut last) = (LinkChanges::watch(), Instant::now());
         loop {
             let renewal =
-                Duration::from_nanos(Timing::of(self.context.cluster.snapshot().state.profile).renewal.0);
+                Duration::from_nanos(Timing::of(self.context.cluster.snapshot().state.profile).beat().0);
             tokio::select! {
                 biased;
                 // Answers come first, so that a queued answer does not count as missing.
