@@ -9,6 +9,7 @@ use farm_core::controller::{DrainState, Effect, Input, Notice};
 use farm_core::id::{Leadership, NodeId};
 use farm_core::lease::{Ask, Expiry, Timing};
 use farm_core::model::{ModuleName, Role};
+use farm_core::time::BootTime;
 use farm_lease::LeaseHandle;
 use farm_telemetry::journal::Journal;
 use tokio::sync::mpsc;
@@ -125,6 +126,10 @@ impl EffectContext {
             Some(Expiry::NotFenced) | None => Input::ExpiryUnknown { elector, ask },
         };
         self.send_feedback(leadership, input).await;
+        if let Input::Expiry { expires_at, .. } = input {
+            sleep_exactly_until(expires_at).await;
+            self.send_feedback(leadership, Input::Tick).await;
+        }
     }
 
     async fn notice(&self, notice: Notice) {
@@ -151,6 +156,15 @@ impl EffectContext {
         let Some(member) = state.state.nodes.get(&node) else { return };
         log_failure("learner", self.raft.add_learner(node, Endpoint::of(member)).await);
     }
+}
+
+/// The runtime's timers fire up to two milliseconds late, and clients wait for an expiry. So a thread sleeps for the last part.
+async fn sleep_exactly_until(at: BootTime) {
+    const LAST_PART: Duration = Duration::from_millis(4);
+    let left = move || Duration::from_nanos(at.since(farm_lease::now()).0);
+    tokio::time::sleep(left().saturating_sub(LAST_PART)).await;
+    // If that fails, the driver's own timer fires.
+    let _ = tokio::task::spawn_blocking(move || std::thread::sleep(left())).await;
 }
 
 fn log_failure<E: std::fmt::Display>(what: &str, result: Result<(), E>) {
