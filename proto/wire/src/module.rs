@@ -133,7 +133,7 @@ pub(super) fn parse_module(p: v1::Module) -> Result<(ModuleName, Module), WireEr
         mirror: p.mirror.map(Wire::from_wire).transpose()?,
         priorities: standby::parse_priorities(p.priorities)?,
         standby: p.standby.map(Wire::from_wire).transpose()?,
-        assignment: parse_groups(assignment.groups)?,
+        assignment: parse_groups(assignment.groups)?.into(),
     };
     Ok((name, module))
 }

@@ -579,7 +579,7 @@ fn a_module() -> impl Strategy<Value = Module> {
                 mirror,
                 priorities,
                 standby,
-                assignment,
+                assignment: assignment.into(),
             }
         },
     )

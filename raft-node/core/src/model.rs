@@ -1,5 +1,6 @@
 //! The types of the replicated state. Plain values: `Clone + Eq + Ord + Hash + Debug`.
 
+mod assignment;
 mod bucket_set;
 mod ports;
 
@@ -8,11 +9,12 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use assignment::{Assignment, BucketState, Pending, Phase};
 pub use bucket_set::BucketSet;
 pub use farm_common::vlan::{NoVlan, Vlan};
 pub use ports::{OwnPorts, Ports, PortsError, default_mirror_port, services_overlap};
 
-use crate::id::{EntryId, Epoch, NodeId};
+use crate::id::NodeId;
 use crate::limits;
 use crate::mirror::{Mirror, Pair};
 pub use crate::standby::Priority;
@@ -407,47 +409,6 @@ pub enum Profile {
     Instant,
 }
 
-/// The step of a bucket's open change. The table in docs/protocol.md says what each node does.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Phase {
-    /// No change is open.
-    Stable,
-    /// The new owner learns of the change; the previous one accepts everything.
-    Prepare,
-    /// The previous owner bounces new flows to the new one.
-    Move,
-    /// A second Move came before the evidence for the first: no node forwards or accepts new flows.
-    MoveClosed,
-    /// The new owner accepts new flows; established ones stay with the previous owner.
-    Activate,
-}
-
-/// A node that lost a bucket. There is no evidence yet that it has stopped accepting.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Pending {
-    /// The node.
-    pub node: NodeId,
-    /// Target epoch of its Move.
-    pub epoch: Epoch,
-    /// The Move.
-    pub entry: EntryId,
-}
-
-/// State of one bucket.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct BucketState {
-    /// Owner, or in an open change the one it goes to (C). None: no node may own it.
-    pub current: Option<NodeId>,
-    /// In an open change the owner it comes from (P).
-    pub previous: Option<NodeId>,
-    /// Step of the change.
-    pub phase: Phase,
-    /// Epoch of the last step.
-    pub changed: Epoch,
-    /// Former owners for which evidence is missing (only in Move and MoveClosed), sorted by node.
-    pub pending: Vec<Pending>,
-}
-
 /// One application made highly available.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Module {
@@ -476,7 +437,7 @@ pub struct Module {
     /// Set for a standby module.
     pub standby: Option<Standby>,
     /// One state per bucket.
-    pub assignment: Vec<BucketState>,
+    pub assignment: Assignment,
 }
 
 impl Module {
@@ -496,7 +457,7 @@ impl Module {
             mirror: None,
             priorities: BTreeMap::new(),
             standby: None,
-            assignment: vec![BucketState::UNOWNED; buckets],
+            assignment: vec![BucketState::UNOWNED; buckets].into(),
         }
     }
 

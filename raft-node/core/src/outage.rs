@@ -358,7 +358,7 @@ mod tests {
         let vip = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100));
         let module = Module {
             services: [((vip.into(), Protocol::Tcp, 80.into()), Criterion::SourceAddress.into())].into(),
-            assignment: vec![stable(one), stable(two)],
+            assignment: vec![stable(one), stable(two)].into(),
             ..Module::new(ModuleKind::Farm, 0, 2)
         };
         let name = ModuleName("shop".into());

@@ -121,7 +121,7 @@ mod tests {
                 (VIP.into(), Protocol::Tcp, 80.into()),
                 Criterion::SourceAddress.into(),
             )]),
-            assignment: vec![bucket],
+            assignment: vec![bucket].into(),
             ..Module::new(ModuleKind::Farm, 0, 1)
         }
     }
