@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Health;
 use super::events::MergedEvents;
+use super::status::only_conditions;
 
 /// Interval between observations. It is the precision of the times of a share.
 const OBSERVE_EVERY: Duration = Duration::from_millis(500);
@@ -54,10 +55,10 @@ pub async fn record_observations(health: Arc<Health>, journal: Journal) {
         sleep(OBSERVE_EVERY).await;
         let current = health.cluster.snapshot();
         let observes = health.cluster.leads() || !health.lease.is_valid();
-        let status = if observes { Some(health.status().await) } else { None };
+        let conditions = if observes { Some(only_conditions(&health, &current.state).await) } else { None };
         let now = UnixTime(now_ms());
-        let found = status.map(|status| {
-            let mut found = observed(&health, &without_arrivals(&health, status), now);
+        let found = conditions.map(|conditions| {
+            let mut found = observed(&health, &without_arrivals(&health, &current.state, conditions), now);
             let moved = moved_shares(&before.state, &found, &observer(&health, now));
             found.extend(moved);
             found
@@ -68,24 +69,23 @@ pub async fn record_observations(health: Arc<Health>, journal: Journal) {
 }
 
 /// A node that joins has no lease at first, and no clients. That is no incident.
-fn without_arrivals(health: &Health, mut status: v1::StatusResponse) -> v1::StatusResponse {
-    let has_clients = |name: &str| {
-        status
-            .nodes
-            .iter()
-            .any(|entry| entry.buckets > 0 && entry.node.as_ref().is_some_and(|n| n.name == name))
-    };
+fn without_arrivals(
+    health: &Health,
+    state: &ClusterState,
+    mut conditions: Vec<v1::Condition>,
+) -> Vec<v1::Condition> {
+    let has_clients = |name: &str| state.owners().into_iter().any(|owner| state.name_of(owner) == name);
     let history = health.history.lock().unwrap_or_else(PoisonError::into_inner);
-    status.conditions.retain(|condition| !history.is_arrival(condition) || has_clients(&condition.resource));
-    status
+    conditions.retain(|condition| !history.is_arrival(condition) || has_clients(&condition.resource));
+    conditions
 }
 
 fn observer(health: &Health, now: UnixTime) -> Entry {
     Entry { at: now, node: health.name.clone(), isolated: !health.lease.is_valid(), ..Entry::default() }
 }
 
-/// The conditions of `status`, and the shares of clients that are not served.
-fn observed(health: &Health, status: &v1::StatusResponse, now: UnixTime) -> Vec<Entry> {
+/// The `conditions`, and the shares of clients that are not served.
+fn observed(health: &Health, conditions: &[v1::Condition], now: UnixTime) -> Vec<Entry> {
     let snapshot = health.cluster.snapshot();
     let state = &snapshot.state;
     let observer = observer(health, now);
@@ -106,7 +106,7 @@ fn observed(health: &Health, status: &v1::StatusResponse, now: UnixTime) -> Vec<
             ..observer.clone()
         }
     };
-    let mut found: Vec<Entry> = status.conditions.iter().enumerate().map(condition).collect();
+    let mut found: Vec<Entry> = conditions.iter().enumerate().map(condition).collect();
     let unserved = shares(state, &found, &observer);
     found.extend(unserved);
     found
@@ -200,7 +200,7 @@ impl Records {
         };
         let record: Vec<Entry> = self.merged.events.iter().map(entry).collect();
         let now = UnixTime(now_ms().saturating_add_signed(-self.merged.ahead));
-        let live = observed(health, status, now);
+        let live = observed(health, &status.conditions, now);
         let (silent, unrecorded) = (self.silent.as_slice(), self.unrecorded.as_slice());
         story(&Known { record: &record, live: &live, silent, unrecorded, now }, question)
     }

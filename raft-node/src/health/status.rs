@@ -39,10 +39,7 @@ pub(super) async fn of(health: &Health) -> v1::StatusResponse {
     let state = &snapshot.state;
     let reports = fetch_reports(health, state).await;
     let reach = reach::judged(state, &reports);
-    let from_nodes =
-        reported(state, &reports, &reach).into_iter().chain(unanswered(health, state, &reports)).collect();
-    let mut conditions = merge_conditions(health.conditions(), from_nodes);
-    applications::explain(&mut conditions, state, &super::conditions::absent(health, state), &reports);
+    let conditions = all_conditions(health, state, &reports, &reach);
     let role = health.cluster.role();
     let mut status = v1::StatusResponse {
         cluster: state.cluster.0.to_vec().into(),
@@ -73,6 +70,25 @@ pub(super) async fn of(health: &Health) -> v1::StatusResponse {
     };
     status.colour = farm_view::Open::colour(&status).into();
     status
+}
+
+/// The conditions of the status, without the cost of the rest.
+pub(super) async fn only_conditions(health: &Health, state: &ClusterState) -> Vec<v1::Condition> {
+    let reports = fetch_reports(health, state).await;
+    all_conditions(health, state, &reports, &reach::judged(state, &reports))
+}
+
+fn all_conditions(
+    health: &Health,
+    state: &ClusterState,
+    reports: &NodeReports,
+    reach: &Reached,
+) -> Vec<v1::Condition> {
+    let from_nodes =
+        reported(state, reports, reach).into_iter().chain(unanswered(health, state, reports)).collect();
+    let mut conditions = merge_conditions(health.conditions(), from_nodes);
+    applications::explain(&mut conditions, state, &super::conditions::absent(health, state), reports);
+    conditions
 }
 
 /// Nodes that renewed their leases a moment ago, and answer no call: the log may not reach them either.
