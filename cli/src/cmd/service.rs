@@ -108,6 +108,7 @@ async fn add(
     let service = which.with(criterion);
     let said = format!("{} serves {}", which.module, render::service(&service));
     let daemon = Daemon::connect(global).await?;
+    let is_new = !out.json && !is_served(&daemon, &service).await;
     let mode = v1::Mode::from(mode).into();
     let request =
         v1::ServiceAddRequest { module: which.module.clone(), service: Some(service), mode, interface };
@@ -115,7 +116,7 @@ async fn add(
     let exit = done(out, &answer, &said)?;
     if !out.json {
         out.text(&exposed(&daemon, which).await)?;
-        out.text(&render::reached(&await_reached(&daemon).await))?;
+        out.text(&render::reached(&await_reached(&daemon, is_new).await))?;
     }
     Ok(exit)
 }
@@ -153,10 +154,19 @@ async fn exposed(daemon: &Daemon, which: &Which) -> String {
     lines
 }
 
-/// The status after the servers have tested the new virtual IP on each other, as clients would.
-async fn await_reached(daemon: &Daemon) -> v1::StatusResponse {
+/// Whether the farm has the virtual IP of `service` already.
+async fn is_served(daemon: &Daemon, service: &v1::Service) -> bool {
+    let modules = status(daemon).await.unwrap_or_default().modules;
+    let mut vips = modules.iter().filter_map(|status| status.module.as_ref()).flat_map(|module| &module.vips);
+    vips.any(|vip| vip.ip == service.vip && vip.vlan == service.vlan)
+}
+
+/// The status after the servers have tested the virtual IP on each other, as clients would. Only a new one needs time for that.
+async fn await_reached(daemon: &Daemon, is_new: bool) -> v1::StatusResponse {
     let since = Instant::now();
-    tokio::time::sleep(ASKED).await;
+    if is_new {
+        tokio::time::sleep(ASKED).await;
+    }
     loop {
         // Without an answer nothing is shown: the service has already been added.
         let now = status(daemon).await.unwrap_or_default();
