@@ -125,7 +125,7 @@ bench: setup-bench ## the figures, into BENCH_OUT, which is bench.json (BENCH_AR
 	$(CARGO) run --locked --profile $(PROFILE) -p farm-lab -- bench --out $(BENCH_OUT) $(BENCH_ARGS)
 
 figures: BENCH_OUT = docs/bench.json
-figures: bench ## the figures of the documents again, in about an hour and a quarter
+figures: bench ## the figures of the documents again; it takes hours
 	$(CARGO) run --locked --profile $(PROFILE) -p farm-lab -- pages
 
 pages: ## the generated tables and the plot, from the results in docs and from conf/farmd.toml

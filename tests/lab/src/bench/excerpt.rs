@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 
 use super::figure::Figure;
 use super::report::{RATIO, Report, runs, shown, verdict};
+use super::vrrp;
 
 /// A description for the reader, and the name of the figure.
 type Row = (&'static str, &'static str);
@@ -17,7 +18,25 @@ const ROUTER: Row = ("one of two dies, with a router", "failover/two-and-router/
 const APPLICATION: Row = ("the application crashes", "failover/directed/application-killed/client/gap");
 
 const GAP: &str = "gap for the clients of the failed server";
-const HEADLINES: &[Row] = &[SERVER, LEADER, WITNESS, ROUTER, APPLICATION];
+/// The columns of the README: the title, and the groups in which a follower and the leader fail.
+const RIVALS: [(&str, [&str; 2]); 4] = [
+    ("Farm, `instant`", ["instant-follower", "instant-leader"]),
+    ("Farm, `fast`", ["farm-follower", "farm-leader"]),
+    ("keepalived, 10 ms", ["vrrp-10ms"; 2]),
+    ("keepalived, 1 s", ["vrrp-1s"; 2]),
+];
+/// Its rows: the description, which of those groups, and the figure.
+const HEADLINES: [(&str, usize, &str); 7] = [
+    ("a server dies: gap for new connections", 0, "node-cut/gap"),
+    ("the same if it is Farm's leader", 1, "node-cut/gap"),
+    ("a server dies: a waiting client is reset after", 0, "node-cut/reset"),
+    ("a planned move: gap for new connections", 0, "planned-move/gap"),
+    ("a planned move: open connections that are lost", 0, "planned-move/lost"),
+    ("the daemon freezes: gap for new connections", 0, "daemon-frozen/gap"),
+    ("the daemon freezes: servers that accept the same client", 0, "daemon-frozen/holders-frozen"),
+];
+/// Stands for a figure that a partial run has left out.
+const MISSING: &str = "not measured";
 const FAILOVERS: &[Row] = &[
     ("a server is stopped on purpose", "failover/directed/graceful-leave/client/gap"),
     APPLICATION,
@@ -43,6 +62,25 @@ const KEEPALIVED: &[Row] = &[
     ("keepalived is frozen: holders", "against-keepalived/vrrp-10ms/daemon-frozen/holders-frozen"),
     ("farmd is frozen: holders", "against-keepalived/farm-follower/daemon-frozen/holders-frozen"),
 ];
+const STEADY: &[Row] = &[
+    ("Farm with `instant`, idle", "steady/instant-follower/idle"),
+    ("keepalived with 10 ms, idle", "steady/vrrp-10ms/idle"),
+    ("Farm with `instant`, every core busy", "steady/instant-follower/busy"),
+    ("keepalived with 10 ms, every core busy", "steady/vrrp-10ms/busy"),
+];
+const RESETS: &[Row] = &[
+    ("5,000: the oldest that is not reset", "resets/5000/age"),
+    ("5,000: all older ones are reset after", "resets/5000/all-reset"),
+    ("100,000: the oldest that is not reset", "resets/100000/age"),
+    ("100,000: all older ones are reset after", "resets/100000/all-reset"),
+    ("100,000: CPU time for the list, of one core", "resets/100000/cpu"),
+    ("100,000: memory for the list", "resets/100000/memory"),
+];
+const IDLE: &[Row] = &[
+    ("CPU time, of one core", "idle/cpu"),
+    ("resident memory", "idle/memory"),
+    ("the same with 32 modules and 249 services", "idle/memory-when-large"),
+];
 const LOAD: &[Row] = &[
     ("open connections that end while all daemons restart", "flows/rolling-restart/ended"),
     ("longest stall of a connection during that restart", "flows/rolling-restart/stall"),
@@ -57,10 +95,13 @@ const COST: &[Row] = &[
     ("the same, through HAProxy instead of Farm", "http/haproxy-keep-alive/to-direct"),
 ];
 /// The tables of `docs/figures.md`: the name of the block, the title of the first column, and the rows.
-const TABLES: [(&str, &str, &[Row]); 5] = [
+const TABLES: [(&str, &str, &[Row]); 8] = [
     ("failovers", GAP, FAILOVERS),
     ("other-clients", "gap for the clients of a healthy server", OTHER_CLIENTS),
     ("keepalived", "keepalived", KEEPALIVED),
+    ("steady", "false failovers", STEADY),
+    ("resets", "open connections", RESETS),
+    ("idle", "each node", IDLE),
     ("load", "under load", LOAD),
     ("cost", "cost", COST),
 ];
@@ -75,27 +116,32 @@ const TICKS: u8 = 6;
 const TICK_MS: f64 = 50.0;
 
 impl Report {
-    /// The table of the README.
-    ///
-    /// # Errors
-    /// One of its figures was not measured.
-    pub fn headlines(&self) -> Result<String> {
-        self.excerpt(GAP, HEADLINES)
+    /// The table of the README: Farm beside keepalived.
+    #[must_use]
+    pub fn headlines(&self) -> String {
+        let titles = RIVALS.map(|(title, _)| title).join(" | ");
+        let mut table = format!("| median (runs) | {titles} |\n|---|---|---|---|---|\n");
+        for (what, group, name) in HEADLINES {
+            let cells = RIVALS.map(|(_, groups)| {
+                self.figure(&format!("{}/{}/{name}", vrrp::NAME, groups[group]))
+                    .map_or(MISSING.to_owned(), median)
+            });
+            let _ = writeln!(table, "| {what} | {} |", cells.join(" | "));
+        }
+        table
     }
 
     /// The blocks of `docs/figures.md`, by name. The block `missed` names the missed budgets that no table shows.
-    ///
-    /// # Errors
-    /// One of their figures was not measured.
-    pub fn excerpts(&self) -> Result<Vec<(&'static str, String)>> {
+    #[must_use]
+    pub fn excerpts(&self) -> Vec<(&'static str, String)> {
         let is_shown = |name: &str| TABLES.iter().flat_map(|table| table.2).any(|row| row.1 == name);
         let missed =
             self.figures.iter().filter(|figure| figure.met == Some(false) && !is_shown(&figure.name));
         let missed: Vec<String> = missed.map(|figure| format!("`{}`", figure.name)).collect();
         let missed = if missed.is_empty() { "none".to_owned() } else { missed.join(", ") };
         let missed = ("missed", format!("Other figures that miss their budget: {missed}.\n"));
-        let tables = TABLES.iter().map(|(block, title, rows)| Ok((*block, self.excerpt(title, rows)?)));
-        tables.chain([Ok(missed)]).collect()
+        let tables = TABLES.iter().map(|(block, title, rows)| (*block, self.excerpt(title, rows)));
+        tables.chain([missed]).collect()
     }
 
     /// The failover times as SVG: a bar up to the mean, and a line up to the highest value.
@@ -143,11 +189,14 @@ impl Report {
             .with_context(|| format!("{name} was not measured"))
     }
 
-    fn excerpt(&self, title: &str, rows: &[Row]) -> Result<String> {
+    fn excerpt(&self, title: &str, rows: &[Row]) -> String {
         let mut table =
             format!("| {title} | runs | mean | median | highest | budget |\n|---|---|---|---|---|---|\n");
         for (what, name) in rows {
-            let figure = self.figure(name)?;
+            let Ok(figure) = self.figure(name) else {
+                let _ = writeln!(table, "| {what} | {MISSING} | - | - | - |  |");
+                continue;
+            };
             let values =
                 figure.value.map(|value| [value.mean, value.p50, value.max].map(|n| amount(n, figure)));
             let values = values.map_or("- | - | -".to_owned(), |values| values.join(" | "));
@@ -155,7 +204,16 @@ impl Report {
             let _ =
                 writeln!(table, "| {what} | {} | {values} | {} |", runs(figure), budget.unwrap_or_default());
         }
-        Ok(table)
+        table
+    }
+}
+
+/// The median, and the number of runs. A figure without any value stands for something that did not happen.
+fn median(figure: &Figure) -> String {
+    match figure.value {
+        Some(value) => format!("{} ({})", amount(value.p50, figure), runs(figure)),
+        None if figure.complaints.is_empty() => format!("never ({})", figure.without_value),
+        None => MISSING.to_owned(),
     }
 }
 
@@ -164,6 +222,7 @@ fn amount(value: f64, figure: &Figure) -> String {
     match figure.unit.as_str() {
         RATIO => format!("{} ×", shown(value, RATIO)),
         unit @ ("ms" | "ns") => format!("{value:.0} {unit}"),
+        unit @ ("%" | "MiB") => format!("{} {unit}", (value * 10.0).round() / 10.0),
         _ => format!("{}", (value * 10.0).round() / 10.0),
     }
 }
@@ -187,9 +246,9 @@ mod tests {
 
     #[test]
     fn a_row_has_its_runs_and_its_verdict() -> Result<()> {
-        let met = report(&[Some(100.0), Some(120.0)])?.headlines()?;
+        let met = report(&[Some(100.0), Some(120.0)])?.excerpt(GAP, FAILOVERS);
         assert!(met.contains("dies | 2 | 110 ms | 100 ms | 120 ms | p99 <= 200: met |"), "{met}");
-        let missed = report(&[None])?.headlines()?;
+        let missed = report(&[None])?.excerpt(GAP, FAILOVERS);
         assert!(
             missed.contains("dies | 0 + 1 without value | - | - | - | p99 <= 200: **missed** |"),
             "{missed}"
@@ -198,9 +257,23 @@ mod tests {
     }
 
     #[test]
-    fn a_figure_that_was_not_measured_is_an_error() -> Result<()> {
+    fn the_headlines_show_farm_beside_keepalived() -> Result<()> {
+        let reset = |rival: &str, samples: &[Option<f64>]| {
+            figure(&format!("against-keepalived/{rival}/node-cut/reset"), samples)
+        };
+        let figures = vec![reset("farm-follower", &[Some(3_010.0)]), reset("vrrp-10ms", &[None, None])];
+        let table = Report { figures, ..Report::begin()? }.headlines();
+        assert!(
+            table.contains("reset after | not measured | 3010 ms (1) | never (2) | not measured |"),
+            "{table}"
+        );
+        Ok(())
+    }
+
+    #[test]
+    fn a_figure_that_was_not_measured_is_shown_as_such() -> Result<()> {
         let empty = Report::begin()?;
-        assert!(empty.headlines().is_err() && empty.excerpts().is_err() && empty.plot().is_err());
+        assert!(empty.excerpt(GAP, &[SERVER]).contains("dies | not measured |") && empty.plot().is_err());
         Ok(())
     }
 
@@ -208,7 +281,7 @@ mod tests {
     fn a_missed_budget_outside_the_tables_is_named() -> Result<()> {
         let mut report = report(&[Some(300.0)])?;
         report.figures.extend([figure("quick", &[Some(1.0)]), figure("slow", &[Some(300.0)])]);
-        let (_, missed) = report.excerpts()?.pop().context("a block")?;
+        let (_, missed) = report.excerpts().pop().context("a block")?;
         assert_eq!(missed, "Other figures that miss their budget: `slow`.\n");
         Ok(())
     }

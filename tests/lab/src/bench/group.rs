@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::case::Case;
 use super::cluster::Cluster;
-use super::{flips, flows, frames, http, idle, margins, scale, verdict, vrrp};
+use super::{flips, flows, frames, http, idle, margins, resets, scale, verdict, vrrp};
 use crate::lab::Mode;
 
 /// Figures that are measured together.
@@ -24,6 +24,10 @@ pub(super) enum Group {
     Scale,
     /// Failover against keepalived.
     Vrrp(vrrp::Rival),
+    /// False failovers, against keepalived.
+    Steady(vrrp::Rival),
+    /// The lists of open connections, and the reset of their clients.
+    Resets,
     /// Requests to one web server, by several ways.
     Http,
     /// Long-lived connections through changes.
@@ -43,7 +47,12 @@ impl Group {
         let pairs = Cluster::PAIRS.into_iter().flat_map(move |pair| of(pair, Mode::Directed, &Case::CUTS));
         let alone = [Self::CommitToFlip, Self::Idle, Self::Verdict, Self::LiveFrames, Self::Scale];
         let rivals = vrrp::Rival::ALL.map(Self::Vrrp);
-        failovers.chain(pairs).chain(alone).chain(rivals).chain([Self::Http, Self::Flows, Self::BusyCores])
+        failovers
+            .chain(pairs)
+            .chain(alone)
+            .chain(rivals)
+            .chain([Self::Http, Self::Flows, Self::Resets, Self::BusyCores])
+            .chain(vrrp::Rival::QUICKEST.map(Self::Steady))
     }
 
     /// The mode of the lab. What does not depend on the mode is measured in the default one.
@@ -56,6 +65,8 @@ impl Group {
             | Self::LiveFrames
             | Self::Scale
             | Self::Vrrp(_)
+            | Self::Steady(_)
+            | Self::Resets
             | Self::Http
             | Self::Flows
             | Self::BusyCores => Mode::Directed,
@@ -86,6 +97,8 @@ impl fmt::Display for Group {
             Self::LiveFrames => f.write_str(frames::NAME),
             Self::Scale => f.write_str(scale::NAME),
             Self::Vrrp(rival) => write!(f, "{}/{}", vrrp::NAME, rival.name()),
+            Self::Steady(rival) => write!(f, "{}/{}", vrrp::STEADY, rival.name()),
+            Self::Resets => f.write_str(resets::NAME),
             Self::Http => f.write_str(http::NAME),
             Self::Flows => f.write_str(flows::NAME),
             Self::BusyCores => f.write_str(margins::NAME),
@@ -117,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_part_of_a_name_means_all_that_have_it() {
-        assert_eq!(meant_by("leader").len(), 3 + Cluster::PAIRS.len());
+        assert_eq!(meant_by("leader").len(), 4 + Cluster::PAIRS.len());
         assert_eq!(meant_by("flood").len(), Case::ALL.len());
         assert_eq!(meant_by("nonsense"), []);
     }

@@ -8,7 +8,7 @@ use super::NODES;
 use super::figure::{Budget, Figure};
 use super::group::Group;
 use crate::lab::{Lab, Profile, Spec};
-use crate::names::LabName;
+use crate::names::{LabName, Place};
 use crate::process::Process;
 
 /// Name of the group.
@@ -19,11 +19,14 @@ const SPAN: Duration = Duration::from_secs(20);
 const CPU: Budget = Budget::at_most(2.0);
 /// In MiB.
 const MEMORY: Budget = Budget::at_most(50.0);
+/// The same with 32 modules and 249 services.
+const MEMORY_WHEN_LARGE: Budget = Budget::at_most(100.0);
 
 /// Processor time and memory of every daemon with the profile `standard`, one sample per node.
 pub(super) fn measure(name: &LabName) -> Result<Vec<Figure>> {
     let lab = Lab::up(Spec::new(name.clone(), NODES).profile(Profile::Standard))?;
-    let figures = sample(&lab)?;
+    let mut figures = sample(&lab)?;
+    figures.push(memory_when_large(&lab)?);
     lab.down()?;
     Ok(figures)
 }
@@ -47,6 +50,23 @@ fn sample(lab: &Lab) -> Result<Vec<Figure>> {
     ])
 }
 
+/// Adds 31 modules with eight services each.
+fn memory_when_large(lab: &Lab) -> Result<Figure> {
+    for number in 1..32 {
+        let (module, vip) = (format!("m{number}"), format!("10.77.0.{}", 60 + number));
+        let ports = "9001,9002,9003,9004,9005,9006,9007,9008";
+        lab.farmctl(
+            Place::Node(1),
+            &["service", "add", "--module", &module, "--vip", &vip, "--port", ports, "--json"],
+        )?;
+    }
+    std::thread::sleep(SPAN);
+    let of = |node: Place| -> Result<Option<f64>> { lab.farmd(node)?.map(resident).transpose() };
+    let memory = lab.nodes().map(of).collect::<Result<Vec<_>>>()?;
+    let what = "resident set of farmd with 32 modules and 249 services; per node";
+    Ok(Figure::of(Group::Idle, "memory-when-large", what, "MiB", &memory).within(MEMORY_WHEN_LARGE))
+}
+
 fn times(daemons: &[Process]) -> Result<Vec<Duration>> {
     daemons.iter().map(|daemon| processor_time(*daemon)).collect()
 }
@@ -63,7 +83,7 @@ pub(super) fn processor_time(daemon: Process) -> Result<Duration> {
 }
 
 /// Resident set in MiB.
-fn resident(daemon: Process) -> Result<f64> {
+pub(super) fn resident(daemon: Process) -> Result<f64> {
     let status = std::fs::read_to_string(format!("/proc/{}/status", daemon.pid))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
     let kib: f64 = line.trim().trim_end_matches("kB").trim().parse().context("VmRSS")?;

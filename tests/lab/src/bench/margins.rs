@@ -71,7 +71,7 @@ pub(super) fn measure(lab: &Lab, busy: Duration) -> Result<Vec<Figure>> {
     ])
 }
 
-fn keep_busy(busy: Duration) -> Result<()> {
+pub(super) fn keep_busy(busy: Duration) -> Result<()> {
     let stop = Arc::new(AtomicBool::new(false));
     let spin = |stop: Arc<AtomicBool>| move || while !stop.load(Ordering::Relaxed) {};
     let cores = std::thread::available_parallelism()?.get();

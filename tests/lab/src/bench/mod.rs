@@ -17,6 +17,7 @@ mod journal;
 mod margins;
 mod notice;
 mod report;
+mod resets;
 mod scale;
 mod series;
 mod stats;
@@ -48,7 +49,7 @@ pub struct Plan {
     pub runs: usize,
     /// Only groups of figures whose name contains this, or of which this names a figure.
     pub only: Option<String>,
-    /// How long every core is kept busy.
+    /// How long every core is kept busy, and how long an idle machine is watched.
     pub busy: Duration,
     /// Name of the labs that the bench makes for itself, one after the other.
     pub name: LabName,
@@ -119,6 +120,8 @@ impl Stage<'_> {
             Group::Flows => self.apart(group, flows::measure),
             Group::Scale => self.apart(group, |name| scale::measure(name, runs)),
             Group::Vrrp(rival) => self.apart(group, |name| vrrp::measure(name, runs, rival)),
+            Group::Steady(rival) => self.apart(group, |name| vrrp::measure_steadiness(name, busy, rival)),
+            Group::Resets => self.apart(group, resets::measure),
             Group::LiveFrames => self.apart(group, |name| frames::measure(name, runs)),
         }
     }

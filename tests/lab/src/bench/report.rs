@@ -27,7 +27,7 @@ const FINE: [&str; 2] = [RATIO, MEGAFRAMES];
 pub struct Report {
     /// Version of this shape.
     pub schema: u32,
-    /// The commits that were measured: several if parts were measured again.
+    /// The versions and commits that were measured: several if parts were measured again.
     #[serde(default)]
     pub commits: BTreeSet<String>,
     /// Where.
@@ -72,8 +72,9 @@ impl Report {
     /// Without figures, from this machine.
     pub(super) fn begin() -> Result<Self> {
         let head = shell::run(Command::new("git").args(["describe", "--always", "--dirty", "--abbrev=7"]));
+        let version = env!("CARGO_PKG_VERSION");
         // Outside of a clone, only the version is known.
-        let commit = head.as_deref().map_or(env!("CARGO_PKG_VERSION"), str::trim).to_owned();
+        let commit = head.map_or_else(|_| version.to_owned(), |head| format!("{version} ({})", head.trim()));
         Ok(Self { schema: SCHEMA, commits: [commit].into(), machine: Machine::this()?, figures: Vec::new() })
     }
 

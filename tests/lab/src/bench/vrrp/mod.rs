@@ -2,6 +2,7 @@
 //! one address; the victim is the node that answers it.
 
 mod rival;
+mod waiting;
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -10,8 +11,10 @@ use anyhow::{Context, Error, Result};
 use tokio::time::timeout;
 
 pub(super) use self::rival::Rival;
+use self::waiting::Waiting;
 use super::figure::{Budget, Figure};
 use super::group::Group;
+use super::margins::keep_busy;
 use crate::demo::{Load, Plan, ask, longest_gap};
 use crate::lab::Lab;
 use crate::names::{Family, LabName, Network, Place};
@@ -20,20 +23,26 @@ use crate::{FIRST_VIP, Fault, WEB_PORT, shell};
 
 /// Name of the group.
 pub(super) const NAME: &str = "against-keepalived";
+/// Name of the group that counts false failovers.
+pub(super) const STEADY: &str = "steady";
 const SERVICE: SocketAddr = SocketAddr::new(FIRST_VIP, WEB_PORT);
 /// Connections per second.
 const RATE: u32 = 250;
 const BEFORE: Duration = Duration::from_millis(500);
-/// Runs of each fault, at most.
-const RUNS_MAX: usize = 3;
+/// Runs in one lab. A node that fails again and again waits ever longer for its buckets.
+const RUNS_PER_LAB: usize = 4;
 /// A connection that is not answered by then is not answered by that node.
 const PATIENCE: Duration = Duration::from_millis(250);
 /// Ports of single questions: the load's lie below.
 const PORTS: std::ops::RangeInclusive<u16> = 50_000..=60_000;
 
 /// What happens to the node that answers, and the name of its figures.
-const FAULTS: [(Fault, &str); 3] =
-    [(Fault::Cut, "node-cut"), (Fault::PowerOff, "node-killed"), (Fault::Freeze, "daemon-frozen")];
+const FAULTS: [(Fault, &str); 4] = [
+    (Fault::Cut, "node-cut"),
+    (Fault::PowerOff, "node-killed"),
+    (Fault::Freeze, "daemon-frozen"),
+    (Fault::Terminate, "planned-move"),
+];
 
 /// What one fault did.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,44 +50,73 @@ struct Sample {
     gap: Duration,
     /// Nodes that accept connections of the one client while the daemon is frozen, and when it has gone on.
     holders: Option<[usize; 2]>,
+    /// From a cut until the connection of a waiting client was reset, if it was.
+    reset: Option<Duration>,
+    /// Whether a planned move has ended an open connection.
+    is_lost: bool,
 }
 
 /// Every fault of `rival`, each in a lab of its own by the name `name`.
 pub(super) fn measure(name: &LabName, runs: usize, rival: Rival) -> Result<Vec<Figure>> {
     let mut figures = Vec::new();
     for (fault, label) in FAULTS.into_iter().filter(|(fault, _)| rival.suffers(*fault)) {
-        let lab = rival.up(name).context(label)?;
-        let mut samples = Vec::new();
-        let failed = (0..runs.min(RUNS_MAX)).find_map(|_| match run(&lab, rival, fault) {
-            Ok(sample) => {
-                samples.push(sample);
-                None
-            }
+        let (mut samples, mut failed) = (Vec::new(), None);
+        while samples.len() < runs && failed.is_none() {
+            let lab = rival.up(name).context(label)?;
+            let count = RUNS_PER_LAB.min(runs - samples.len());
             // Stop if the node did not recover, but keep the earlier measurements.
-            Err(error) => Some(error),
-        });
+            failed =
+                (0..count).find_map(|_| run(&lab, rival, fault).map(|sample| samples.push(sample)).err());
+            lab.down()?;
+        }
         figures.extend(figures_of(rival, (fault, label), &samples, failed.as_ref()));
-        lab.down()?;
     }
     Ok(figures)
+}
+
+/// Counts the false failovers of `rival` during `span` on an idle machine, and as long on a busy one.
+pub(super) fn measure_steadiness(name: &LabName, span: Duration, rival: Rival) -> Result<Vec<Figure>> {
+    let lab = rival.up(name)?;
+    let at_first = rival.failovers(&lab)?;
+    std::thread::sleep(span);
+    let after_idle = rival.failovers(&lab)?;
+    keep_busy(span)?;
+    let after_busy = rival.failovers(&lab)?;
+    lab.down()?;
+    let figure = |name: &str, count: usize| {
+        let what = format!(
+            "healthy servers that were declared failed in {} s on a machine that is {name}",
+            span.as_secs()
+        );
+        Figure::of(Group::Steady(rival), name, what, "failovers", &[Some(count as f64)])
+    };
+    Ok(vec![
+        figure("idle", after_idle.saturating_sub(at_first)),
+        figure("busy", after_busy.saturating_sub(after_idle)),
+    ])
 }
 
 fn run(lab: &Lab, rival: Rival, fault: Fault) -> Result<Sample> {
     let (client, victim) = rival.client_and_victim(lab)?;
     let plan = Plan { rate: RATE, only: Some(client), ..Plan::new(FIRST_VIP) };
+    let mut waiting = Waiting::open(lab, SocketAddr::new(client, next_port()), SERVICE)?;
     let load = Load::start(lab, plan)?;
     std::thread::sleep(BEFORE);
     let at = load.now();
     rival.strike(lab, fault, victim)?;
+    let reset = (fault == Fault::Cut).then(|| waiting.watch()).transpose()?;
     std::thread::sleep(rival.settles_within() + crate::demo::TIMEOUT);
     let requests = load.since(at).requests;
     load.stop()?;
+    let reset = reset.and_then(|watch| watch.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+    let is_lost = fault == Fault::Terminate && !waiting.is_answered();
+    drop(waiting);
     let holders = (fault == Fault::Freeze).then(|| -> Result<[usize; 2]> {
         let frozen = holders(lab, client, victim)?;
         rival.thaw(lab, victim)?;
         Ok([frozen, holders(lab, client, victim)?])
     });
-    let sample = Sample { gap: longest_gap(&requests), holders: holders.transpose()? };
+    let sample = Sample { gap: longest_gap(&requests), holders: holders.transpose()?, reset, is_lost };
     rival.mend(lab, fault, victim)?;
     Ok(sample)
 }
@@ -99,12 +137,15 @@ fn holders(lab: &Lab, client: IpAddr, first: Place) -> Result<usize> {
     Ok(found.len())
 }
 
-/// Who answers a new connection of `client`.
-fn answer(lab: &Lab, client: IpAddr) -> Result<Option<Place>> {
+fn next_port() -> u16 {
     use std::sync::atomic::{AtomicU16, Ordering};
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    let ports = PORTS.end() - PORTS.start();
-    let port = PORTS.start() + NEXT.fetch_add(1, Ordering::Relaxed) % ports;
+    PORTS.start() + NEXT.fetch_add(1, Ordering::Relaxed) % (PORTS.end() - PORTS.start())
+}
+
+/// Who answers a new connection of `client`.
+fn answer(lab: &Lab, client: IpAddr) -> Result<Option<Place>> {
+    let port = next_port();
     lab.namespace(Place::Client).run(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let asked = async { timeout(PATIENCE, ask(SocketAddr::new(client, port), SERVICE)).await };
@@ -143,6 +184,24 @@ fn figures_of(
         samples.iter().filter_map(|s| s.holders).map(|holders| holders[at] as f64).collect()
     };
     let mut figures = vec![figure("gap", gap, "ms", gaps)];
+    if fault == Fault::Cut {
+        let what = format!(
+            "from the cut until a client that only waits is reset; no value after {:?}",
+            waiting::LIMIT
+        );
+        let times: Vec<Option<f64>> =
+            samples.iter().map(|s| s.reset.map(|time| time.as_secs_f64() * 1e3)).collect();
+        figures.push(Figure::of(Group::Vrrp(rival), &format!("{label}/reset"), what, "ms", &times));
+    }
+    if fault == Fault::Terminate {
+        let lost = samples.iter().map(|s| if s.is_lost { 100.0 } else { 0.0 }).collect();
+        figures.push(figure(
+            "lost",
+            "open connections that get no answer after the move; one in each run",
+            "%",
+            lost,
+        ));
+    }
     if fault == Fault::Freeze {
         let what = "nodes that accept connections of the one client, each asked in turn at its own MAC";
         let (frozen, continued) = (format!("{what}; after the take-over"), format!("{what}; after SIGCONT"));
@@ -162,17 +221,17 @@ mod tests {
 
     #[test]
     fn two_holders_miss_the_farms_budget_and_nobody_elses() {
-        let twice = [Sample { gap: Duration::ZERO, holders: Some([2, 1]) }];
+        let twice = [Sample { holders: Some([2, 1]), ..Sample::default() }];
         let met = |rival| -> Vec<Option<bool>> {
             figures_of(rival, FAULTS[2], &twice, None).iter().map(|figure| figure.met).collect()
         };
-        assert_eq!(met(Rival::Farm), [None, Some(false), Some(true)]);
+        assert_eq!(met(Rival::QUICKEST[1]), [None, Some(false), Some(true)]);
         assert_eq!(met(Rival::ALL[0]), [None, None, None]);
     }
 
     #[test]
     fn a_run_that_fails_takes_nothing_from_those_before_it() {
-        let one = [Sample { gap: Duration::from_millis(7), holders: None }];
+        let one = [Sample { gap: Duration::from_millis(7), ..Sample::default() }];
         let why = anyhow::anyhow!("nobody answers");
         let figures = figures_of(Rival::ALL[0], FAULTS[1], &one, Some(&why));
         assert_eq!(figures[0].value.map(|v| v.max), Some(7.0));

@@ -1,13 +1,14 @@
 //! Setup, fault injection and repair, for Farm and for keepalived.
 
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use nix::sys::signal::Signal;
 
 use super::{await_answer, clients};
-use crate::lab::{Lab, Spec};
+use crate::bench::journal;
+use crate::lab::{Lab, Profile, Spec};
 use crate::names::{LabName, Place};
 use crate::process::Process;
 use crate::record::Role;
@@ -31,9 +32,9 @@ pub(in crate::bench) enum Rival {
         name: &'static str,
     },
     /// The victim is a follower.
-    Farm,
+    Farm(Profile),
     /// The victim is the leader.
-    FarmLeader,
+    FarmLeader(Profile),
 }
 
 const fn keepalived(ms: u64, name: &'static str) -> Rival {
@@ -41,25 +42,32 @@ const fn keepalived(ms: u64, name: &'static str) -> Rival {
 }
 
 impl Rival {
-    pub(in crate::bench) const ALL: [Self; 5] = [
+    pub(in crate::bench) const ALL: [Self; 7] = [
         keepalived(1_000, "vrrp-1s"),
         keepalived(50, "vrrp-50ms"),
-        keepalived(10, "vrrp-10ms"),
-        Self::Farm,
-        Self::FarmLeader,
+        Self::QUICKEST[0],
+        Self::Farm(Profile::Fast),
+        Self::FarmLeader(Profile::Fast),
+        Self::QUICKEST[1],
+        Self::FarmLeader(Profile::Instant),
     ];
+    /// Those whose false failovers are counted.
+    pub(in crate::bench) const QUICKEST: [Self; 2] =
+        [keepalived(10, "vrrp-10ms"), Self::Farm(Profile::Instant)];
 
     pub(in crate::bench) fn name(self) -> &'static str {
         match self {
             Self::Keepalived { name, .. } => name,
-            Self::Farm => "farm-follower",
-            Self::FarmLeader => "farm-leader",
+            Self::Farm(Profile::Instant) => "instant-follower",
+            Self::FarmLeader(Profile::Instant) => "instant-leader",
+            Self::Farm(_) => "farm-follower",
+            Self::FarmLeader(_) => "farm-leader",
         }
     }
 
     pub(super) fn is_farm(self) -> bool {
         match self {
-            Self::Farm | Self::FarmLeader => true,
+            Self::Farm(_) | Self::FarmLeader(_) => true,
             Self::Keepalived { .. } => false,
         }
     }
@@ -67,15 +75,18 @@ impl Rival {
     /// The leader's death is one case; its other faults would say nothing new.
     pub(super) fn suffers(self, fault: Fault) -> bool {
         match self {
-            Self::Keepalived { .. } | Self::Farm => true,
-            Self::FarmLeader => fault == Fault::Cut,
+            Self::Keepalived { .. } | Self::Farm(_) => true,
+            Self::FarmLeader(_) => fault == Fault::Cut,
         }
     }
 
     /// Three nodes with web servers whose address is served.
     pub(super) fn up(self, name: &LabName) -> Result<Lab> {
         let spec = Spec::new(name.clone(), NODES);
-        let lab = Lab::build(spec)?;
+        let lab = Lab::build(match self {
+            Self::Keepalived { .. } => spec,
+            Self::Farm(profile) | Self::FarmLeader(profile) => spec.profile(profile),
+        })?;
         lab.nodes().try_for_each(|node| lab.start_nginx(node).map(drop))?;
         match self {
             Self::Keepalived { advert, .. } => {
@@ -83,7 +94,7 @@ impl Rival {
                 let client = clients().next().context("a crowd")?;
                 await_answer(&lab, client, LIMIT, |by| by == FIRST)?;
             }
-            Self::Farm | Self::FarmLeader => {
+            Self::Farm(_) | Self::FarmLeader(_) => {
                 lab.run_cluster()?;
                 lab.add_web_service_by("source-address")?;
             }
@@ -95,15 +106,15 @@ impl Rival {
     pub(super) fn client_and_victim(self, lab: &Lab) -> Result<(IpAddr, Place)> {
         let leader = match self {
             Self::Keepalived { .. } => None,
-            Self::Farm | Self::FarmLeader => Some(leader_of_all(lab)?),
+            Self::Farm(_) | Self::FarmLeader(_) => Some(leader_of_all(lab)?),
         };
         for client in clients() {
             let by = await_answer(lab, client, LIMIT, |_| true)?;
             let suits = match self {
                 // On a busy machine another one may have been active for a moment.
                 Self::Keepalived { .. } => by == FIRST,
-                Self::Farm => Some(by) != leader,
-                Self::FarmLeader => Some(by) == leader,
+                Self::Farm(_) => Some(by) != leader,
+                Self::FarmLeader(_) => Some(by) == leader,
             };
             if suits {
                 return Ok((client, by));
@@ -112,9 +123,12 @@ impl Rival {
         anyhow::bail!("the node that is to be struck answers nobody")
     }
 
+    /// [`Fault::Terminate`] stands for a planned move: keepalived is stopped, and a server of the farm gets the weight 0.
     pub(super) fn strike(self, lab: &Lab, fault: Fault, victim: Place) -> Result<()> {
         match (fault, self) {
             (Fault::Freeze, Self::Keepalived { .. }) => signal_keepalived(lab, victim, Signal::SIGSTOP),
+            (Fault::Terminate, Self::Keepalived { .. }) => signal_keepalived(lab, victim, Signal::SIGTERM),
+            (Fault::Terminate, _) => set_weight(lab, victim, "0"),
             _ => fault.inject(lab, victim),
         }
     }
@@ -124,15 +138,31 @@ impl Rival {
         const NOTICED: Duration = Duration::from_millis(800);
         match self {
             Self::Keepalived { advert, .. } => NOTICED + 4 * advert,
-            Self::Farm | Self::FarmLeader => NOTICED,
+            Self::Farm(_) | Self::FarmLeader(_) => NOTICED,
         }
     }
 
     pub(super) fn thaw(self, lab: &Lab, victim: Place) -> Result<()> {
         match self {
             Self::Keepalived { .. } => signal_keepalived(lab, victim, Signal::SIGCONT),
-            Self::Farm | Self::FarmLeader => lab.thaw(victim),
+            Self::Farm(_) | Self::FarmLeader(_) => lab.thaw(victim),
         }
+    }
+
+    /// How often a server has been declared failed since the lab came up.
+    pub(super) fn failovers(self, lab: &Lab) -> Result<usize> {
+        let of = |node: Place| -> Result<usize> {
+            if self.is_farm() {
+                let events = journal::events(lab, node, UNIX_EPOCH)?;
+                return Ok(events
+                    .iter()
+                    .filter(|e| e.kind == "node_silent" || e.kind == "node_idle")
+                    .count());
+            }
+            let log = std::fs::read_to_string(lab.directory(node)?.join("keepalived.log"))?;
+            Ok(if node == FIRST { 0 } else { log.matches("Entering MASTER STATE").count() })
+        };
+        lab.nodes().map(of).sum()
     }
 
     /// All is as before the fault.
@@ -146,6 +176,8 @@ impl Rival {
                 lab.start_nginx(victim)?;
                 start_keepalived(lab, victim, advert)?;
             }
+            (Self::Keepalived { advert, .. }, Fault::Terminate) => start_keepalived(lab, victim, advert)?,
+            (_, Fault::Terminate) => set_weight(lab, victim, "100")?,
             _ => fault.repair(lab, victim)?,
         }
         let nodes: Vec<Place> = lab.nodes().collect();
@@ -154,13 +186,17 @@ impl Rival {
                 let client = clients().next().context("a crowd")?;
                 await_answer(lab, client, LIMIT, |by| by == FIRST).map(drop)
             }
-            Self::Farm | Self::FarmLeader => {
+            Self::Farm(_) | Self::FarmLeader(_) => {
                 let back =
                     |s: &Status| s.settled(WEB_MODULE, &nodes) && s.nodes.iter().all(|node| node.heard);
                 lab.await_status(Place::Node(1), "every node serves its share", LIMIT, back).map(drop)
             }
         }
     }
+}
+
+fn set_weight(lab: &Lab, node: Place, weight: &str) -> Result<()> {
+    lab.farmctl(FIRST, &["module", "weight", WEB_MODULE, &node.to_string(), weight]).map(drop)
 }
 
 /// The lower the number of the node, the higher its priority. Real-time priority and locked memory, as farmd has.

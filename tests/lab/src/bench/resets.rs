@@ -1,0 +1,150 @@
+//! One server holds many connections and dies: what its list costs, how old a connection must be to be reset, and when it is.
+
+use std::io::{ErrorKind, Read};
+use std::net::{SocketAddr, TcpStream};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use socket2::{Domain, Socket, Type};
+
+use super::NODES;
+use super::figure::{Budget, Figure};
+use super::group::Group;
+use super::idle::resident;
+use crate::lab::{Lab, Profile, Spec};
+use crate::names::{Family, LabName, Place};
+use crate::process::Process;
+use crate::{BUCKETS, FIRST_VIP, WEB_MODULE, shell};
+
+/// Name of the group.
+pub(super) const NAME: &str = "resets";
+const SERVICE: SocketAddr = SocketAddr::new(FIRST_VIP, 7_005);
+const VICTIM: Place = Place::Node(3);
+/// Each case: the open connections, and the short ones per second.
+const CASES: [(usize, u32); 2] = [(5_000, 0), (100_000, 5_000)];
+/// Over which time the cost is counted.
+const SPAN: Duration = Duration::from_secs(10);
+/// Before the cut, one more connection opens at this interval for [`SPAN`]. They show the age.
+const MARKERS_EVERY: Duration = Duration::from_millis(25);
+/// The hold time, and all repetitions of the ACKs.
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// Every case, each in a lab by the name `name`.
+pub(super) fn measure(name: &LabName) -> Result<Vec<Figure>> {
+    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    ensure!(most > 110_000, "{most} open files are allowed, 110,000 are needed: raise ulimit -Hn");
+    setrlimit(Resource::RLIMIT_NOFILE, most, most).context("files for every connection")?;
+    let mut figures = Vec::new();
+    for case in CASES {
+        let lab = up(name)?;
+        figures.extend(run(&lab, case)?);
+        lab.down()?;
+    }
+    Ok(figures)
+}
+
+/// A farm in which the victim has all clients, and the others can take them over.
+fn up(name: &LabName) -> Result<Lab> {
+    let lab = Lab::up(Spec::new(name.clone(), NODES).profile(Profile::Standard))?;
+    lab.nodes().try_for_each(|node| lab.start_echo(node, SERVICE.port()))?;
+    lab.add_service(SERVICE.port())?;
+    for (node, weight) in [("node1", "1"), ("node2", "1"), ("node3", "65535")] {
+        lab.farmctl(VICTIM, &["module", "weight", WEB_MODULE, node, weight])?;
+    }
+    lab.await_status(VICTIM, "one server has all clients", shell::LIMIT, |status| {
+        status.buckets(WEB_MODULE, VICTIM) == BUCKETS && status.settled(WEB_MODULE, &[VICTIM])
+    })?;
+    Ok(lab)
+}
+
+fn run(lab: &Lab, (count, rate): (usize, u32)) -> Result<Vec<Figure>> {
+    let daemon = lab.farmd(VICTIM)?.context("farmd does not run")?;
+    let (idle_from, memory_before) = (processor_time(daemon)?, resident(daemon)?);
+    sleep(SPAN);
+    let idle = processor_time(daemon)?.saturating_sub(idle_from);
+    let mut clients = crate::demo::clients(Place::Client.crowd(Family::V4).collect());
+    let mut open = || connect(clients.next().context("clients never end")?);
+    let (mut held, mut markers, mut short) = (Vec::new(), Vec::new(), 0_u32);
+    let busy = lab.namespace(Place::Client).run(|| {
+        // The markers count as open connections too.
+        for _ in (SPAN.as_millis() / MARKERS_EVERY.as_millis()) as usize..count {
+            held.push(open()?);
+        }
+        let (start, busy_from) = (Instant::now(), processor_time(daemon)?);
+        while start.elapsed() < SPAN {
+            if start.elapsed() >= MARKERS_EVERY * markers.len() as u32 {
+                markers.push((open()?, Instant::now()));
+            } else if f64::from(short) < start.elapsed().as_secs_f64() * f64::from(rate) {
+                drop(open()?);
+                short += 1;
+            } else {
+                sleep(Duration::from_millis(1));
+            }
+        }
+        Ok(processor_time(daemon)?.saturating_sub(busy_from))
+    })?;
+    let memory = resident(daemon)? - memory_before;
+    lab.cut(VICTIM)?;
+    let cut = Instant::now();
+    let left = || LIMIT.saturating_sub(cut.elapsed());
+    let waiting = held.iter().filter(|stream| !is_reset(stream, left())).count();
+    let all_reset = (waiting == 0).then(|| cut.elapsed().as_secs_f64() * 1e3);
+    let oldest = markers.iter().find(|(stream, _)| !is_reset(stream, left()));
+    let age = oldest.map_or(Duration::ZERO, |(_, opened)| cut - *opened);
+
+    let load = format!(
+        "{count} connections on one server, and {:.0} short ones a second",
+        f64::from(short) / SPAN.as_secs_f64()
+    );
+    let figure = |name: &str, what: &str, unit: &str, value: Option<f64>| {
+        Figure::of(Group::Resets, &format!("{count}/{name}"), format!("{what}; {load}"), unit, &[value])
+    };
+    let age =
+        figure("age", "age of the oldest connection that was not reset", "ms", Some(age.as_secs_f64() * 1e3));
+    let cpu = 100.0 * busy.saturating_sub(idle).as_secs_f64() / SPAN.as_secs_f64();
+    let all_reset = figure(
+        "all-reset",
+        "from the cut until all older connections are reset; the hold is 3 s",
+        "ms",
+        all_reset,
+    );
+    let bounded =
+        |figure: Figure, most| if rate == 0 { figure.within(Budget::at_most(most)) } else { figure };
+    Ok(vec![
+        bounded(age, 250.0),
+        bounded(all_reset, 3_250.0),
+        figure("cpu", "processor time of its farmd beyond that at rest", "%", Some(cpu))
+            .within(Budget::at_most(5.0)),
+        figure("memory", "growth of the resident set of its farmd", "MiB", Some(memory))
+            .within(Budget::at_most(20.0)),
+    ])
+}
+
+/// Also of the threads that have ended: `utime` and `stime` of `/proc/PID/stat`, which count hundredths of a second.
+fn processor_time(daemon: Process) -> Result<Duration> {
+    let stat = std::fs::read_to_string(format!("/proc/{}/stat", daemon.pid))?;
+    let (_, fields) = stat.rsplit_once(") ").context("a stat without a name")?;
+    let ticks = fields.split(' ').skip(11).take(2).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
+    Ok(Duration::from_millis(ticks * 10))
+}
+
+/// Connects in the namespace of this thread, and reads the name of the server.
+fn connect(client: SocketAddr) -> Result<TcpStream> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.bind(&client.into()).with_context(|| client.to_string())?;
+    socket.connect_timeout(&SERVICE.into(), LIMIT)?;
+    let mut stream = TcpStream::from(socket);
+    stream.set_read_timeout(Some(LIMIT))?;
+    stream.read_exact(&mut [0])?;
+    Ok(stream)
+}
+
+fn is_reset(mut stream: &TcpStream, within: Duration) -> bool {
+    let limited =
+        if within.is_zero() { stream.set_nonblocking(true) } else { stream.set_read_timeout(Some(within)) };
+    limited
+        .and_then(|()| stream.read_exact(&mut [0]))
+        .is_err_and(|error| error.kind() == ErrorKind::ConnectionReset)
+}
