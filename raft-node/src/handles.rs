@@ -14,7 +14,7 @@ use farm_traffic::HostView;
 
 use crate::config::Config;
 use crate::failover::fencing::Flushes;
-use crate::health::Health;
+use crate::health::{Health, TrafficHistory};
 use crate::membership::admission::Admission;
 use crate::operations::console::Console;
 use crate::operations::notify::Notifier;
@@ -70,6 +70,8 @@ pub struct Handles {
     pub tie_break: Arc<TieBreaker>,
     /// Conditions, status and incidents.
     pub health: Arc<Health>,
+    /// The traffic of this node.
+    pub traffic: Arc<TrafficHistory>,
     /// Sends notifications.
     pub notifier: Arc<Notifier>,
     /// How long the store takes to make entries durable.

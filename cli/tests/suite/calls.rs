@@ -187,6 +187,8 @@ answers! {
     access_show(AccessShowRequest) -> AccessShowResponse;
     access_set(AccessSetRequest) -> Done;
     authority(AuthorityRequest) -> AuthorityResponse;
+    history(HistoryRequest) -> HistoryResponse;
+    incidents(IncidentsRequest) -> IncidentsResponse;
 
     leave(LeaveRequest) -> Done = DONE;
     node_set(NodeSetRequest) -> Done = DONE;

@@ -118,6 +118,7 @@ enum Purpose {
     Look,
     Modules,
     Logs,
+    History,
     Examine,
     Probe,
     Service,
@@ -324,6 +325,19 @@ impl Peers {
     ) -> Result<bool, Problem> {
         let answer = ask!(self, node, share_connections(update), Purpose::Lists, CALL_TIMEOUT);
         answer.map(|answer| answer.applied)
+    }
+
+    /// The traffic that `node` has recorded.
+    ///
+    /// # Errors
+    /// It does not respond, or runs an older version.
+    pub async fn history(
+        &self,
+        node: NodeId,
+        request: v1::PeerHistoryRequest,
+    ) -> Result<v1::PeerHistoryResponse, Problem> {
+        self.ensure_alive(node)?;
+        ask!(self, node, history(request), Purpose::History, CALL_TIMEOUT)
     }
 
     /// Asks `node` to connect to a service on this node.

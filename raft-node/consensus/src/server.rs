@@ -81,6 +81,12 @@ pub trait PeerHandler: Send + Sync + 'static {
         from: Caller,
         update: v1::ConnectionsUpdate,
     ) -> Result<v1::ConnectionsUpdateResponse, Status>;
+    /// The traffic that this server has recorded.
+    async fn history(
+        &self,
+        from: Caller,
+        request: v1::PeerHistoryRequest,
+    ) -> Result<v1::PeerHistoryResponse, Status>;
     /// Tries to connect to a service on the caller.
     async fn try_service(
         &self,
@@ -333,6 +339,14 @@ impl v1::peer_server::Peer for PeerService {
     ) -> Result<Response<v1::ConnectionsUpdateResponse>, Status> {
         let from = server(&request)?;
         self.answer(self.handler.share_connections(from, request.into_inner()).await?)
+    }
+
+    async fn history(
+        &self,
+        request: Request<v1::PeerHistoryRequest>,
+    ) -> Result<Response<v1::PeerHistoryResponse>, Status> {
+        let from = member(&request)?;
+        self.answer(self.handler.history(from, request.into_inner()).await?)
     }
 
     async fn try_service(

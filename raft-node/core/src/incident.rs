@@ -2,11 +2,13 @@
 //! each red condition and of each share of clients that is not served ([`crate::observation`]). [`story()`] merges the records of all
 //! nodes, and describes one incident.
 
+mod availability;
 mod merge;
 mod story;
 
+pub use availability::{DAY_MS, DAYS, Day, days};
 pub use merge::{Bound, Interruption};
-pub use story::{Known, Question, Story, story};
+pub use story::{Known, Question, Story, stories, story};
 
 use crate::Fact;
 use crate::code::EventCode::{

@@ -43,6 +43,7 @@ pub use disks::Disks;
 pub use engine::{Disk, Engine, EngineConfig, EngineStatus, Link, LinkState, Progress};
 pub use error::Result;
 pub use executor::{Executor, Observed};
+pub use mounts::written_bytes;
 pub use preflight::{check_engine, check_owners};
 pub use scratch::Scratch;
 pub use selinux::selinux_risks;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, umount2};
-use nix::sys::stat::makedev;
+use nix::sys::stat::{self, makedev};
 
 use crate::error::{At, Result};
 use crate::retry::retry;
@@ -40,6 +40,17 @@ impl MountTable {
     pub fn within(&self, path: &Path) -> Option<&Path> {
         self.0.iter().map(|(point, _)| point.as_path()).find(|point| point.starts_with(path))
     }
+}
+
+/// The bytes that were written to the device of the volume in `home`; `None` unless it is mounted. It cannot freeze.
+#[must_use]
+pub fn written_bytes(home: &Path) -> Option<u64> {
+    let device = MountTable::read().ok()?.device_at(&home.canonicalize().ok()?.join("mount"))?;
+    let statistics =
+        fs::read_to_string(format!("/sys/dev/block/{}:{}/stat", stat::major(device), stat::minor(device)))
+            .ok()?;
+    // The seventh field counts sectors of 512 bytes (Documentation/block/stat.rst).
+    statistics.split_whitespace().nth(6)?.parse::<u64>().ok()?.checked_mul(512)
 }
 
 fn parse(line: &str) -> Option<(PathBuf, u64)> {

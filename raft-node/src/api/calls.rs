@@ -88,6 +88,10 @@ calls! {
 
     Monitor module_applog(r: ModuleApplogRequest) -> [ModuleLogLines], audit: None
         => applog::stream(api.handles()?, r, call.is_admin()).await;
+    Monitor history(r: HistoryRequest) -> HistoryResponse, audit: None
+        => super::history::traffic(&*api.handles()?, r).await;
+    Monitor incidents(r: IncidentsRequest) -> IncidentsResponse, audit: None
+        => super::history::incidents(&*api.handles()?, r).await;
     Monitor module_templates(_: ModuleTemplatesRequest) -> ModuleTemplatesResponse, audit: None => Ok(modules::templates());
     Monitor module_history(r: ModuleHistoryRequest) -> ModuleHistoryResponse, audit: None
         => modules::history(&*api.handles()?, r).await;

@@ -16,6 +16,7 @@ use farm_traffic::HostView;
 use farm_wire::Wire;
 
 use crate::failover::prober::ProbeResults;
+use crate::health::TrafficHistory;
 use crate::membership::keys::SavedRoster;
 use crate::operations::console::Console;
 use crate::operations::notify::Notified;
@@ -45,6 +46,8 @@ pub struct SelfReport {
     pub credentials: Credentials,
     /// The roster on its disk.
     pub roster: SavedRoster,
+    /// The traffic of this node.
+    pub traffic: Arc<TrafficHistory>,
     /// Where its console listens.
     pub console: Arc<Console>,
 }
@@ -82,6 +85,7 @@ impl SelfReport {
             roster_saved: self.roster.index(),
             console,
             services: Some(self.probes.services()),
+            traffic: self.traffic.recent(),
             certificate: self.console.certificate_warning(),
         }
     }

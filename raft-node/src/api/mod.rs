@@ -16,6 +16,7 @@ mod explain;
 mod exposure;
 mod files;
 mod firewall;
+mod history;
 mod keys;
 mod levels;
 mod login;

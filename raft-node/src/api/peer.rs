@@ -160,6 +160,18 @@ impl PeerHandler for PeerApi {
         })
     }
 
+    async fn history(
+        &self,
+        _: Caller,
+        request: v1::PeerHistoryRequest,
+    ) -> Result<v1::PeerHistoryResponse, Status> {
+        // Only the names of known modules reach the file system.
+        let mut modules: Vec<String> =
+            self.snapshot().state.modules.keys().map(|name| name.0.clone()).collect();
+        modules.retain(|name| request.module.is_empty() || *name == request.module);
+        Ok(self.report.traffic.read(modules, request.period()).await)
+    }
+
     async fn try_service(
         &self,
         from: Caller,

@@ -31,7 +31,9 @@ use crate::failover::fencing::Fencing;
 use crate::failover::prober::{ProbeResults, ProberContext};
 use crate::failover::resets::{Lists, Resets, list_connections, share_connections};
 use crate::handles::Handles;
-use crate::health::{ConditionSource, Health, Outages, record_log_events, record_observations};
+use crate::health::{
+    ConditionSource, Health, Outages, TrafficHistory, record_log_events, record_observations,
+};
 use crate::membership::admission::Admission;
 use crate::membership::keys::{self, SavedRoster};
 use crate::membership::presence::HAND_OVER_MAX;
@@ -135,6 +137,7 @@ impl Member {
             me: raft.me(),
             credentials: h.credentials.clone(),
             roster: roster.clone(),
+            traffic: h.traffic.clone(),
             console: setup.console.clone(),
         };
         let peer_api: Arc<dyn PeerHandler> = Arc::new(PeerApi {
@@ -264,6 +267,7 @@ impl Member {
         };
         self.tasks.spawn(farm_traffic::watch_host(alarm));
         self.tasks.spawn(check.run(alarms));
+        self.tasks.spawn(h.traffic.clone().record(h.cluster.clone(), h.host.clone(), h.modules.clone()));
         let prober = ProberContext {
             cluster: h.cluster.clone(),
             lease: h.lease.clone(),
@@ -454,6 +458,7 @@ fn handles(
         configured_open: setup.config.https.open,
         history: Mutex::default(),
         incident: Mutex::default(),
+        incidents: Default::default(),
     });
     let notifier = Arc::new(Notifier {
         name: name.clone(),
@@ -477,6 +482,7 @@ fn handles(
         modules: Arc::new(Modules::new(setup.storage.clone(), &setup.config.data_dir)),
         tie_break,
         health,
+        traffic: Arc::new(TrafficHistory::new(&setup.config.data_dir, setup.store.gauge())),
         notifier,
         flushes: fencing.flushes.clone(),
         store_dir: setup.config.store_dir(),

@@ -1,5 +1,7 @@
 //! Writes this node's record of incidents, and reads those of all nodes for `farmctl why` and the status.
 
+mod list;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -13,6 +15,7 @@ use farm_proto::v1;
 use farm_telemetry::journal::{Journal, KEPT, Record, now_ms};
 use farm_wire::{coded, fact_from_wire};
 use futures::future::join_all;
+pub use list::IncidentList;
 use tokio::time::{sleep, timeout};
 
 use super::Health;
@@ -174,6 +177,8 @@ struct Records {
     silent: Vec<String>,
     /// The nodes of an earlier version, which sent their events instead.
     unrecorded: Vec<String>,
+    /// Before this Unix time, a node has more entries than it has sent.
+    complete_since: u64,
 }
 
 impl Records {
@@ -182,18 +187,30 @@ impl Records {
         let answers = join_all(asked).await;
         let snapshot = health.cluster.snapshot();
         let mut silent: BTreeSet<NodeId> = snapshot.state.nodes.keys().copied().collect();
-        let (mut entries, mut unrecorded) = (Vec::new(), Vec::new());
+        let (mut entries, mut unrecorded, mut complete_since) = (Vec::new(), Vec::new(), 0);
         for (node, answer) in answers {
             let Ok(answer) = answer else { continue };
             silent.remove(&node);
             unrecorded.extend((!answer.incidents).then(|| snapshot.state.name_of(node)));
+            let oldest = answer.events.first().filter(|_| answer.events.len() as u64 >= last);
+            complete_since = oldest.map_or(0, |event| event.time_unix_ms).max(complete_since);
             entries.extend(answer.events);
         }
         let merged = MergedEvents::of(&entries, health.cluster.me());
-        Self { merged, silent: snapshot.state.names(&silent), unrecorded }
+        Self { merged, silent: snapshot.state.names(&silent), unrecorded, complete_since }
     }
 
     fn story(&self, health: &Health, status: &v1::StatusResponse, question: &Question) -> Option<Story> {
+        self.with_known(health, status, |known| story(known, question))
+    }
+
+    /// Passes the records to `read`, with what this node observes now.
+    fn with_known<T>(
+        &self,
+        health: &Health,
+        status: &v1::StatusResponse,
+        read: impl FnOnce(&Known<'_>) -> T,
+    ) -> T {
         let snapshot = health.cluster.snapshot();
         let entry = |(at, event): &(UnixTime, v1::Event)| {
             from_wire(*at, event, snapshot.state.name_of(NodeId(event.node)))
@@ -202,7 +219,7 @@ impl Records {
         let now = UnixTime(now_ms().saturating_add_signed(-self.merged.ahead));
         let live = observed(health, &status.conditions, now);
         let (silent, unrecorded) = (self.silent.as_slice(), self.unrecorded.as_slice());
-        story(&Known { record: &record, live: &live, silent, unrecorded, now }, question)
+        read(&Known { record: &record, live: &live, silent, unrecorded, now })
     }
 }
 

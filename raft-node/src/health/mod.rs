@@ -14,6 +14,7 @@ pub mod reach;
 mod recommendations;
 mod services;
 pub mod status;
+mod traffic;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -23,10 +24,11 @@ use farm_consensus::{Cluster, Peers};
 use farm_lease::LeaseHandle;
 use farm_proto::v1;
 use farm_traffic::HostView;
-use incidents::ShownIncident;
 pub use incidents::record_observations;
+use incidents::{IncidentList, ShownIncident};
 pub use log_events::record_log_events;
 pub use outage::Outages;
+pub use traffic::TrafficHistory;
 
 use crate::tiebreak::TieBreaker;
 
@@ -58,6 +60,8 @@ pub struct Health {
     pub history: Mutex<ConditionHistory>,
     /// The incident that the status showed last.
     pub incident: Mutex<ShownIncident>,
+    /// The incidents that were listed last.
+    pub incidents: IncidentList,
 }
 
 impl Health {
@@ -88,6 +92,16 @@ impl Health {
     /// Explains an incident from the records of all nodes.
     pub async fn why(&self, request: v1::WhyRequest) -> v1::WhyResponse {
         incidents::why(self, request).await
+    }
+
+    /// Lists the incidents and the changes from the records of all nodes, and the availability that follows from them.
+    pub async fn list_incidents(&self, request: &v1::IncidentsRequest) -> v1::IncidentsResponse {
+        self.incidents.select(self, request).await
+    }
+
+    /// The traffic that the servers have recorded.
+    pub async fn traffic(&self, request: &v1::HistoryRequest) -> v1::HistoryResponse {
+        traffic::of_servers(self, request).await
     }
 
     /// Checks periodically, so that the age of a condition does not depend on when a client first asks.

@@ -170,6 +170,7 @@ fn module(
         revision.content.clear();
     }
     let lives = reports.values().flat_map(|look| &look.lives).filter(|life| life.module == name.0);
+    let traffic = reports.values().flat_map(|look| &look.traffic).filter(|recent| recent.module == name.0);
     v1::ModuleStatus {
         module: Some(shown),
         shares: servers.map(|n| share(n.id)).collect(),
@@ -178,6 +179,7 @@ fn module(
         lives: lives.cloned().collect(),
         mirror: module.mirror.as_ref().map(mirrors::agreed),
         standby: standby(state, module, reports),
+        traffic: traffic.cloned().collect(),
     }
 }
 

@@ -231,6 +231,13 @@ impl Modules {
         self.lock().values().map(|kept| kept.life.clone()).collect()
     }
 
+    /// The free space in the volume of a mirror, and the count of bytes written to it; `None` unless it is mounted here.
+    #[must_use]
+    pub fn volume_use(&self, name: &ModuleName) -> Option<(u64, Option<u64>)> {
+        let free = self.life(name)?.replica?.free_bytes?;
+        Some((free, self.volumes.written_bytes(name)))
+    }
+
     /// The status of one application on this node.
     fn life(&self, name: &ModuleName) -> Option<v1::ModuleLife> {
         self.lock().get(name).map(|kept| kept.life.clone())

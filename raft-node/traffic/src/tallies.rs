@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use farm_common::tally::{PeerCounts, ServiceCounts, Tally};
 use farm_core::id::{Epoch, NodeId};
@@ -27,8 +28,10 @@ pub struct Tallies(Mutex<Sampled>);
 struct Sampled {
     epoch: Epoch,
     indices: CounterIndices,
-    last: Option<Box<Tally>>,
+    last: Option<(Instant, Box<Tally>)>,
     totals: Counts,
+    /// The time that the totals cover.
+    measured: Duration,
     refused: BTreeMap<ServiceKey, u64>,
 }
 
@@ -37,6 +40,13 @@ impl Tallies {
     #[must_use]
     pub fn totals(&self) -> Counts {
         self.lock().totals.clone()
+    }
+
+    /// The totals, and the time that they cover. It stands still while there is no filter.
+    #[must_use]
+    pub fn measured(&self) -> (Counts, Duration) {
+        let sampled = self.lock();
+        (sampled.totals.clone(), sampled.measured)
     }
 
     /// The attempts that this node has refused. The filter cannot count them, because it sees no answers.
@@ -53,8 +63,9 @@ impl Tallies {
     /// Returns the increase since the last sample; `None` if there was none, or if positions have changed since.
     pub(crate) fn advance(&self, state: &ClusterState, me: NodeId, tally: Tally) -> Option<Counts> {
         let mut sampled = self.lock();
-        let Sampled { epoch, indices, last, totals, refused } = &mut *sampled;
-        let before = last.replace(Box::new(tally));
+        let Sampled { epoch, indices, last, totals, measured, refused } = &mut *sampled;
+        let now = Instant::now();
+        let before = last.replace((now, Box::new(tally)));
         if *epoch != state.epoch {
             *epoch = state.epoch;
             let current = counter_indices(state, me).unwrap_or_default();
@@ -66,7 +77,8 @@ impl Tallies {
                 return None;
             }
         }
-        let (before, mut increase) = (before?, Counts::default());
+        let ((then, before), mut increase) = (before?, Counts::default());
+        *measured += now.duration_since(then);
         // A filter that was attached again starts at zero, so differences saturate.
         for (key, index) in &indices.services {
             let index = usize::from(*index);

@@ -115,6 +115,7 @@ fn module() -> v1::ModuleStatus {
         shares: vec![share(1, 1366), share(2, 1365), share(3, 1365)],
         open_changes: 0,
         sockets_draining: None,
+        traffic: Vec::new(),
     }
 }
 

@@ -92,6 +92,7 @@ async fn call(link: &mut Link, method: &str) -> (Outcome, Outcome) {
         "Echoes" => (Answered, call!(echoes, v1::EchoesRequest::default())),
         "Examine" => (Answered, call!(examine, v1::ExamineRequest::default())),
         "Connections" => (Answered, call!(connections, v1::ConnectionsRequest::default())),
+        "History" => (Answered, call!(history, v1::PeerHistoryRequest::default())),
         "ProbeDraft" => (Forbidden, call!(probe_draft, v1::ProbeDraftRequest::default())),
         "TryService" => (Forbidden, call!(try_service, v1::TryServiceRequest::default())),
         "ShareConnections" => (Forbidden, call!(share_connections, v1::ConnectionsUpdate::default())),

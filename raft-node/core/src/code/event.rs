@@ -82,6 +82,12 @@ impl EventRow {
         !matches!(self.part, Part::Nothing)
     }
 
+    /// Whether it is a request of an operator, or a change of settings.
+    #[must_use]
+    pub const fn is_change(self) -> bool {
+        matches!(self.part, Asked | Changed)
+    }
+
     const fn part(self, part: Part) -> Self {
         Self { part, ..self }
     }

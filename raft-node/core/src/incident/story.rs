@@ -68,20 +68,44 @@ pub struct Story {
     pub lines: Vec<String>,
 }
 
+impl Story {
+    /// Whether an operator has asked for it.
+    #[must_use]
+    pub fn is_request(&self) -> bool {
+        self.cause.part() == Part::Asked
+    }
+}
+
 /// Describes the incident that is asked for; `None` if there is none.
 #[must_use]
 pub fn story(known: &Known<'_>, question: &Question) -> Option<Story> {
     let all = merge(known.record, known.live);
     let recorded = choose(&all, question);
     let warning = newer_warning(known, question, recorded);
-    let incident = warning.as_ref().or(recorded)?;
-    let (cause, end, interruptions) = (incident.cause, incident.end(), interruptions(&all, incident));
+    Some(describe(&all, warning.as_ref().or(recorded)?, known, question))
+}
+
+/// Describes every incident, in the order of their start.
+#[must_use]
+pub fn stories(known: &Known<'_>) -> Vec<Story> {
+    let all = merge(known.record, known.live);
+    let own_time = |incident: &Incident<'_>| Question { at: Some(incident.cause.at), ..Question::default() };
+    all.iter().map(|incident| describe(&all, incident, known, &own_time(incident))).collect()
+}
+
+fn describe<'r>(
+    all: &[Incident<'r>],
+    incident: &Incident<'r>,
+    known: &Known<'r>,
+    question: &Question,
+) -> Story {
+    let (cause, end, interruptions) = (incident.cause, incident.end(), interruptions(all, incident));
     let (clients, current) = (clients(incident, &interruptions, known), current(incident, known));
     let next = next(incident, current, &interruptions, known);
     let ago = humantime::format_duration(Duration::from_secs(known.now.0.saturating_sub(cause.at.0) / 1000));
     let word = if incident.is_request() { "Requested" } else { "Cause" };
     let mut lines = vec![format!("{word}: {}, {}, {ago} ago", sentence(incident, cause), cause.at)];
-    lines.extend(repeats(&all, cause));
+    lines.extend(repeats(all, cause));
     lines.extend(steps(incident));
     lines.push(format!("Clients: {clients}"));
     if !known.unrecorded.is_empty() {
@@ -95,11 +119,11 @@ pub fn story(known: &Known<'_>, question: &Question) -> Option<Story> {
         (None, None) => format!("Now: no open problem with {}", cause.resource),
     });
     lines.extend(end.into_iter().flat_map(|_| remaining(incident, known)));
-    lines.extend(others(&all, incident).filter(|_| question.about.is_empty() && question.at.is_none()));
+    lines.extend(others(all, incident).filter(|_| question.about.is_empty() && question.at.is_none()));
     lines.push(format!("Next: {next}"));
     let resources: BTreeSet<&str> =
         [&incident.resources, &incident.places, &incident.modules].into_iter().flatten().copied().collect();
-    Some(Story {
+    Story {
         cause: cause.clone(),
         resources: resources.into_iter().map(String::from).collect(),
         is_open: incident.is_open(),
@@ -109,7 +133,7 @@ pub fn story(known: &Known<'_>, question: &Question) -> Option<Story> {
         events: incident.events.iter().map(|event| (*event).clone()).collect(),
         next,
         lines,
-    })
+    }
 }
 
 /// An open incident comes before a finished one, and one that clients feel before the others.

@@ -80,6 +80,11 @@ impl Volumes {
         Self { storage, directory: data_dir.join(DIRECTORY), moving_out: Mutex::default() }
     }
 
+    /// See [`farm_mirror::written_bytes`].
+    pub fn written_bytes(&self, name: &ModuleName) -> Option<u64> {
+        farm_mirror::written_bytes(&self.directory.join(&name.0))
+    }
+
     pub(crate) async fn preflight(&self, definition: &Definition) -> Survey {
         let Some(replicate) = &definition.replicate else { return Survey::default() };
         // The slot and the side are not assigned yet, and do not matter here.

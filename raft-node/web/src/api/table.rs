@@ -205,6 +205,10 @@ routes! {
     GET "/events" stream_events: events => streams::events;
     /// Streams the status of the farm, several times a second.
     GET "/live" stream_status: watch => streams::live;
+    /// Returns the traffic of the last hour, day or month, for each module and server.
+    GET "/history" show_history: history;
+    /// Lists the incidents and the changes of the last 30 days, and the availability of each module.
+    GET "/incidents" list_incidents: incidents;
     /// Explains an incident from the records of all nodes.
     GET "/incidents/latest" explain_incident: why;
     /// Runs the checks of `farmctl doctor`. Takes a few seconds.
