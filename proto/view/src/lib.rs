@@ -12,6 +12,7 @@ mod live;
 pub mod mirror;
 pub mod standby;
 mod state;
+pub mod traffic;
 
 use farm_proto::{json, v1};
 use serde::Serialize;

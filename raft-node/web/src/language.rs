@@ -102,6 +102,13 @@ impl Language {
         }
     }
 
+    /// An English number with its unit: `1.5 GiB` is `1,5 Gio` in French.
+    pub(crate) fn quantity(self, english: &str) -> String {
+        let english = english.replace(' ', "\u{a0}");
+        let french = english.replace('.', ",").replace('B', "o");
+        self.pick(english, french)
+    }
+
     /// A duration, rounded down to one unit.
     pub(crate) fn duration(self, ms: u64) -> String {
         let (number, unit) = match ms / 1000 {

@@ -14,6 +14,8 @@ pub(crate) const HOSTILE: &str = "\"><hostile onclick=\"x\">";
 
 const LEVELS: &[(Rpc, Level)] = &[
     (Rpc::module_applog, Level::Monitor),
+    (Rpc::history, Level::Monitor),
+    (Rpc::incidents, Level::Monitor),
     (Rpc::password_change, Level::Monitor),
     (Rpc::collect, Level::Control),
     (Rpc::drill, Level::Control),

@@ -1,6 +1,6 @@
 //! What surrounds the content of every page. Scripts have no texts: they only reveal what is hidden here.
 
-use farm_proto::{json, v1};
+use farm_proto::{Rpc, json, v1};
 use maud::{DOCTYPE, Markup, html};
 
 use super::texts::Texts;
@@ -33,7 +33,7 @@ pub(super) fn document(visit: &Visit, page: &Page) -> Markup {
                 a.skip href="#content" { (t.skip()) }
                 header.head { div {
                     a.farm href="/" { img src=(assets::url("farm.svg")) alt="" width="24" height="24"; (farm) }
-                    @if inside { (navigation(visit, page.section)) }
+                    @if inside { (colour(visit)) (navigation(visit, page.section)) }
                     div.end {
                         @if inside { span #live .live hidden { (t.live(visit.node_name(visit.status.answered_by))) } }
                         (languages(visit))
@@ -47,6 +47,19 @@ pub(super) fn document(visit: &Visit, page: &Page) -> Markup {
     }
 }
 
+/// The health of the whole farm. The style sheet also gives the header this colour.
+pub(super) fn colour(visit: &Visit) -> Markup {
+    let t = Texts(visit.language);
+    let (tone, word) = match visit.status.colour() {
+        v1::Colour::Green => (Tone::Up, t.green()),
+        v1::Colour::Yellow => (Tone::Wait, t.yellow()),
+        v1::Colour::Red => (Tone::Failed, t.red()),
+        v1::Colour::Unspecified => (Tone::Stop, t.no_colour()),
+    };
+    let word = html! { span.unseen[tone == Tone::Up] { (word) } };
+    html! { a #colour href="/" title=(t.colour()) data-live { span.unseen { (t.colour()) " " } (ui::badge(tone, word)) } }
+}
+
 fn navigation(visit: &Visit, current: Section) -> Markup {
     let t = Texts(visit.language);
     let entry = |section, path, name| html! { a href=(path) aria-current=[(section == current).then_some("page")] { (name) } };
@@ -54,6 +67,7 @@ fn navigation(visit: &Visit, current: Section) -> Markup {
         nav aria-label=(t.navigation()) {
             (entry(Section::Overview, "/", t.overview()))
             (entry(Section::Servers, "/servers", t.servers()))
+            @if visit.may(Rpc::incidents) { (entry(Section::Incidents, "/incidents", t.incidents())) }
             (entry(Section::Logs, "/logs", t.logs()))
             @if visit.is_logged_in() { (entry(Section::Access, "/access", t.access())) }
         }

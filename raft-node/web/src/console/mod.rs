@@ -44,6 +44,7 @@ pub(crate) enum Reply {
 pub(crate) enum Section {
     Overview,
     Servers,
+    Incidents,
     Logs,
     Access,
     /// No navigation and no live updates, for visitors who are not logged in.

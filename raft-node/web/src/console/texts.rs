@@ -6,6 +6,12 @@ crate::language::texts! {
     navigation = "Main menu", "Menu principal";
     overview = "Overview", "Accueil";
     servers = "Servers", "Serveurs";
+    incidents = "Incidents", "Incidents";
+    colour = "State of the farm", "État de la ferme";
+    green = "Healthy", "Normal";
+    yellow = "Warning", "À surveiller";
+    red = "Problem", "Problème";
+    no_colour = "Unknown", "Inconnu";
     logs = "Logs", "Journaux";
     access = "Settings", "Paramètres";
     live(node) = "Live, from {node}", "En direct, depuis {node}";

@@ -2,7 +2,7 @@
 //!
 //! | event | data |
 //! |---|---|
-//! | `page` | the notices and the content as HTML in a JSON string, whenever they have changed |
+//! | `page` | the colour, the notices and the content as HTML in a JSON string, whenever they have changed |
 //! | `alive` | every second: `user` if the viewer is logged in, otherwise `guest` |
 //! | `refused` | `login` or `busy`; the stream ends |
 
@@ -35,20 +35,18 @@ const RENDER_PAUSE: Duration = Duration::from_millis(500);
 const STATUS_AGE: Duration = Duration::from_millis(450);
 /// Interval of `alive`, and of the check that the viewer still has the role.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum age of [`Recent`] data.
-const RECENT_AGE: Duration = Duration::from_secs(2);
 
-/// Data of a live page that is too expensive to fetch for each rendering. It expires early if the agreed state changes.
+/// Data of a live page that is too expensive to fetch for each rendering. It is kept for `SECONDS`.
 #[derive(Clone)]
-pub(crate) struct Recent(Arc<Cached<dyn Any + Send + Sync>>);
+pub(crate) struct Recent<const SECONDS: u64>(Arc<Cached<dyn Any + Send + Sync>>);
 
-impl Default for Recent {
+impl<const SECONDS: u64> Default for Recent<SECONDS> {
     fn default() -> Self {
-        Self(Arc::new(Cached::new(RECENT_AGE)))
+        Self(Arc::new(Cached::new(Duration::from_secs(SECONDS))))
     }
 }
 
-impl Recent {
+impl<const SECONDS: u64> Recent<SECONDS> {
     /// A page may call this in one place only.
     pub(crate) async fn get<T: Any + Send + Sync>(&self, fetch: impl Future<Output = T>) -> Arc<T> {
         let data = self.0.get(fetch.map(|data| Arc::new(data) as _)).await;
@@ -104,8 +102,7 @@ async fn publish(feed: Weak<Feed>, route: Route, mut visit: Visit) {
         let content = content.unwrap_or_else(|_| Err(request::timed_out()));
         // If that viewer has got another role in the meantime, the result is not meant for this audience.
         if has_role(&client, visit.identity.role).await {
-            let page =
-                html! { (layout::notices(&visit, content.as_ref().err())) (content.unwrap_or_default()) };
+            let page = html! { (layout::colour(&visit)) (layout::notices(&visit, content.as_ref().err())) (content.unwrap_or_default()) };
             let page = Some(serde_json::Value::from(page.into_string()).to_string().into());
             if *feed.latest.borrow() != page {
                 feed.latest.send_replace(page);

@@ -31,7 +31,10 @@ pub(crate) struct Visit {
     pub(crate) form: Form,
     /// The page is rendered for all viewers with this role and language, so it must contain nothing personal.
     pub(crate) is_update: bool,
-    pub(crate) recent: Recent,
+    /// It expires early if the agreed state changes.
+    pub(crate) recent: Recent<2>,
+    /// For the charts, which get a new step every ten seconds.
+    pub(crate) charts: Recent<5>,
     pub(crate) levels: &'static [(Rpc, Level)],
 }
 

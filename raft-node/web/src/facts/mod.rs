@@ -3,11 +3,13 @@
 //! The daemon sends an English sentence, usually with a code and values. English pages show that sentence, and French pages write
 //! their own from the code. Text without a translation is marked: it is quoted, or shown below the meaning of the problem.
 
+mod browser;
 mod conditions;
 #[cfg(test)]
 mod facts_test;
 mod french;
 
+pub(crate) use browser::without_colours;
 pub(crate) use conditions::{condition, headline, node_state};
 use farm_proto::v1;
 
@@ -40,14 +42,15 @@ impl Fact {
             Some(sentence) => (capitalize(&sentence, coded), String::new()),
             None => (uppercase_first(&language.fill(meaning, &[])), with_full_stop(capitalize(text, coded))),
         };
-        Self { text: with_full_stop(text), english, ..Self::default() }
+        Self { text: with_full_stop(without_colours(&text)), english, ..Self::default() }
     }
 
     pub(crate) fn with_remedy(mut self, language: Language, remedy: &str, coded: Option<&v1::Fact>) -> Self {
         if coded.is_none() {
             return Self { remedy: (!remedy.is_empty()).then(|| Remedy::Command(remedy.into())), ..self };
         }
-        match translate(language, remedy, coded) {
+        let reworded = coded.and_then(|fact| browser::remedy(language, &fact.code));
+        match reworded.or_else(|| translate(language, remedy, coded)) {
             Some(translated) => self.remedy = Some(Remedy::Instruction(translated)),
             None => self.english = format!("{}\nNext step: {remedy}", self.english).trim_start().into(),
         }
@@ -57,11 +60,14 @@ impl Fact {
 
 pub(crate) fn problem(language: Language, problem: &Problem) -> Fact {
     let meaning = french::PROBLEMS.get(&*problem.code).unwrap_or(&"la demande a échoué");
-    Fact::new(language, &problem.fact, problem.details.coded_fact.as_ref(), meaning).with_remedy(
-        language,
-        &problem.remedy,
-        problem.details.coded_remedy.as_ref(),
-    )
+    let mut fact = Fact::new(language, &problem.fact, problem.details.coded_fact.as_ref(), meaning);
+    let Some(input) =
+        browser::what_to_type(language, &problem.code).filter(|_| problem.remedy.contains("farmctl"))
+    else {
+        return fact.with_remedy(language, &problem.remedy, problem.details.coded_remedy.as_ref());
+    };
+    fact.remedy = Some(Remedy::Instruction(input));
+    fact
 }
 
 /// An error in a file of a module. It has no code if it comes from the TOML parser or from a shell.
@@ -114,7 +120,7 @@ pub(crate) fn say(language: Language, text: &str, coded: Option<&v1::Fact>) -> S
 
 /// A sentence for use inside another one.
 pub(crate) fn clause(language: Language, text: &str, coded: Option<&v1::Fact>) -> String {
-    translate(language, text, coded).unwrap_or_else(|| french::quoted(text))
+    without_colours(&translate(language, text, coded).unwrap_or_else(|| french::quoted(text)))
 }
 
 fn translate(language: Language, text: &str, coded: Option<&v1::Fact>) -> Option<String> {

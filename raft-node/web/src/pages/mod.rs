@@ -5,12 +5,14 @@ mod downloads;
 mod drills;
 mod editor;
 mod first_visit;
+mod incidents;
 mod login;
 mod logs;
 mod mirror;
 mod module;
 mod overview;
 mod servers;
+mod traffic;
 
 use axum::Router;
 use axum::routing::get;
@@ -27,6 +29,7 @@ pub(crate) fn routes() -> Router {
         .merge(drills::routes())
         .merge(editor::routes())
         .merge(first_visit::routes())
+        .merge(incidents::routes())
         .merge(login::routes())
         .merge(logs::routes())
         .merge(mirror::routes())

@@ -2,18 +2,21 @@
 
 #[cfg(test)]
 mod assets_test;
+pub(crate) mod chart;
 mod consequences;
 mod field;
 mod state;
+mod step;
 
 use std::time::{Duration, UNIX_EPOCH};
 
 pub(crate) use consequences::{consequences, ends_service};
 pub(crate) use field::{Field, checkbox, hidden};
 use maud::{Markup, Render, html};
-pub(crate) use state::{Tone, badge, icon, life_state, node_badge, percent, share};
+pub(crate) use state::{Tone, badge, icon, life_state, node_badge, percent, share, share_and_traffic};
 
-use crate::facts::{self, Fact};
+use crate::console::Visit;
+use crate::facts::{self, Fact, Remedy};
 use crate::language::{Language, texts};
 use crate::problem::Problem;
 
@@ -60,17 +63,25 @@ pub(crate) fn problem(language: Language, problem: Option<&Problem>) -> Markup {
     problem.map(|problem| error(fact(language, &facts::problem(language, problem)))).unwrap_or_default()
 }
 
-/// A fact with its next step.
+/// An error with its next step. It names no command of `farmctl`, because its reader is using a form.
 pub(crate) fn fact(language: Language, fact: &Fact) -> Markup {
+    with_next_step(step::Reader { language, visit: None }, fact)
+}
+
+/// A state of the farm with its next step: a link if this viewer can take it in the console, and otherwise the command.
+pub(crate) fn advice(visit: &Visit, fact: &Fact) -> Markup {
+    with_next_step(step::Reader { language: visit.language, visit: Some(visit) }, fact)
+}
+
+fn with_next_step(reader: step::Reader<'_>, fact: &Fact) -> Markup {
+    let next = fact.remedy.as_ref().and_then(|remedy| match remedy {
+        Remedy::Command(command) => reader.command(command),
+        Remedy::Instruction(text) => Some(reader.sentence(text, with_code)),
+    });
     html! {
-        p.lines { (fact.text) }
+        @if !fact.text.is_empty() { p.lines { (reader.sentence(&fact.text, |text| html! { (text) })) } }
         @if !fact.english.is_empty() { p.lines.small.soft lang="en" { (fact.english) } }
-        @if let Some(remedy) = &fact.remedy {
-            p { b { (Texts(language).next_step()) } " " @match remedy {
-                facts::Remedy::Command(command) => code { (command) }
-                facts::Remedy::Instruction(text) => (with_code(text)),
-            } }
-        }
+        @if let Some(next) = next { p { b { (Texts(reader.language).next_step()) } " " (next) } }
     }
 }
 

@@ -11,6 +11,7 @@ use crate::language::{Language, texts};
 texts! {
     failed = "STOP, failed", "STOP, en panne";
     unknown = "Unknown", "Inconnu";
+    traffic = "Real traffic:", "Trafic réel :";
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -102,10 +103,20 @@ pub(crate) fn percent(buckets: u32) -> u32 {
 
 /// That share as a bar and a number.
 pub(crate) fn share(buckets: u32) -> Markup {
+    share_and_traffic(Language::default(), buckets, None)
+}
+
+/// The same above the real traffic: its text, and its part of the module's traffic on the scale of buckets.
+pub(crate) fn share_and_traffic(language: Language, buckets: u32, traffic: Option<(String, u32)>) -> Markup {
+    let bar = |buckets: u32| html! { rect width={ (percent(buckets)) "%" } height="100%" rx="4" {} };
     html! {
         div.share.num {
-            svg.bar aria-hidden="true" { rect width={ (percent(buckets)) "%" } height="100%" rx="4" {} }
+            svg.bar aria-hidden="true" { (bar(buckets)) }
             span { (percent(buckets)) "\u{a0}%" }
+            @if let Some((text, part)) = traffic {
+                svg.bar.real aria-hidden="true" { (bar(part)) }
+                span.soft { span.unseen { (Texts(language).traffic()) " " } (text) }
+            }
         }
     }
 }

@@ -153,7 +153,7 @@ fn a_template_is_filled_in_tested_started_and_rebalanced() -> Result<()> {
     browser.fill("Virtual IP", &Place::Client.address().to_string())?;
     browser.await_text("is already in use")?;
     browser.fill("Virtual IP", &app.at.ip().to_string())?;
-    browser.fill("ROOT", "/nonexistent")?;
+    browser.fill("Directory of the pages (ROOT)", "/nonexistent")?;
     edit_both_views(&browser)?;
 
     browser.choose("New health check", "TCP port")?;

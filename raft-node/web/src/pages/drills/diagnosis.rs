@@ -57,7 +57,7 @@ fn page(visit: &Visit, found: Option<&[v1::DoctorFinding]>, sent: Option<&[v1::N
                 h2 { (t.doctor()) }
                 p { (t.doctor_about()) }
                 div.buttons { button.button.first name="do" value="examine" { (t.examine()) } }
-                div.stack aria-live="polite" { @if let Some(found) = found { (findings(t, found)) } }
+                div.stack aria-live="polite" { @if let Some(found) = found { (findings(visit, found)) } }
             }
             form.card.pad.stack method="post" {
                 h2 { (t.notifications()) }
@@ -71,17 +71,19 @@ fn page(visit: &Visit, found: Option<&[v1::DoctorFinding]>, sent: Option<&[v1::N
     Page::new(Section::Overview, title, content)
 }
 
-fn findings(t: Texts, all: &[v1::DoctorFinding]) -> Markup {
+fn findings(visit: &Visit, all: &[v1::DoctorFinding]) -> Markup {
+    let t = Texts(visit.language);
     let (passed, notable): (Vec<_>, Vec<_>) = all.iter().partition(|one| one.level() == DoctorLevel::Ok);
     let problems = notable.iter().filter(|one| one.level() != DoctorLevel::Advice).count();
     html! {
         @if problems == 0 { (ui::notice(Tone::Up, t.healthy())) } @else { p { b { (t.problems(problems)) } } }
-        @for one in notable { (finding(t, one)) }
-        details { summary { (t.passed(passed.len())) } div.stack { @for one in passed { (finding(t, one)) } } }
+        @for one in notable { (finding(visit, one)) }
+        details { summary { (t.passed(passed.len())) } div.stack { @for one in passed { (finding(visit, one)) } } }
     }
 }
 
-fn finding(t: Texts, finding: &v1::DoctorFinding) -> Markup {
+fn finding(visit: &Visit, finding: &v1::DoctorFinding) -> Markup {
+    let t = Texts(visit.language);
     let (tone, level) = match finding.level() {
         DoctorLevel::Fault => (Tone::Failed, t.fault()),
         DoctorLevel::Warning | DoctorLevel::Unspecified => (Tone::Wait, t.warning()),
@@ -91,7 +93,7 @@ fn finding(t: Texts, finding: &v1::DoctorFinding) -> Markup {
     html! {
         div {
             p.buttons { (ui::badge(tone, level)) b { (finding.node) } span.soft { (facts::doctor_resource(t.0, finding)) } }
-            (ui::fact(t.0, &facts::doctor(t.0, finding)))
+            (ui::advice(visit, &facts::doctor(t.0, finding)))
         }
     }
 }

@@ -3,6 +3,7 @@
 use farm_module::draft::{Key, SettingsText, TablePath};
 
 use super::texts::Texts;
+use super::variables::describe;
 
 /// What a health check can test.
 pub(super) struct Kind {
@@ -132,7 +133,10 @@ impl Fields {
                     && text.macro_of(key).is_none()
                     && text.get(key).is_some_and(|value| !value.contains('\n'))
             })
-            .map(|key| Setting::new(text, key.clone(), key.name.clone(), "").hint(text.comment(&key)))
+            .map(|key| {
+                let (label, hint) = describe(t.0, &key.name, text.comment(&key));
+                Setting::new(text, key, label, "").hint(hint)
+            })
             .collect();
         let checks = ["process", "check"].into_iter().flat_map(|list| text.list(list));
         let is_mirror = text.get(&TablePath::Root.key("kind")) == Some("mirror");

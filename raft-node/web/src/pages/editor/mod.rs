@@ -17,6 +17,7 @@ mod review;
 mod sections;
 mod texts;
 mod upload;
+mod variables;
 mod versions;
 
 pub(super) use applied::applied;

@@ -26,6 +26,7 @@ texts! {
     all = "All", "Tous";
     search = "Search", "Recherche";
     only_problems = "Problems only", "Problèmes uniquement";
+    technical = "Technical details", "Détails techniques";
     problem = "Problem:", "Problème :";
     filter = "Filter", "Filtrer";
     save = "Save as a file", "Enregistrer dans un fichier";
@@ -69,7 +70,7 @@ fn page(visit: &Visit, timeline: &Result<Timeline>) -> Page {
         (filters(visit))
         div #timeline .stack data-live {
             @match timeline {
-                Ok(timeline) => (entries(t, timeline)),
+                Ok(timeline) => (entries(t, timeline, visit.query.has("technical"))),
                 Err(problem) => (ui::problem(visit.language, Some(problem))),
             }
         }
@@ -88,7 +89,10 @@ fn filters(visit: &Visit) -> Markup {
             (select("module", t.module(), visit.modules().map(|(module, _)| &module.name).collect()))
             (select("node", t.server(), visit.nodes().map(|(node, _)| &node.name).collect()))
             (Field::new(&visit.query, "text", t.search()).text())
-            (ui::checkbox("problems", t.only_problems(), visit.query.has("problems")))
+            div {
+                (ui::checkbox("problems", t.only_problems(), visit.query.has("problems")))
+                (ui::checkbox("technical", t.technical(), visit.query.has("technical")))
+            }
             div.buttons.wide {
                 button.button.first { (t.filter()) }
                 button.button name="save" { (t.save()) }
@@ -98,12 +102,14 @@ fn filters(visit: &Visit) -> Markup {
     }
 }
 
-fn entries(t: Texts, timeline: &Timeline) -> Markup {
+fn entries(t: Texts, timeline: &Timeline, with_technical: bool) -> Markup {
+    let shown: Vec<&Entry> =
+        timeline.entries.iter().filter(|entry| with_technical || !entry.is_technical).collect();
     html! {
         @if !timeline.missing.is_empty() { (ui::notice(Tone::Wait, t.missing(t.0.list(&timeline.missing)))) }
         section.card {
             ol.rows.journal {
-                @for entry in timeline.entries.iter().rev().take(SHOWN) {
+                @for entry in shown.iter().rev().take(SHOWN) {
                     li data-key=(entry.unix_ms) {
                         (ui::time(entry.unix_ms))
                         span.source { (entry.source()) }
@@ -114,8 +120,8 @@ fn entries(t: Texts, timeline: &Timeline) -> Markup {
                     }
                 }
             }
-            @if timeline.entries.is_empty() { p.pad.soft { (t.nothing()) } }
-            @if timeline.entries.len() >= SHOWN { p.foot.small.soft { (t.more(SHOWN)) } }
+            @if shown.is_empty() { p.pad.soft { (t.nothing()) } }
+            @if shown.len() >= SHOWN { p.foot.small.soft { (t.more(SHOWN)) } }
         }
     }
 }
@@ -167,6 +173,31 @@ mod tests {
         timeline.add_events(&visit, &kinds.map(event).collect::<Vec<_>>());
         let shown: Vec<_> = timeline.filtered("", true).entries.into_iter().map(|entry| entry.text).collect();
         assert_eq!(shown, problems);
+    }
+
+    #[test]
+    fn buckets_and_the_audit_of_reads_are_shown_only_on_request() {
+        let mut visit = fake::visit(Language::English, v1::UserRole::Monitor);
+        let event = |(kind, action): (&str, &str)| {
+            let values = vec![v1::FactValue { code: action.into(), ..Default::default() }];
+            let coded_text = Some(v1::Fact { code: "audit_done".into(), values });
+            v1::Event {
+                kind: kind.into(),
+                text: format!("{kind}/{action}"),
+                coded_text,
+                ..Default::default()
+            }
+        };
+        let events =
+            [("buckets_moved", ""), ("audit", "did_download"), ("audit", "did_stop"), ("node_silent", "")]
+                .map(event);
+        for (query, expected) in [("text", [false, false, true, true]), ("technical", [true; 4])] {
+            visit.query = [(query, "")].into_iter().collect();
+            let mut timeline = Timeline::default();
+            timeline.add_events(&visit, &events);
+            let html = fake::render(&visit, &page(&visit, &Ok(timeline)));
+            assert_eq!(events.each_ref().map(|event| html.contains(&event.text)), expected, "{html}");
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use farm_core::code::{EventRow, Severity};
+use farm_core::code::{EventCode, EventRow, Severity};
 use farm_proto::{Rpc, v1};
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -15,6 +15,8 @@ use crate::problem::Result;
 const PARALLEL_CALLS: usize = 4;
 /// Limit on the lines of output from all modules and servers together.
 const OUTPUT_LINES: usize = 4000;
+/// The fewest events that are read, because most events of a failover are hidden.
+const EVENTS_MIN: usize = 600;
 /// Output has no levels, so these parts of words mark a problem.
 const PROBLEM_WORDS: &[&str] = &[
     "cannot",
@@ -40,6 +42,8 @@ pub(super) struct Entry {
     pub(super) module: Option<String>,
     pub(super) text: String,
     pub(super) is_problem: bool,
+    /// The page hides it by default.
+    pub(super) is_technical: bool,
 }
 
 #[derive(Default)]
@@ -79,7 +83,19 @@ pub(in crate::pages) async fn output(
         last: last as u64,
         follow: false,
     };
-    Ok(rpc!(client, module_applog, request)?.map_ok(|batch| batch.lines).try_concat().await?)
+    let lines: Vec<String> =
+        rpc!(client, module_applog, request)?.map_ok(|batch| batch.lines).try_concat().await?;
+    Ok(lines.iter().map(|line| facts::without_colours(line)).collect())
+}
+
+/// Whether lists hide the event by default: a step of the protocol, or the audit of a call that has changed nothing.
+pub(in crate::pages) fn is_technical(event: &v1::Event) -> bool {
+    let is_read = |fact: &v1::Fact| fact.values.iter().any(|value| value.code == "did_download");
+    match EventCode::parse(&event.kind) {
+        Some(EventCode::Audit) => event.coded_text.as_ref().is_some_and(is_read),
+        Some(EventCode::ModuleState) => false,
+        _ => EventRow::of(&event.kind).severity == Severity::Routine,
+    }
 }
 
 /// The text of an event. Those of scripts and health checks do not name their module and server, so these are added.
@@ -108,7 +124,7 @@ impl Timeline {
         if timeline.missing.contains(&node) {
             return Ok(timeline);
         }
-        let events = events(client, &module, &node, last).await?;
+        let events = events(client, &module, &node, last.max(EVENTS_MIN)).await?;
         timeline.add_events(visit, &events);
         let sources = sources(visit, &module, &node);
         let last = last.min(OUTPUT_LINES.div_ceil(sources.len().max(1)));
@@ -135,6 +151,7 @@ impl Timeline {
             module: None,
             text: describe(visit, event),
             is_problem: EventRow::of(&event.kind).severity == Severity::Problem,
+            is_technical: is_technical(event),
         }));
     }
 
@@ -151,6 +168,7 @@ impl Timeline {
                 module: Some(module.into()),
                 text: text.into(),
                 is_problem: PROBLEM_WORDS.iter().any(|word| lower.contains(word)),
+                is_technical: false,
             });
         }
     }

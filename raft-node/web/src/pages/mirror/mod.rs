@@ -8,6 +8,7 @@ mod texts;
 use axum::Router;
 use farm_proto::{Rpc, v1};
 use farm_view::mirror::{DataState, MirrorServer, MirrorView, percent_done};
+use farm_view::traffic::{Measure, total};
 use maud::{Markup, html};
 use texts::Texts;
 
@@ -47,6 +48,7 @@ pub(super) fn section(visit: &Visit, status: &v1::ModuleStatus) -> Markup {
             }
             div.pad.stack {
                 @if let Some((free, total)) = mirror.space() { p { (t.space(size(t, free), size(t, total))) } }
+                @if let Some(rate) = total(status, Measure::Written) { p { (t.write_rate(t.0.quantity(&Measure::Written.text(rate)))) } }
                 (verification(t, &mirror))
                 @for (node, file) in mirror.kept() { p { (t.kept(node)) " " code { (file) } } }
                 (buttons(visit, &mirror))
@@ -121,7 +123,5 @@ fn buttons(visit: &Visit, mirror: &MirrorView) -> Markup {
 
 /// `1.5 GiB`, or `1,5 Gio`.
 fn size(t: Texts, bytes: u64) -> String {
-    let english = farm_view::mirror::size(bytes).replace(' ', "\u{a0}");
-    let french = english.replace('.', ",").replace('B', "o");
-    t.0.pick(english, french)
+    t.0.quantity(&farm_view::mirror::size(bytes))
 }

@@ -14,6 +14,7 @@ texts! {
     progress(percent, total) = "{percent} % of {total}", "{percent} % de {total}";
     remaining(speed, time) = "{speed}/s, about {time} left", "{speed}/s, encore {time} environ";
     space(free, total) = "Free space: {free} of {total}.", "Espace libre : {free} sur {total}.";
+    write_rate(rate) = "Write rate: {rate}.", "Débit d’écriture : {rate}.";
     kept(node) = "An earlier copy is kept on {node} until you delete it:",
         "Une ancienne copie est conservée sur {node} tant que vous ne la supprimez pas :";
 

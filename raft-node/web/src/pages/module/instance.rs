@@ -3,6 +3,7 @@
 use farm_proto::v1;
 use farm_view::mirror::runs_application;
 use farm_view::standby::{accepts_clients, is_inactive};
+use farm_view::traffic;
 use maud::{Markup, html};
 
 use super::control_url;
@@ -16,6 +17,7 @@ pub(in crate::pages) struct Instance<'a> {
     pub(in crate::pages) module: &'a v1::Module,
     pub(in crate::pages) node: &'a v1::Node,
     server: &'a v1::NodeStatus,
+    status: &'a v1::ModuleStatus,
     /// `None` if the module has no application, or the server did not report.
     pub(in crate::pages) life: Option<&'a v1::ModuleLife>,
     buckets: u32,
@@ -40,11 +42,12 @@ impl<'a> Instance<'a> {
             let share = status.shares.iter().find(|share| share.node == node.id);
             let buckets = share
                 .filter(|_| {
-                    !is_inactive(status, node) && life.is_none_or(|life| accepts_clients(status, life))
+                    !is_inactive(status, node)
+                        && life.map_or(!has_application(module), |life| accepts_clients(status, life))
                 })
                 .map_or(0, |share| share.buckets);
             let stands_by = status.standby.as_ref().is_some_and(|standby| standby.ready.contains(&node.name));
-            Self { visit, module, node, server, life, buckets, stands_by }
+            Self { visit, module, node, server, status, life, buckets, stands_by }
         };
         let takes_part = |name| status.mirror.as_ref().is_none_or(|mirror| mirror.servers.contains(name));
         visit.servers().filter(|(node, _)| takes_part(&node.name)).map(on).collect()
@@ -86,8 +89,20 @@ impl<'a> Instance<'a> {
         html! { a href=(control_url(module, Some(node))) { span.unseen { (Texts(self.visit.language).on(module, node)) } (self.badge()) } }
     }
 
+    fn has_share(&self) -> bool {
+        !self.module.services.is_empty() && (self.buckets > 0 || self.is_up())
+    }
+
+    /// Its assigned share of the clients, and its part of the real traffic.
     pub(in crate::pages) fn share(&self) -> Markup {
-        html! { @if !self.module.services.is_empty() && (self.buckets > 0 || self.is_up()) { (ui::share(self.buckets)) } }
+        let (language, measure) = (self.visit.language, traffic::leading_measure(self.status));
+        let real = traffic::share(self.status, self.node.id, measure);
+        let real = real.map(|(value, part)| (language.quantity(&measure.text(value)), part));
+        html! { @if self.has_share() { (ui::share_and_traffic(language, self.buckets, real)) } }
+    }
+
+    pub(super) fn open_connections(&self) -> Option<u64> {
+        traffic::on(self.status, self.node.id).filter(|_| self.has_share()).map(|now| now.open_connections)
     }
 
     /// The current step of the application, or why it is not up.

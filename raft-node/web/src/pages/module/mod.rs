@@ -17,6 +17,7 @@ use maud::{Markup, html};
 use texts::Texts;
 
 use super::logs::timeline;
+use super::traffic::{self, Subject};
 use crate::client::{Client, rpc};
 use crate::console::{Answer, Page, Section, Visit, live, live_per_address, submit, url};
 use crate::problem::Result;
@@ -62,12 +63,17 @@ struct Background {
     failure: Option<(String, Vec<String>)>,
     /// The server that serves the viewer's address.
     owner: Option<u64>,
+    traffic: Markup,
 }
 
 impl Background {
     async fn read(client: &Client, visit: &Visit) -> Self {
         let Ok((module, status)) = visit.module(&visit.path.value("module")) else { return Self::default() };
-        let mut background = Self { owner: owner(client, visit, module).await, failure: None };
+        let (owner, traffic) = tokio::join!(
+            owner(client, visit, module),
+            traffic::card(client, visit, Subject::Module(&module.name))
+        );
+        let mut background = Self { owner, failure: None, traffic };
         if let Some(life) = status.lives.iter().find(|life| life.failed) {
             let node = visit.node_name(life.node);
             let lines = timeline::output(client, &module.name, &node, OUTPUT_LINES).await;
@@ -124,6 +130,7 @@ fn page(visit: &Visit, background: &Background, outcome: &weights::Outcome) -> R
             }
             (draining(t, status))
             @if let Some((node, lines)) = &background.failure { (output(t, &t.failed_on(node), &module.name, node, lines)) }
+            (background.traffic)
         }
         @if visit.may(Rpc::module_weight) && module.kind() != v1::ModuleKind::Light && status.mirror.is_none() && status.standby.is_none() { (weights::form(visit, module, outcome)) }
     };
@@ -163,10 +170,18 @@ fn buttons(visit: &Visit, module: &v1::Module, instances: &[Instance]) -> Markup
 fn servers(t: Texts, instances: &[Instance]) -> Markup {
     html! {
         table.list.grid {
-            thead { tr { @for name in [t.server(), t.state(), t.share()] { th scope="col" { (name) } } } }
+            thead { tr { @for name in [t.server(), t.state(), t.share_and_traffic(), t.open_connections()] { th scope="col" { (name) } } } }
             tbody {
                 @for one in instances {
-                    tr data-key=(one.node.name) { th scope="row" { (one.node.name) } td { (one.link()) (one.reason()) } td { (one.share()) } }
+                    tr data-key=(one.node.name) {
+                        th scope="row" { (one.node.name) }
+                        td { (one.link()) (one.reason()) }
+                        td { (one.share()) }
+                        @match one.open_connections() {
+                            Some(count) => td.num data-label=(t.open_connections()) { (count) }
+                            None => td {}
+                        }
+                    }
                 }
             }
         }

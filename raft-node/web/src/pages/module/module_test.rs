@@ -114,3 +114,25 @@ fn a_wrong_weight_stays_in_its_field_with_the_error() {
         "{html}"
     );
 }
+
+#[test]
+fn real_traffic_is_beside_the_share_and_a_stopped_module_shows_neither() {
+    let mut visit = visit(English, UserRole::Monitor, &[]);
+    let render = |visit: &Visit| {
+        fake::render(visit, &page(visit, &Background::default(), &weights::Outcome::default()).unwrap())
+    };
+    let recent = |(node, connections): (u64, u64)| {
+        let traffic =
+            v1::Traffic { measured_ms: 2000, connections, open_connections: 214, ..Default::default() };
+        v1::RecentTraffic { module: "booking".into(), node, traffic: Some(traffic) }
+    };
+    fake::status(&mut visit).modules[0].traffic = [(1, 90), (2, 10)].map(recent).into();
+    let html = render(&visit);
+    assert!(["50 %", "width=\"90%\"", "45/s", ">214<"].iter().all(|part| html.contains(part)), "{html}");
+
+    let lives = &mut fake::status(&mut visit).modules[0].lives;
+    lives.pop();
+    lives[0].place = v1::Place::Stop.into();
+    let html = render(&visit);
+    assert!(!html.contains("50 %") && !html.contains("45/s"), "{html}");
+}

@@ -34,6 +34,8 @@ crate::language::texts! {
     server = "Server", "Serveur";
     state = "State", "État";
     share = "Share of the clients", "Part des clients";
+    share_and_traffic = "Assigned share and real traffic", "Part attribuée et trafic réel";
+    open_connections = "Open connections", "Connexions ouvertes";
     firewalls = "Clients cannot connect? Check the firewalls", "Les clients n’arrivent pas à se connecter ? Vérifier les pare-feu";
     edit = "Edit", "Modifier";
     log = "Show the log", "Voir le journal";

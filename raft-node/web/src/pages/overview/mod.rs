@@ -150,6 +150,10 @@ fn modules(visit: &Visit) -> Markup {
                     }
                 }
             } }
+            ul.foot.legend.small.soft aria-hidden="true" {
+                li { svg.bar { rect width="100%" height="100%" rx="4" {} } (t.assigned()) }
+                li { svg.bar.real { rect width="100%" height="100%" rx="4" {} } (t.real()) }
+            }
         }
     }
 }
@@ -181,7 +185,9 @@ fn server(visit: &Visit, node: &v1::Node, status: &v1::NodeStatus) -> Markup {
 
 fn events(visit: &Visit, events: &[v1::Event]) -> Markup {
     let t = Texts(visit.language);
-    let notable = events.iter().rev().filter(|event| EventRow::of(&event.kind).severity != Severity::Routine);
+    let notable = events.iter().rev().filter(|event| {
+        EventRow::of(&event.kind).severity != Severity::Routine && !timeline::is_technical(event)
+    });
     html! {
         section #events .card data-live {
             h2 { (t.events()) }
@@ -203,8 +209,9 @@ fn incident(visit: &Visit) -> Markup {
                 h2 { (t.incident()) }
                 ol.rows.journal {
                     li { (ui::time(incident.began_ms)) span.lines { (facts::say(t.0, &incident.cause, incident.coded_cause.as_ref())) } }
-                    li { span { (t.clients()) } span.lines { (facts::say(t.0, &incident.clients, incident.coded_clients.as_ref())) } }
+                    li { span.offset { (t.clients()) } span.lines { (facts::say(t.0, &incident.clients, incident.coded_clients.as_ref())) } }
                 }
+                p.foot { a href="/incidents" { (t.all_incidents()) } }
             }
         }
     }
@@ -237,7 +244,7 @@ fn recommendations(visit: &Visit) -> Markup {
         @if !all.is_empty() {
             section.card {
                 h2 { (t.recommendations()) }
-                ul.rows { @for one in all { li { (ui::fact(t.0, &facts::recommendation(t.0, one))) } } }
+                ul.rows { @for one in all { li { (ui::advice(visit, &facts::recommendation(t.0, one))) } } }
             }
         }
     }
@@ -302,6 +309,18 @@ mod tests {
             Some(v1::Incident { cause: HOSTILE.into(), clients, ..Default::default() });
         let html = render(&visit);
         assert!(html.contains("Latest incident") && html.contains("waited up to 0.140 s"), "{html}");
+    }
+
+    #[test]
+    fn the_header_has_the_colour_of_the_farm() {
+        let mut visit = fake::visit(Language::English, UserRole::Monitor);
+        for (colour, class) in
+            [(v1::Colour::Green, "up"), (v1::Colour::Yellow, "waits"), (v1::Colour::Red, "failed")]
+        {
+            fake::status(&mut visit).colour = colour.into();
+            let html = render(&visit);
+            assert!(html.split_once("</header>").unwrap().0.contains(&format!("state {class}")), "{html}");
+        }
     }
 
     #[test]

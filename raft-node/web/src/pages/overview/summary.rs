@@ -85,7 +85,7 @@ fn explain(visit: &Visit, open: &Open, is_first: bool) -> Markup {
     }
     html! {
         div {
-            (ui::fact(t.0, &fact))
+            (ui::advice(visit, &fact))
             // Whole minutes, so that the page is not sent again every second.
             @match open.since_ms {
                 0 => {}

@@ -33,6 +33,9 @@ crate::language::texts! {
     events = "Latest events", "Derniers événements";
     all_events = "All events and logs", "Tous les événements et journaux";
     incident = "Latest incident", "Dernier incident";
+    all_incidents = "Incidents and availability", "Incidents et disponibilité";
+    assigned = "Assigned share of the clients", "Part des clients attribuée";
+    real = "Real traffic: new connections or bytes a second", "Trafic réel : nouvelles connexions ou octets par seconde";
     recommendations = "Recommendations", "Recommandations";
     tasks = "Common tasks", "Tâches courantes";
     add_module = "Add a module", "Ajouter un module";

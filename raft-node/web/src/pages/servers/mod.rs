@@ -97,7 +97,7 @@ fn page(visit: &Visit, losses: &[v1::Loss], invitation: &Markup) -> Page {
                 @if visit.status.conditions.iter().any(|condition| condition.code == ConditionCode::NoLeader) {
                     (ui::card(t.recovery(), html! { p { (ui::with_code(&t.recover())) } }))
                 }
-                section.card { h2 { (t.survival()) } ul.rows { @for one in losses { (loss(t, one)) } } }
+                section.card { h2 { (t.survival()) } ul.rows { @for one in losses { (loss(visit, one)) } } }
             }
             div.sections { (ui::card(t.failover(), tie_break::summary(visit))) (upgrade::card(visit)) }
         }
@@ -135,7 +135,8 @@ fn addresses(node: &v1::Node) -> String {
     node.addresses.iter().map(|address| address.ip.as_str()).collect::<Vec<_>>().join(", ")
 }
 
-fn loss(t: Texts, loss: &v1::Loss) -> Markup {
+fn loss(visit: &Visit, loss: &v1::Loss) -> Markup {
+    let t = Texts(visit.language);
     let lost = if loss.node.is_empty() { t.whole_room(&loss.room) } else { loss.node.clone() };
     let Some(reason) = loss.reasons.first() else {
         return html! { li.marked { (ui::icon(Tone::Up)) (t.survives(lost)) } };
@@ -145,7 +146,7 @@ fn loss(t: Texts, loss: &v1::Loss) -> Markup {
     html! {
         li.marked {
             (ui::icon(if loss.gone { Tone::Failed } else { Tone::Wait }))
-            div { p { (t.fatal(lost)) } div.small.soft { (ui::fact(t.0, &fact)) } }
+            div { p { (t.fatal(lost)) } div.small.soft { (ui::advice(visit, &fact)) } }
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::facts;
 use crate::language::texts;
 use crate::pages::logs::timeline;
 use crate::pages::module::Instance;
+use crate::pages::traffic::{self, Subject};
 use crate::problem::{Problem, Result};
 use crate::ui::{self, Field, Tone};
 
@@ -42,13 +43,18 @@ const EVENTS_READ: usize = 200;
 pub(super) struct Background {
     pub(super) maintenance: Result<v1::Consequences>,
     pub(super) events: Vec<v1::Event>,
+    pub(super) traffic: Markup,
 }
 
 impl Background {
     async fn read(client: &Client, visit: &Visit) -> Self {
-        let (maintenance, events) =
-            tokio::join!(maintenance::preview(client, visit), timeline::events(client, "", "", EVENTS_READ));
-        Self { maintenance, events: events.unwrap_or_default() }
+        let node = visit.path.value("node");
+        let (maintenance, events, traffic) = tokio::join!(
+            maintenance::preview(client, visit),
+            timeline::events(client, "", "", EVENTS_READ),
+            traffic::card(client, visit, Subject::Server(&node))
+        );
+        Self { maintenance, events: events.unwrap_or_default(), traffic }
     }
 }
 
@@ -103,6 +109,7 @@ pub(super) fn page(visit: &Visit, background: &Background, problem: Option<&Prob
                 }
             }
         }
+        (background.traffic)
     };
     Ok(Page::new(Section::Servers, &node.name, content).with_problem(problem))
 }
@@ -125,7 +132,7 @@ fn state(visit: &Visit, node: &v1::Node, status: &v1::NodeStatus) -> Markup {
                 }
                 @if node.role() == v1::NodeRole::Witness { p { (t.witness()) } }
                 @for open in Open::all(&visit.status).iter().filter(|open| open.resource == node.name && !has_card(open)) {
-                    div { (ui::fact(t.0, &facts::condition(t.0, &visit.status, open))) }
+                    div { (ui::advice(visit, &facts::condition(t.0, &visit.status, open))) }
                 }
             }
             table.list.grid { tbody {

@@ -12,8 +12,16 @@ fn visit(language: Language, role: UserRole) -> Visit {
 
 fn server_page(visit: &Visit, modules: Vec<v1::ModuleConsequences>) -> Page {
     let events = vec![v1::Event { resource: "node2".into(), text: HOSTILE.into(), ..Default::default() }];
-    server::page(visit, &server::Background { maintenance: Ok(v1::Consequences { modules }), events }, None)
-        .unwrap()
+    server::page(
+        visit,
+        &server::Background {
+            maintenance: Ok(v1::Consequences { modules }),
+            events,
+            traffic: Default::default(),
+        },
+        None,
+    )
+    .unwrap()
 }
 
 #[test]

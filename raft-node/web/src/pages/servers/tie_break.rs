@@ -255,7 +255,7 @@ fn state(visit: &Visit) -> Markup {
         } @else if warnings.is_empty() {
             (ui::notice(Tone::Wait, t.untested()))
         }
-        @for open in &warnings { (ui::notice(open.level.into(), ui::fact(t.0, &Fact { remedy: None, ..facts::condition(t.0, &visit.status, open) }))) }
+        @for open in &warnings { (ui::notice(open.level.into(), ui::advice(visit, &Fact { remedy: None, ..facts::condition(t.0, &visit.status, open) }))) }
         @if let Some(test) = set.rehearsed.as_ref().filter(|test| test.failure.is_empty()) {
             @if test.again { p.marked { (ui::icon(Tone::Wait)) (t.testing()) } }
             p.small.soft { (t.passed()) " " (ui::time(test.at_ms)) }
