@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::exit::{Exit, HELP};
 use crate::global::Global;
 use crate::output::Output;
-use crate::{cmd, usage};
+use crate::{cmd, groups, usage};
 
 /// Show and change a farm.
 #[derive(Debug, Parser)]
@@ -184,7 +184,7 @@ pub async fn run(cli: Cli, out: &mut Output<'_>) -> Result<Exit, Error> {
 /// The syntax of all commands.
 #[must_use]
 pub fn command() -> clap::Command {
-    Cli::command().subcommands(cmd::lab::commands())
+    groups::with_grouped_help(Cli::command().subcommands(cmd::lab::commands()))
 }
 
 /// Parses a command line, program name first.

@@ -11,6 +11,7 @@ pub mod error;
 pub mod exit;
 pub mod fresh;
 pub mod global;
+mod groups;
 pub mod input;
 pub mod output;
 pub mod probe;

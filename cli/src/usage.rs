@@ -37,7 +37,8 @@ fn suggestion(error: &clap::Error) -> Option<String> {
     let kinds = [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg, ContextKind::SuggestedValue];
     kinds.into_iter().find_map(|kind| match error.get(kind) {
         Some(ContextValue::String(one)) => Some(one.clone()),
-        Some(ContextValue::Strings(many)) => many.first().cloned(),
+        // Clap puts the most similar one last.
+        Some(ContextValue::Strings(many)) => many.last().cloned(),
         Some(_) | None => None,
     })
 }

@@ -12,6 +12,7 @@ use ratatui::widgets::Paragraph;
 use super::screen::{self, Row};
 use super::status::title;
 use super::words::{Names, percent, time};
+use crate::view::traffic::{self, Measure};
 use crate::view::{BUCKETS, Level, Open};
 
 /// Events that are kept for scrolling.
@@ -92,11 +93,14 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
     let below = next(&problems, width);
     let room = height.saturating_sub(above.len() + 1);
     let (modules, open) = (modules(model, width), open(model, &problems, width));
-    let wanted = [model.status.nodes.len() + 1, modules.len(), open.len(), model.events.len() + 1];
-    let [of_nodes, of_modules, of_open, of_events] = share_out(room, wanted);
+    let rates = rates(model);
+    let wanted =
+        [model.status.nodes.len() + 1, modules.len(), open.len(), model.events.len() + 1, rates.len()];
+    let [of_nodes, of_modules, of_open, of_events, of_rates] = share_out(room, wanted);
     let mut row = print(frame, area, 0, above);
     row = print(frame, area, row, cut(nodes(model, of_nodes), of_nodes));
     row = print(frame, area, row, cut(modules, of_modules));
+    row = print(frame, area, row, cut(rates, of_rates));
     row = print(frame, area, row, cut(open, of_open));
     print(frame, area, row, events(model, of_events));
     // The next step is always the last line of the screen.
@@ -113,9 +117,9 @@ fn print(frame: &mut Frame<'_>, area: Rect, row: usize, lines: Vec<Line<'_>>) ->
 }
 
 /// Lines of each part. What is not green has priority, events come last; every part gets a few lines before one gets all.
-fn share_out(room: usize, wanted: [usize; 4]) -> [usize; 4] {
-    const ORDER: [usize; 4] = [2, 0, 1, 3];
-    let (mut left, mut rooms) = (room, [0; 4]);
+fn share_out(room: usize, wanted: [usize; 5]) -> [usize; 5] {
+    const ORDER: [usize; 5] = [2, 0, 1, 4, 3];
+    let (mut left, mut rooms) = (room, [0; 5]);
     for at_most in [3, 6, usize::MAX] {
         for part in ORDER {
             let more = (wanted[part].min(at_most) - rooms[part]).min(left);
@@ -238,6 +242,37 @@ fn modules(model: &Model, width: usize) -> Vec<Line<'static>> {
     std::iter::once(heading(header)).chain(found.iter().map(line)).collect()
 }
 
+/// The rates of each module on each server that has clients or traffic. Empty if no server reports any.
+fn rates(model: &Model) -> Vec<Line<'static>> {
+    let names = Names::of(&model.status);
+    let mut rows = vec![["TRAFFIC", "NEW", "OPEN", "RECEIVED", "WRITTEN", "FREE"].map(String::from)];
+    for entry in &model.status.modules {
+        for v1::RecentTraffic { module, node, .. } in &entry.traffic {
+            let Some(now) = traffic::on(entry, *node) else { continue };
+            if now.received_bytes > 0
+                || entry.shares.iter().any(|share| share.node == *node && share.buckets > 0)
+            {
+                let [new, open, received, written, free] = Measure::ALL
+                    .map(|measure| measure.of(&now).map(|value| measure.text(value)).unwrap_or_default());
+                rows.push([format!("{module} on {}", names.name(*node)), new, open, received, written, free]);
+            }
+        }
+    }
+    if rows.len() == 1 {
+        return Vec::new();
+    }
+    let is_filled = |column: &usize| rows[1..].iter().any(|row| !row[*column].is_empty());
+    let width = |column: usize| (column, rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    let columns: Vec<(usize, usize)> = (0..rows[0].len()).filter(is_filled).map(width).collect();
+    let text = |row: &[String; 6]| {
+        let cells = columns.iter().map(|&(column, width)| format!("{:width$}", row[column]));
+        cells.collect::<Vec<_>>().join("  ")
+    };
+    std::iter::once(heading(text(&rows[0])))
+        .chain(rows[1..].iter().map(|row| Line::from(text(row))))
+        .collect()
+}
+
 /// `node1 ███░░░ 33.3%`, without the bar if there is no room for it.
 fn bars(
     cluster: &v1::StatusResponse,
@@ -283,7 +318,7 @@ fn open(model: &Model, problems: &[Open], width: usize) -> Vec<Line<'static>> {
 }
 
 /// Wraps `text` between words; every line but the first begins with two blanks.
-fn wrapped(text: &str, width: usize) -> Vec<String> {
+pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
         let line = lines.last_mut().map(|line| (line.chars().count(), line));

@@ -201,6 +201,27 @@ fn help_is_no_mistake_and_lists_the_exit_codes() {
 }
 
 #[test]
+fn help_lists_every_command_once_in_its_group() {
+    let help = command().render_help().to_string();
+    let (_, list) = help.split_once("Commands:").unwrap();
+    let (list, options) = list.split_once("Global options:").unwrap();
+    for name in command().get_subcommands().filter(|c| !c.is_hide_set()).map(clap::Command::get_name) {
+        assert_eq!(list.matches(&format!("\n    {name} ")).count(), 1, "{name} in {help}");
+    }
+    let order = ["\n    status ", "Set up servers", "\n    setup ", "\n  Other", "\n    version "];
+    assert!(order.map(|part| list.find(part).expect(part)).is_sorted(), "{help}");
+    assert!(options.contains("--socket") && !list.contains("\n    man "), "{help}");
+}
+
+#[test]
+fn a_typing_error_gets_the_most_similar_command() {
+    for (typed, meant) in [("staus", "status"), ("restor", "restore"), ("module strat", "start")] {
+        let fact = fact(&format!("farmctl {typed}"));
+        assert!(fact.ends_with(&format!("did you mean {meant}?")), "{fact}");
+    }
+}
+
+#[test]
 fn cures_are_commands() {
     for good in [
         farmctl::error::LOOK,

@@ -58,6 +58,29 @@ fn all_green() {
 }
 
 #[test]
+fn rates_are_shown_for_the_servers_that_report_them() {
+    let recent = |(node, connections): (u64, u64)| {
+        let traffic = v1::Traffic {
+            measured_ms: 4000,
+            connections,
+            received_bytes: 6144,
+            open_connections: 7,
+            ..Default::default()
+        };
+        v1::RecentTraffic { module: "web".into(), node, traffic: Some(traffic) }
+    };
+    let mut status = green();
+    status.modules[0].traffic = [(1, 480), (3, 2)].map(recent).into();
+    let expected = [
+        "TRAFFIC       NEW    OPEN  RECEIVED",
+        "web on node1  120/s  7     1.5 KiB/s",
+        "web on node3  0.5/s  7     1.5 KiB/s",
+        "EVENTS",
+    ];
+    assert_eq!(drawn(&model(status), 80, 24)[7..11], expected);
+}
+
+#[test]
 fn a_dead_node() {
     let lines = drawn(&model(red()), 80, 24);
     assert!(lines[0].starts_with("prod: RED, 2 conditions not green   leader node2"), "{lines:#?}");
