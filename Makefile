@@ -159,9 +159,10 @@ fix: setup-build ## what verify would complain about, where a tool can fix it
 
 demo: build-lab ## three servers, one address, four faults
 	target/debug/farm-lab demo $(DEMO_ARGS)
+	@printf '\nTo see such a farm in your browser, run: make lab-up\n' >&2
 
-lab-up: build-lab ## a farm of NODES nodes in network namespaces (MODE=directed|flood)
-	target/debug/farm-lab up --nodes $(NODES) --mode $(MODE)
+lab-up: build-lab ## a farm of NODES nodes in network namespaces (MODE=directed|flood), with a link to its console
+	target/debug/farm-lab up --nodes $(NODES) --mode $(MODE) --console
 
 lab-down: build-lab ## take it down
 	target/debug/farm-lab down

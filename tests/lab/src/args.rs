@@ -79,6 +79,15 @@ pub enum Command {
         #[arg(long)]
         port: u16,
     },
+    /// Forward a port of this machine to the console, and keep some clients busy (started by up --console).
+    #[command(hide = true)]
+    Visit {
+        #[command(flatten)]
+        lab: Which,
+        /// TCP port on 127.0.0.1.
+        #[arg(long)]
+        port: u16,
+    },
     /// Take a lab down when standard input ends (started by every lab for itself).
     #[command(hide = true)]
     Guard {
@@ -122,6 +131,9 @@ pub struct Up {
     /// Machines and cables only: no daemons.
     #[arg(long)]
     pub bare: bool,
+    /// Offer the console on 127.0.0.1 of this machine, and keep some clients busy.
+    #[arg(long, conflicts_with = "bare")]
+    pub console: bool,
     /// Stay in the foreground: the lab goes down with this process, for example on Ctrl-C.
     #[arg(long)]
     pub foreground: bool,

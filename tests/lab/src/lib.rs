@@ -27,6 +27,7 @@ pub mod shell;
 pub mod splits;
 pub mod status;
 pub mod topology;
+pub mod visit;
 pub mod witness;
 
 pub use access::Invitation;

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
-use farm_lab::{Lab, LabName, Place, Spec, bench, demo, echo, guardian, page, shell, status};
+use farm_lab::{Lab, LabName, Place, Spec, bench, demo, echo, guardian, page, shell, status, visit};
 
 use crate::args::{Args, Bench, Command, DEFAULT_LAB, Demo, Up};
 
@@ -42,6 +42,7 @@ fn run(command: Command) -> Result<()> {
         Command::Bench(bench) => measure(bench),
         Command::Pages { root } => page::write(&root),
         Command::Echo { node, port } => echo::serve(node, port),
+        Command::Visit { lab, port } => visit::serve(&Lab::attach(&lab.name)?, port),
         Command::Guard { lab, owner } => guardian::watch(&lab.name, owner),
     }
 }
@@ -66,13 +67,18 @@ fn bring_up(up: Up) -> Result<()> {
     };
     let (lab, name) = (Lab::build(spec.clone())?, spec.name);
     let running = if up.bare { Ok(()) } else { lab.run_farm() };
+    let running = running.and_then(|()| up.console.then(|| lab.open_console()).transpose());
     let keep = if running.is_ok() { !up.foreground } else { up.keep_broken };
     let owned = if keep { lab.keep().map(|()| None)? } else { Some(lab) };
-    running?;
+    let entrance = running?;
     let exec = if name.as_str() == DEFAULT_LAB { "exec".into() } else { format!("exec --name {name}") };
     print(&format!("lab {name} is up; try:\n"))?;
     print(&format!("  farmctl lab {exec} node1 -- farmctl cluster status\n"))?;
     print(&format!("  farmctl lab {exec} client -- curl -s http://{}/\n", farm_lab::FIRST_VIP))?;
+    if let Some(visit::Entrance { url, password }) = entrance {
+        print(&format!("\nOpen the console in your browser: {url}\n"))?;
+        print(&format!("For charts and changes, log in as {} with the password {password}\n", visit::USER))?;
+    }
     // The guardian takes an owned lab down when this process is ended.
     while owned.is_some() {
         std::thread::park();

@@ -37,6 +37,8 @@ pub enum Role {
     Haproxy,
     /// A server for connections that are checked.
     Echo,
+    /// Forwards a port of the host to the console, and keeps some clients busy.
+    Visit,
 }
 
 /// A process that the lab started.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::process::Process;
-use farm_lab::{FIRST_VIP, Lab, LabName, guardian, record};
+use farm_lab::{FIRST_VIP, Lab, LabName, Place, guardian, record, shell, visit};
 use nix::sys::signal::Signal;
 
 /// Every new lab also cleans up after crashed ones, so a test of that cleanup must run alone.
@@ -108,6 +108,44 @@ fn farmctl_inside_a_node_speaks_to_its_daemon_and_cables_can_be_pulled() -> Resu
     }
     assert!(!farm.farm_lab(&["cut"], &["node9"])?.status.success(), "there is no node9");
     Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_printed_link_opens_the_console_with_traffic_and_outlasts_a_server() -> Result<()> {
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let farm = Kept(LabName::unique("visit")?);
+    let printed =
+        String::from_utf8(farm.farm_lab(&["up", "--profile", "standard", "--console"], &[])?.stdout)?;
+    let url = printed
+        .split_whitespace()
+        .find(|word| word.starts_with("http://127.0.0.1:"))
+        .context(printed.clone())?;
+    let password = printed.split_whitespace().last().context("a password")?;
+    let curl = |path: &str, more: &[&str]| {
+        let mut curl = Command::new("curl");
+        shell::run(
+            curl.args(["-sS", "--fail", "--noproxy", "*", "-m", "10"]).args(more).arg(format!("{url}{path}")),
+        )
+    };
+    let await_traffic_on = |servers: usize| {
+        shell::await_value("the console sees traffic", shell::LIMIT, || {
+            let status: serde_json::Value = serde_json::from_str(&curl("api/v1/farm", &[])?)?;
+            let all = status["modules"][0]["traffic"].as_array().context("traffic")?;
+            let busy = all.iter().filter(|recent| recent["traffic"]["connections"].as_u64() > Some(0));
+            Ok((busy.count() == servers).then_some(()))
+        })
+    };
+    await_traffic_on(3)?;
+    ensure!(curl("", &[])?.contains("id=\"summary\""), "the link does not lead to the overview");
+    let login = serde_json::json!({ "name": visit::USER, "password": password }).to_string();
+    curl("api/v1/login", &["-H", "Content-Type: application/json", "-d", &login])?;
+
+    Lab::attach(&farm.0)?.cut(Place::Node(1))?;
+    await_traffic_on(2)?;
+    farm_lab::down(&farm.0)?;
+    let address = url.trim_start_matches("http://").trim_end_matches('/');
+    TcpListener::bind(address).map(drop).context("the port is still in use")
 }
 
 /// What most machines are like: /run and /tmp are in memory, and a web server has port 80. The mounts are in a mount
