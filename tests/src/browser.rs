@@ -169,6 +169,12 @@ impl<'a> Browser<'a> {
         Ok(!self.call("find(`${FIELDS}, ${CLICKABLE}`, arguments[0])", &[name.into()])?.is_null())
     }
 
+    /// Whether all of a control is visible at the top of the page, in a window of this width and height.
+    pub fn is_in_view(&self, name: &str, size: (u64, u64)) -> Result<bool> {
+        let control = self.find("CLICKABLE", name)?;
+        Ok(self.with_size(size, || self.call("isInView(arguments[0])", &[control]))? == true)
+    }
+
     /// Clicks on a control, and returns the file that the browser then saves.
     pub fn download(&self, name: &str) -> Result<Vec<u8>> {
         let directory = tempfile::tempdir_in(&self.home)?;

@@ -37,6 +37,12 @@ function faults() {
   ];
 }
 
+function isInView(control) {
+  scrollTo(0, 0);
+  const { left, top, right, bottom } = control.getBoundingClientRect();
+  return bottom <= innerHeight && control.contains(document.elementFromPoint((left + right) / 2, (top + bottom) / 2));
+}
+
 function shows(text) {
   return tidy(document.body.innerText).includes(tidy(text));
 }

@@ -4,6 +4,7 @@ mod admin;
 mod editor;
 mod interrupted;
 mod operate;
+mod pictures;
 mod updates;
 
 use anyhow::Result;

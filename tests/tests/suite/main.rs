@@ -21,6 +21,7 @@ mod facts;
 mod failure;
 mod flood;
 mod flows;
+mod history;
 mod http;
 mod https;
 mod incidents;

@@ -14,10 +14,11 @@ const ENGLISH: &str = "after and are automatic be because been by cannot does fa
                        scheduler that the there this to was were when with";
 /// The only foreign text in this test. Nothing else may be left in English, not even in quotation marks.
 const SCRIPT_OUTPUT: &str = "the disk is full";
-const PAGES: [&str; 14] = [
+const PAGES: [&str; 15] = [
     "/",
     "/access",
     "/drills",
+    "/incidents",
     "/logs",
     "/modules/absent",
     "/modules/small1",
