@@ -68,7 +68,7 @@ const HARMLESS: &[&str] = &[
 const PROSE: &str = "a access after again against all already an and any are as at auth authentication bad be because before \
     but by can cannot change changed check command connection contains correct could denied did do does down empty entry error exists \
     expired expires expiry fail failed failing fails failure field file files for found from given has hash have header if in \
-    incorrect instead invalid is it its length login logins may method mismatch missing must name needed needs new no not now of ok on once \
+    incorrect instead invalid is it its length link links login logins may method mismatch missing must name needed needs new no not now of ok on once \
     only or permission policy prompt provided refused rejected required reset revoked sent server service set should still supplied that the \
     this timeout to too unable unavailable unknown unreachable until up used valid was were when will with without works wrong";
 
