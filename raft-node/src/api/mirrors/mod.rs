@@ -9,7 +9,7 @@ use copies::Copies;
 use farm_core::command::Command;
 use farm_core::id::NodeId;
 use farm_core::mirror::{Mirror, MirrorGeneration, Side};
-use farm_core::model::ModuleName;
+use farm_core::model::{ModuleKind, ModuleName};
 use farm_core::state::ClusterState;
 use farm_core::{Fact, Problem, fact};
 use farm_proto::v1::{self, ModuleAction};
@@ -34,6 +34,7 @@ pub(super) async fn swap(
     if standby::is_standby(handles, &module) {
         return standby::activate(handles, &module, None, request.dry_run).await;
     }
+    ensure_movable(&snapshot.state, &module)?;
     let mirror = find(&snapshot.state, &module)?;
     let command = snapshot.state.swap(&module).map_err(|p| refused(&p))?;
     let change = describe(mirror, mirror.successor().unwrap_or_default(), Fact::default());
@@ -49,6 +50,7 @@ pub(super) async fn prim(
     if standby::is_standby(handles, &module) {
         return standby::activate(handles, &module, Some(&request.node), request.dry_run).await;
     }
+    ensure_movable(&handles.cluster.snapshot().state, &module)?;
     let (change, command) = plan(handles, &module, &request.node, false, request.dry_run).await?;
     carry_out(handles, command, request.dry_run).await.map(|()| change)
 }
@@ -193,6 +195,30 @@ fn silent(name: &str) -> Status {
         fact!("node_silent", "{name} does not respond", name),
         "farmctl node list",
     ))
+}
+
+/// Refuses a module without an active server, and says what to do instead.
+fn ensure_movable(state: &ClusterState, name: &ModuleName) -> Result<(), Status> {
+    let (fact, cure) = match modules::module(state, name)?.kind {
+        ModuleKind::Mirror | ModuleKind::Standby => return Ok(()),
+        ModuleKind::Farm => (
+            fact!(
+                "farm_has_no_active",
+                "{name} is a farm module, and all its servers share the clients; only a mirror or a standby module has an active server to swap. To move the clients of {name} off a server, set its weight to 0; to move those of all modules, drain the server",
+                name
+            ),
+            format!("farmctl module weight {name} NODE 0"),
+        ),
+        ModuleKind::Light => (
+            fact!(
+                "light_has_no_active",
+                "{name} is a light module, and has no clients to move; only a mirror or a standby module has an active server to swap. Stop {name} on one server, and start it on another",
+                name
+            ),
+            format!("farmctl module stop {name} --node NODE"),
+        ),
+    };
+    Err(refused(&Problem::new("module_kind", fact, cure)))
 }
 
 fn find<'a>(state: &'a ClusterState, module: &ModuleName) -> Result<&'a Mirror, Status> {
