@@ -72,7 +72,8 @@ impl fmt::Display for Step<'_> {
             Reason::NotReported => "the server has not reported the state of the application",
             Reason::Application(life) => {
                 let place = farm_proto::json::word::<v1::Place>(life.place).to_uppercase();
-                let detail = [&life.doing, &life.cause].into_iter().find(|text| !text.is_empty());
+                let doing = Some(life.doing.clone()).filter(|doing| !doing.is_empty());
+                let detail = doing.or_else(|| Some(cause(life)).filter(|cause| !cause.is_empty()));
                 return match detail.filter(|_| self.progress != Progress::Done) {
                     Some(detail) => write!(f, "{place}: {detail}"),
                     None => f.write_str(&place),
@@ -96,6 +97,15 @@ impl fmt::Display for Step<'_> {
             }
         })
     }
+}
+
+/// Why an application is in its state. If it cannot start, that is the checks which are down, and not the last request.
+#[must_use]
+pub fn cause(life: &v1::ModuleLife) -> String {
+    let is_blocked = life.place() == v1::Place::Wait && life.status() == v1::LifeStatus::NotReady;
+    let down = life.resources.iter().filter(|r| is_blocked && !r.off && r.state() == v1::ResourceState::Down);
+    let down: Vec<String> = down.map(|r| format!("{} is down: {}", r.name, r.detail)).collect();
+    if down.is_empty() { life.cause.clone() } else { down.join("; ") }
 }
 
 /// An action that continues after its call has returned.
@@ -556,5 +566,26 @@ mod tests {
         assert_eq!(after(farm(51, 900, &["no_owner"])), [Running; 2]);
         let operations = goals.map(|goal| Goal::parse(&goal.id()).unwrap());
         assert_eq!(operations.map(|goal| goal.check(&farm(51, 900, &["no_owner"])).progress), [Done; 2]);
+    }
+
+    #[test]
+    fn a_start_that_is_blocked_names_the_check() {
+        let check = |name: &str, off| v1::Resource {
+            name: name.into(),
+            state: v1::ResourceState::Down.into(),
+            detail: "no answer".into(),
+            off,
+            ..Default::default()
+        };
+        let mut life = v1::ModuleLife {
+            place: v1::Place::Wait.into(),
+            status: v1::LifeStatus::NotReady.into(),
+            cause: "start was requested".into(),
+            resources: vec![check("ping.old", true), check("ping.router", false)],
+            ..Default::default()
+        };
+        assert_eq!(failed(Reason::Application(&life)).to_string(), "WAIT: ping.router is down: no answer");
+        life.place = v1::Place::Stop.into();
+        assert_eq!(cause(&life), "start was requested");
     }
 }

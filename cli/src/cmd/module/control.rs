@@ -14,7 +14,7 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 use crate::values::{module_name, name};
-use crate::view::goal::{Goal, Progress, Reason};
+use crate::view::goal::{Goal, Progress, Reason, cause};
 
 /// Timeout of `--wait`: twice that of a script.
 pub(super) const WAIT: Duration = Duration::from_secs(10 * 60);
@@ -68,15 +68,28 @@ pub(super) async fn run(
     let failed = answer.nodes.iter().any(|node| !node.failed.is_empty());
     if wait {
         let goal = Goal::control(action, &module, &answer.nodes);
+        let mut last = None;
         let arrived = |status: &v1::StatusResponse| {
             let step = goal.check(status);
+            if let Reason::Application(life) = &step.reason {
+                last = Some(format!(
+                    "{module} on {} is still in {step}",
+                    render::Names::of(status).name(life.node)
+                ));
+            }
             match (step.progress, step.reason) {
                 (Progress::Done, _) => Ok(Some(())),
                 (Progress::Failed, Reason::Application(life)) => Err(elsewhere(&module, life, status).into()),
                 (Progress::Failed | Progress::Running, _) => Ok(None),
             }
         };
-        wait_for(&daemon, global.timeout.or(Some(WAIT)), arrived).await?;
+        let waited = wait_for(&daemon, global.timeout.or(Some(WAIT)), arrived).await;
+        waited.map_err(|error| match (error, last) {
+            (Error::Problem(problem), Some(last)) if problem.code == "timeout" => {
+                Problem { fact: format!("{}; {last}", problem.fact), ..problem }.into()
+            }
+            (error, _) => error,
+        })?;
     }
     out.show(&answer, || render::controlled(&module, action, &answer))?;
     Ok(if failed { Exit::Refused } else { Exit::Done })
@@ -106,7 +119,7 @@ pub(super) async fn wait_for<T>(
 
 pub(super) fn elsewhere(module: &str, life: &v1::ModuleLife, status: &v1::StatusResponse) -> Problem {
     let node = render::Names::of(status).name(life.node);
-    let fact = format!("{module} on {node} is {}: {}", render::life(life), life.cause);
+    let fact = format!("{module} on {node} is {}: {}", render::life(life), cause(life));
     Problem::new(
         Exit::Refused,
         "module_failed",
