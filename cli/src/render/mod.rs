@@ -32,7 +32,7 @@ pub use explain::explain;
 pub use firewall::{firewall_opened, firewalls};
 pub use losses::losses;
 pub use membership::{init, join, secured, shut_out};
-pub use module::{applied, controlled, life, module, module_list};
+pub use module::{applied, controlled, life, module, module_list, turn};
 pub use preview::consequences;
 pub use reach::{reached, servers};
 pub use screen::screen;

@@ -109,7 +109,8 @@ fn lines(status: &v1::ModuleStatus, names: &Names) -> String {
     }
     for shown in &status.lives {
         let cause = if shown.cause.is_empty() { String::new() } else { format!("; {}", shown.cause) };
-        text.push_str(&format!("  {}: {}{cause}\n", names.name(shown.node), life(shown)));
+        let pending = if shown.restart_pending { "; restart pending" } else { "" };
+        text.push_str(&format!("  {}: {}{cause}{pending}\n", names.name(shown.node), life(shown)));
     }
     text
 }
@@ -121,6 +122,7 @@ pub fn module(status: &v1::ModuleStatus, of: &v1::StatusResponse) -> String {
     let mut text = lines(status, &names);
     text.extend(MirrorView::of(of, status).as_ref().map(mirror::details));
     text.push_str(&standby::details(status, &names));
+    text.extend(status.rolling_restart.as_ref().map(rolling));
     for life in &status.lives {
         let node = names.name(life.node);
         if life.loops > 0 {
@@ -138,6 +140,28 @@ pub fn module(status: &v1::ModuleStatus, of: &v1::StatusResponse) -> String {
         text.push_str(&format!("  stored revisions (the last one is in use): {}\n", numbers.join(", ")));
     }
     text
+}
+
+/// How far one server of a rolling restart is.
+#[must_use]
+pub fn turn(server: &v1::RollingServer) -> &'static str {
+    match server.state() {
+        v1::RollingTurn::Waiting => "not restarted",
+        v1::RollingTurn::Restarting => "draining and restarting",
+        v1::RollingTurn::Done => "up again",
+        v1::RollingTurn::Skipped => "skipped, because it did not respond or did not run the application",
+        v1::RollingTurn::Failed => "failed",
+        v1::RollingTurn::Unspecified => "unknown",
+    }
+}
+
+fn rolling(rolling: &v1::RollingRestart) -> String {
+    let servers: String =
+        rolling.servers.iter().map(|server| format!("    {}: {}\n", server.name, turn(server))).collect();
+    match rolling.cause.as_str() {
+        "" => format!("  latest rolling restart:\n{servers}"),
+        cause => format!("  latest rolling restart, which has stopped: {cause}\n{servers}"),
+    }
 }
 
 fn shown(resource: &v1::Resource) -> String {

@@ -214,6 +214,7 @@ answers! {
     module_export(ModuleExportRequest) -> ModuleFiles = files();
     module_template(ModuleTemplateRequest) -> ModuleFiles = files();
     module_control(ModuleControlRequest) -> ModuleControlResponse = controlled();
+    module_rolling_restart(ModuleRollingRestartRequest) -> ModuleRollingRestartResponse;
     module_swap(ModuleSwapRequest) -> PrimaryChange = mirror::change("");
     module_force(ModuleForceRequest) -> PrimaryChange = mirror::change("node2 is outdated");
     module_verify(ModuleVerifyRequest) -> ModuleVerifyResponse = v1::ModuleVerifyResponse { node: "node1".into(), previous: None };

@@ -57,6 +57,7 @@ pub enum Reason<'a> {
     Undetected,
     NoShare,
     NotGreen(Vec<Open>),
+    Rolling(&'a str),
 }
 
 impl fmt::Display for Step<'_> {
@@ -90,6 +91,7 @@ impl fmt::Display for Step<'_> {
             Reason::Frozen => "the drill is in progress",
             Reason::Undetected => "the failure has not been detected yet",
             Reason::NoShare => "the server has not got its share of the clients back",
+            Reason::Rolling(text) => text,
             Reason::NotGreen(all) => {
                 let all: Vec<_> =
                     all.iter().map(|open| format!("{}: {}", open.resource, open.word)).collect();
@@ -117,6 +119,8 @@ pub enum LongAction {
     Stop,
     /// Restarts it.
     Restart,
+    /// The mark is the id of the rolling restart.
+    Roll,
     /// Makes a server the primary of a mirror, or the active server of a standby module.
     Primary,
     /// The mark is the time of the previous result.
@@ -132,10 +136,11 @@ pub enum LongAction {
 }
 
 /// These words are part of the ids, which servers of different versions must understand.
-const WORDS: [(LongAction, &str); 9] = [
+const WORDS: [(LongAction, &str); 10] = [
     (LongAction::Start, "start"),
     (LongAction::Stop, "stop"),
     (LongAction::Restart, "restart"),
+    (LongAction::Roll, "rolling-restart"),
     (LongAction::Primary, "promote"),
     (LongAction::Verify, "verify"),
     (LongAction::RestartDaemon, "restart-daemon"),
@@ -189,6 +194,17 @@ impl Goal {
         let nodes =
             servers.iter().filter(|server| server.failed.is_empty()).map(|server| server.name.clone());
         Self { nodes: nodes.collect(), ..Self::on(action, module, "") }
+    }
+
+    /// A rolling restart that has begun.
+    #[must_use]
+    pub fn roll(module: &str, begun: &v1::ModuleRollingRestartResponse) -> Self {
+        Self {
+            nodes: begun.servers.clone(),
+            index: begun.index,
+            mark: begun.index,
+            ..Self::on(LongAction::Roll, module, "")
+        }
     }
 
     /// A verification that has begun.
@@ -299,6 +315,7 @@ impl Goal {
             (LongAction::Freeze, _) if node.run.is_empty() || is_red => running(state),
             (LongAction::Freeze, _) => self.recovery(status, node, state),
             (_, None) if !status.modules.iter().any(is_known) => failed(Reason::NoModule(&self.module)),
+            (LongAction::Roll, life) => self.turn(status, name, life),
             (LongAction::Primary, life) => self.takeover(status, name, life),
             (LongAction::Verify, life) => self.verification(status, name, life),
             (_, None) => running(Reason::NotReported),
@@ -312,6 +329,33 @@ impl Goal {
             },
             (LongAction::Start | LongAction::Restart, Some(life)) => settled(life, ends_a_start(life)),
             (LongAction::Stop, Some(life)) => settled(life, life.place() == v1::Place::Stop),
+        }
+    }
+
+    fn turn<'a>(
+        &self,
+        status: &'a v1::StatusResponse,
+        name: &str,
+        life: Option<&'a v1::ModuleLife>,
+    ) -> Step<'a> {
+        let mut all = status.modules.iter().filter_map(|entry| entry.rolling_restart.as_ref());
+        let Some(rolling) = all.find(|rolling| rolling.id == self.mark) else {
+            return failed(Reason::Rolling("the result is no longer known; see farmctl module log"));
+        };
+        let turn = rolling.servers.iter().find(|server| server.name == name).map(v1::RollingServer::state);
+        // The operation has failed, even if its last server has recovered since.
+        let is_last = rolling.servers.last().is_some_and(|server| server.name == name);
+        match turn.unwrap_or_default() {
+            _ if is_last && !rolling.cause.is_empty() => failed(Reason::Rolling(&rolling.cause)),
+            v1::RollingTurn::Done => done(Reason::Rolling("restarted")),
+            v1::RollingTurn::Skipped => {
+                done(Reason::Rolling("skipped: it did not respond, or did not run the application"))
+            }
+            _ if !rolling.cause.is_empty() => failed(Reason::Rolling(&rolling.cause)),
+            v1::RollingTurn::Restarting => running(life.map_or(Reason::NotReported, Reason::Application)),
+            v1::RollingTurn::Waiting | v1::RollingTurn::Failed | v1::RollingTurn::Unspecified => {
+                running(Reason::Rolling("waiting for its turn"))
+            }
         }
     }
 

@@ -15,7 +15,7 @@ use v1::command::Body as Proto;
 
 use super::model::{maintenance_to_wire, parse_maintenance};
 
-use super::{Wire, WireError, all_to_wire, module, parse_all, required, standby, text};
+use super::{Wire, WireError, all_to_wire, module, parse_all, required, rolling, standby, text};
 
 impl Wire for Command {
     type Proto = v1::Command;
@@ -133,6 +133,7 @@ fn body_to_wire(body: &Body) -> Proto {
         Body::WeightsSet { module, weights } => weights_to_wire(module, weights),
         Body::Mirror { module, proposal } => mirror_to_wire(module, proposal),
         Body::Standby { module, entry } => Proto::Standby(standby::entry_to_wire(module, *entry)),
+        Body::Rolling { module, entry } => Proto::Rolling(rolling::entry_to_wire(module, entry)),
         Body::DrainSet { module, limit } => drain_to_wire(module, *limit),
         Body::MaintenanceOn { node, maintenance } => Proto::MaintenanceOn(v1::MaintenanceOn {
             maintenance: Some(maintenance_to_wire(*node, maintenance)),
@@ -197,6 +198,7 @@ fn parse_body(body: Proto) -> Result<Body, WireError> {
         Proto::WeightsSet(p) => parse_weights(p)?,
         Proto::Mirror(p) => parse_mirror(p)?,
         Proto::Standby(p) => standby::parse_entry(p)?,
+        Proto::Rolling(p) => rolling::parse_entry(p)?,
         Proto::DrainSet(p) => Body::DrainSet {
             module: text::module("DrainSet.module", p.module)?,
             limit: Span::millis(p.drain_ms.min(Span::MAX_MILLIS)),

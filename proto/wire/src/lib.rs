@@ -35,6 +35,7 @@ mod mirror;
 mod model;
 mod module;
 mod problem;
+mod rolling;
 mod standby;
 mod state;
 pub mod text;
@@ -46,6 +47,7 @@ pub use fact::{coded, fact_from_wire};
 pub use model::maintenance_to_wire;
 pub use module::module_to_wire;
 pub use problem::{problem_from_wire, problem_to_wire};
+pub use rolling::rolling_to_wire;
 
 /// A core type with a form on the wire and on disk.
 pub trait Wire: Sized {

@@ -13,6 +13,7 @@ use farm_proto::v1;
 
 use super::model::{maintenance_to_wire, parse_maintenance};
 use super::module::{module_to_wire, parse_module};
+use super::rolling::{parse_rolling, rolling_to_wire};
 use super::{Wire, WireError, all_to_wire, parse_all, required, text};
 
 impl Wire for ClusterState {
@@ -35,6 +36,11 @@ impl Wire for ClusterState {
             nodes: self.nodes.values().map(Wire::to_wire).collect(),
             modules: self.modules.iter().map(|(name, module)| module_to_wire(name, module)).collect(),
             fences: self.fences.iter().map(|(n, e)| v1::Fence { node: n.0, epoch: e.0 }).collect(),
+            rolling_restarts: self
+                .rolling_restarts
+                .iter()
+                .map(|(name, r)| rolling_to_wire(name, r))
+                .collect(),
             keyring: self.keyring.to_wire(),
             access: self.access.to_wire(),
             lease_bound_ns: self.lease_bound.0,
@@ -64,6 +70,7 @@ impl Wire for ClusterState {
                 .map(parse_module)
                 .collect::<Result<BTreeMap<ModuleName, _>, _>>()?,
             fences: p.fences.into_iter().map(parse_fence).collect::<Result<_, _>>()?,
+            rolling_restarts: p.rolling_restarts.into_iter().map(parse_rolling).collect::<Result<_, _>>()?,
             lease_bound: Span(p.lease_bound_ns),
             retired: p.retired.into_iter().map(parse_retired).collect::<Result<_, _>>()?,
             restarts: p.restarts.into_iter().map(parse_restart).collect::<Result<_, _>>()?,

@@ -21,6 +21,7 @@ use farm_core::model::{
     Role, Service, ServiceKey, ServiceSettings, VirtualIp, Vlan, Weight,
 };
 use farm_core::restart::Restart;
+use farm_core::rolling::{RollingEntry, RollingRestart, Turn};
 use farm_core::standby::{Lock, Priority, Standby, StandbyEntry, StandbySettings};
 use farm_core::state::{ClusterState, Retired};
 use farm_core::tiebreak::decide::Kind;
@@ -627,6 +628,7 @@ fn state() -> impl Strategy<Value = ClusterState> {
             nodes: nodes.into_iter().collect(),
             modules,
             fences,
+            rolling_restarts: BTreeMap::new(),
             lease_bound: Span(lease_bound),
             retired: retired.into_iter().collect(),
             maintenance,
@@ -950,4 +952,22 @@ fn a_hold_time_of_feature_level_5_stays_readable() {
 fn the_profile_instant_of_feature_level_5_stays_readable() {
     assert_eq!(Profile::from_wire(4), Ok(Profile::Instant));
     assert_eq!(Command::any(Body::ProfileSet(Profile::Instant)).level.0, 5);
+}
+
+#[test]
+fn a_rolling_restart_of_the_first_version_opens() {
+    let module = ModuleName("a".into());
+    let step = RollingEntry::Step { id: 7, server: "b".into(), turn: Turn::Failed, cause: "c".into() };
+    let bytes = b"\x08\x05\xe2\x08\x0f\x0a\x01a\x1a\x0a\x08\x07\x12\x01b\x18\x05\x22\x01c";
+    assert_eq!(decode::<Command>(bytes).unwrap(), step.of(&module));
+    for entry in [RollingEntry::Begin { servers: vec!["b".into()], previous: 3 }, RollingEntry::Cancel] {
+        let command = entry.of(&module);
+        assert_eq!(decode::<Command>(&encode(&command)).unwrap(), command);
+    }
+    let servers = vec![("b".into(), Turn::Failed)];
+    let rolling = RollingRestart { id: 7, servers, revision: 5, previous: 3, cause: "c".into() };
+    let mut state = ClusterState::default().to_wire();
+    let stored = b"\x0a\x01a\x10\x07\x1a\x05\x0a\x01b\x10\x05\x20\x05\x28\x03\x32\x01c";
+    state.rolling_restarts.push(prost::Message::decode(&stored[..]).unwrap());
+    assert_eq!(state.rolling_restarts, [farm_wire::rolling_to_wire(&module, &rolling)]);
 }

@@ -12,6 +12,7 @@ use crate::model::{
     BucketSet, HashKey, Maintenance, Mode, ModuleKind, ModuleName, Node, Outline, Profile, Readiness, Role,
     Service, Weight,
 };
+use crate::rolling::RollingEntry;
 use crate::standby::StandbyEntry;
 use crate::tiebreak::{SelfTest, TieBreak};
 use crate::time::{Span, UnixTime};
@@ -151,6 +152,13 @@ pub enum Body {
         module: ModuleName,
         /// The entry.
         entry: StandbyEntry,
+    },
+    /// An entry for the rolling restart of a module.
+    Rolling {
+        /// The module.
+        module: ModuleName,
+        /// The entry.
+        entry: Box<RollingEntry>,
     },
     /// Removes a module and its services (*epoch*).
     ModuleRemove(ModuleName),
@@ -336,6 +344,10 @@ impl Body {
             Self::NodeAway(_) | Self::NodeBack(_) | Self::NodeLeave(_) | Self::NodeOverrule(_) => (1, &[]),
             Self::TakeOver { .. } => (1, &[Epoch, Electors]),
             Self::Standby { entry, .. } => (5, standby_traits(*entry)),
+            Self::Rolling { entry, .. } if matches!(**entry, RollingEntry::Begin { .. }) => {
+                (5, &[Asked, CanWait])
+            }
+            Self::Rolling { .. } => (5, &[]),
             Self::ModulePut { kind: ModuleKind::Standby, .. } => (5, &[Asked, Epoch, CanWait]),
             Self::ModuleApply { outline, .. }
                 if outline.has_reserves() || outline.other_weight.is_some() || outline.hold.is_some() =>

@@ -93,6 +93,14 @@ kinds! {
         fact!("module_closed", "{module} accepts no clients on {name}", module, name);
     ModuleRemoved { module: ModuleName } => EventCode::ModuleRemoved, &module.0,
         fact!("module_removed", "module {module} and its services were removed", module);
+    RollingBegun { module: ModuleName, servers: Vec<String> } => EventCode::RollingRestart, &module.0,
+        fact!("rolling_begun", "{module} is restarted on one server after the other: {servers}", module, servers = servers.join(", "));
+    RollingEnded { module: ModuleName } => EventCode::RollingRestart, &module.0,
+        fact!("rolling_ended", "the rolling restart of {module} has ended", module);
+    RollingCancelled { module: ModuleName } => EventCode::RollingRestart, &module.0,
+        fact!("rolling_cancelled", "the rolling restart of {module} was cancelled", module);
+    RollingFailed { module: ModuleName, cause: Fact } => EventCode::RollingRestartFailed, &module.0,
+        fact!("rolling_failed", "the rolling restart of {module} has stopped: {cause}", module, cause);
     Mirror(event: MirrorEvent) => event.code(), &event.module.0, event.text();
     StandbyRequested { module: ModuleName, name: String } => EventCode::StandbyChosen, &module.0,
         fact!("standby_requested", "an operator asked for {name} as the active server of {module}", name, module);

@@ -51,6 +51,7 @@ mod problem;
 pub mod reach;
 pub mod resource;
 pub mod restart;
+pub mod rolling;
 pub mod rule;
 pub mod run;
 pub mod service;

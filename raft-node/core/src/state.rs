@@ -12,6 +12,7 @@ use crate::model::{
     ServiceKey, VirtualIp,
 };
 use crate::restart::{self, Restart, Restarts};
+use crate::rolling::RollingRestart;
 use crate::standby::Lock;
 use crate::tiebreak::TieBreak;
 use crate::time::Span;
@@ -47,6 +48,8 @@ pub struct ClusterState {
     pub restarts: Restarts,
     /// Modules.
     pub modules: BTreeMap<ModuleName, Module>,
+    /// The latest rolling restart of each module.
+    pub rolling_restarts: BTreeMap<ModuleName, RollingRestart>,
     /// Highest target epoch of a Move or Seal against each node. Those of former members stay: a machine that comes
     /// back with an old state must not be granted a lease for it.
     pub fences: BTreeMap<NodeId, Epoch>,
@@ -105,6 +108,7 @@ impl ClusterState {
             maintenance: BTreeMap::new(),
             restarts: Restarts::new(),
             modules: BTreeMap::new(),
+            rolling_restarts: BTreeMap::new(),
             fences: BTreeMap::new(),
             lease_bound: Span::ZERO,
             retired: BTreeMap::new(),

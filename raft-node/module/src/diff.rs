@@ -92,6 +92,13 @@ pub fn diff(old: Option<&Definition>, new: &Definition) -> Vec<Change> {
     changes.0
 }
 
+/// Whether an application that `running` has started must be restarted to follow `newest`.
+#[must_use]
+pub fn needs_restart(running: &Definition, newest: &Definition) -> bool {
+    let has_scripts = !running.only_watches() || !newest.only_watches();
+    has_scripts && diff(Some(running), newest).iter().any(|change| change.effect == Effect::NextRun)
+}
+
 struct Changes(Vec<Change>);
 
 impl Changes {

@@ -32,7 +32,7 @@ mod units;
 pub use action::Action;
 pub use check::{CHECKS, Check, Probe, RangeInclusiveStatus, Target, When};
 pub use definition::{Boot, Definition, Scripts, Visibility};
-pub use diff::{Change, Effect, diff};
+pub use diff::{Change, Effect, diff, needs_restart};
 pub use files::{Damaged, FILE_BYTES, FILES, File, Files, PACKED_BYTES, TOTAL_BYTES};
 pub use finding::{Finding, SETTINGS};
 pub use process::{APPEARS_WITHIN, PROCESSES, Process, Scope, What};

@@ -14,7 +14,8 @@ use super::dry_run::{self, DryRun};
 use super::refuse::refused;
 use super::{
     Api, Streamed, access, applog, backup, changes, collect, counters, doctor, drafts, events, explain,
-    firewall, keys, levels, login, mirrors, modules, preview, services, status, survival, tiebreak, users,
+    firewall, keys, levels, login, mirrors, modules, preview, rolling, services, status, survival, tiebreak,
+    users,
 };
 
 /// Implements [`Farm`] from rows of the form `LEVEL call(REQUEST) -> RESPONSE [, dry_run: KIND], audit: ACTION => HANDLER;`,
@@ -121,6 +122,10 @@ calls! {
     Control module_control(r: ModuleControlRequest) -> ModuleControlResponse,
         audit: control(&r).about(&r.module)
         => modules::control(&*api.handles()?, r).await;
+    Control module_rolling_restart(r: ModuleRollingRestartRequest) -> ModuleRollingRestartResponse, dry_run: Offered,
+        audit: action(if r.cancel { Verb::End } else { Verb::Start },
+            fact!("object_rolling_restart", "a rolling restart of {module}", module = shown(&r.module))).about(&r.module)
+        => rolling::restart(&*api.handles()?, r).await;
     Control module_swap(r: ModuleSwapRequest) -> PrimaryChange,
         audit: action(Verb::Start, fact!("object_swap", "a swap of {module}", module = shown(&r.module)))
             .about(&r.module).unless(r.dry_run)

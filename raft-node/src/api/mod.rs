@@ -27,6 +27,7 @@ mod passwords;
 pub mod peer;
 mod preview;
 mod refuse;
+mod rolling;
 mod services;
 pub mod socket;
 pub mod standard;

@@ -48,6 +48,7 @@ use crate::operations::console::Console;
 use crate::operations::doctor::Doctor;
 use crate::operations::drill::{self, Drills};
 use crate::operations::notify::{Notified, Notifier};
+use crate::operations::rolling::RollingRestarts;
 use crate::tiebreak::{Routers, TieBreakStatus, TieBreaker};
 
 /// Capacity of the alarm queue. It is small because one alarm has the same effect as many.
@@ -354,6 +355,8 @@ impl Member {
         self.tasks.spawn(drills.run());
         self.tasks.spawn(backups.run(h.cluster.clone(), setup.store.gauge(), h.journal.clone()));
         self.tasks.spawn(h.notifier.clone().run());
+        let (cluster, proposer, modules) = (h.cluster.clone(), h.proposer.clone(), h.modules.clone());
+        self.tasks.spawn(RollingRestarts { cluster, proposer, modules }.run());
     }
 
     fn presence(&self) -> Presence {

@@ -12,6 +12,7 @@ mod mirrors_test;
 mod outage;
 pub mod reach;
 mod recommendations;
+mod restarts;
 mod services;
 pub mod status;
 mod traffic;

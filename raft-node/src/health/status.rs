@@ -19,7 +19,7 @@ use farm_wire::{Wire, maintenance_to_wire};
 use futures::future::join_all;
 
 use super::reach::{self, Reached};
-use super::{Health, applications, mirrors, services};
+use super::{Health, applications, mirrors, restarts, services};
 
 /// Each node's response to the peer call `Look`.
 pub(crate) type NodeReports = BTreeMap<NodeId, v1::LookResponse>;
@@ -180,6 +180,10 @@ fn module(
         mirror: module.mirror.as_ref().map(mirrors::agreed),
         standby: standby(state, module, reports),
         traffic: traffic.cloned().collect(),
+        rolling_restart: state
+            .rolling_restarts
+            .get(name)
+            .map(|rolling| farm_wire::rolling_to_wire(name, rolling)),
     }
 }
 
@@ -229,8 +233,13 @@ pub(crate) fn reported(state: &ClusterState, reports: &NodeReports, reach: &Reac
             .collect::<Vec<_>>()
     };
     let hosts = reports.iter().flat_map(of).chain(reach::conditions(state, reports, reach));
-    applications::conditions(state, reports)
+    // Of several red conditions, the first one gives the next step: the rollback comes before the failure that it repairs.
+    let (failed, unfinished): (Vec<_>, Vec<_>) =
+        restarts::conditions(state, reports).into_iter().partition(|c| !c.passing);
+    failed
         .into_iter()
+        .chain(applications::conditions(state, reports))
+        .chain(unfinished)
         .chain(mirrors::reported(state, reports))
         .chain(hosts)
         .chain(services::conditions(state, reports, reach))

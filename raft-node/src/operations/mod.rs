@@ -11,3 +11,4 @@ pub mod mirrors;
 pub mod notify;
 pub mod recover;
 pub mod restore;
+pub mod rolling;

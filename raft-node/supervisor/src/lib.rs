@@ -239,7 +239,8 @@ impl Modules {
     }
 
     /// The status of one application on this node.
-    fn life(&self, name: &ModuleName) -> Option<v1::ModuleLife> {
+    #[must_use]
+    pub fn life(&self, name: &ModuleName) -> Option<v1::ModuleLife> {
         self.lock().get(name).map(|kept| kept.life.clone())
     }
 

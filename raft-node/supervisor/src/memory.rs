@@ -36,6 +36,9 @@ pub struct Memory {
     pub token: Option<u64>,
     /// The revision that the application was started from.
     pub revision: u64,
+    /// A later revision has changed what takes effect at the next start.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub outdated: bool,
     /// Index of the log entry that created the module. It distinguishes modules that reuse a name.
     pub born: u64,
     /// The cause, if the module was stopped because of a failure.

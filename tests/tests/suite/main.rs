@@ -44,6 +44,7 @@ mod refusals;
 mod released;
 mod resets;
 mod restart;
+mod rolling;
 mod safekit;
 mod secrets;
 mod served;

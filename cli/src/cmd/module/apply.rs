@@ -54,16 +54,21 @@ fn named_like(at: &Path) -> Result<String, Problem> {
 }
 
 pub(super) async fn rollback(
-    module: String,
-    revision: u64,
-    dry_run: bool,
+    request: v1::ModuleRollbackRequest,
+    rolling: bool,
     global: &Global,
     out: &mut Output<'_>,
 ) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
-    let request = v1::ModuleRollbackRequest { module: module.clone(), revision, dry_run };
+    let (module, dry_run) = (request.module.clone(), request.dry_run);
     let answer = daemon.call(ORDINARY, async |mut c| c.module_rollback(request).await).await?;
-    applied(&module, &answer, dry_run, "", out)
+    if !rolling || !answer.findings.is_empty() {
+        return applied(&module, &answer, dry_run, "", out);
+    }
+    if !out.json {
+        out.text(&render::applied(&module, &answer, false))?;
+    }
+    super::rolling::roll(&daemon, &module, global, out).await
 }
 
 pub(super) async fn history(module: String, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {

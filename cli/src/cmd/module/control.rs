@@ -43,6 +43,12 @@ pub struct Stopped {
     no_drain: bool,
 }
 
+impl Stopped {
+    pub(super) fn module(&self) -> &str {
+        &self.which.module
+    }
+}
+
 impl From<Which> for Stopped {
     fn from(which: Which) -> Self {
         Self { which, no_drain: false }

@@ -7,6 +7,7 @@ mod draft;
 mod import;
 mod log;
 mod mirror;
+mod rolling;
 mod show;
 
 use std::path::PathBuf;
@@ -79,6 +80,9 @@ pub enum Module {
         /// Dry run: show the changes, but make none
         #[arg(long)]
         dry_run: bool,
+        /// Then restart the application on one server after the other
+        #[arg(long, conflicts_with = "dry_run")]
+        rolling: bool,
     },
     /// Create the directory of a new module from a template: nginx, apache, tomcat, haproxy,
     /// service, container; for one active server: address; for a mirror: postgresql, mariadb, samba, kvm, mirror
@@ -120,8 +124,8 @@ pub enum Module {
     Start(control::Which),
     /// Stop the application of a module; its clients are moved to other nodes first
     Stop(control::Stopped),
-    /// Restart the application of a module
-    Restart(control::Stopped),
+    /// Restart the application of a module; with --rolling, on one server after the other
+    Restart(rolling::Restart),
     /// Stop the whole module and start it again
     Stopstart(control::Stopped),
     /// Move a mirror to its secondary, or a standby module to the best other server
@@ -188,8 +192,9 @@ pub(crate) async fn run(command: Module, global: &Global, out: &mut Output<'_>) 
         Module::Apply { directory, name, dry_run } => {
             apply::apply(&directory, name, dry_run, global, out).await
         }
-        Module::Rollback { module, revision, dry_run } => {
-            apply::rollback(module, revision, dry_run, global, out).await
+        Module::Rollback { module, revision, dry_run, rolling } => {
+            apply::rollback(v1::ModuleRollbackRequest { module, revision, dry_run }, rolling, global, out)
+                .await
         }
         Module::New { name, template } => apply::new(name, template, global, out).await,
         Module::Export { module, directory, revision } => {
@@ -205,7 +210,7 @@ pub(crate) async fn run(command: Module, global: &Global, out: &mut Output<'_>) 
         Module::Remove { module } => remove(module, global, out).await,
         Module::Start(which) => control::run(which.into(), ModuleAction::Start, global, out).await,
         Module::Stop(which) => control::run(which, ModuleAction::Stop, global, out).await,
-        Module::Restart(which) => control::run(which, ModuleAction::Restart, global, out).await,
+        Module::Restart(args) => rolling::restart(args, global, out).await,
         Module::Stopstart(which) => control::run(which, ModuleAction::Stopstart, global, out).await,
         Module::Swap(args) => mirror::swap(args, global, out).await,
         Module::Prim(args) => mirror::prim(args, global, out).await,

@@ -111,6 +111,7 @@ fn module() -> v1::ModuleStatus {
         }),
         standby: None,
         lives: Vec::new(),
+        rolling_restart: None,
         mirror: None,
         shares: vec![share(1, 1366), share(2, 1365), share(3, 1365)],
         open_changes: 0,

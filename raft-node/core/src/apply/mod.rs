@@ -13,6 +13,7 @@ mod nodes;
 mod overlaps;
 mod restart;
 mod restore;
+mod rolling;
 mod standby;
 mod survivor;
 mod tiebreak;
@@ -224,6 +225,7 @@ impl ClusterState {
             }
             Body::Mirror { module, proposal } => self.mirror_change(module, *proposal, entry),
             Body::Standby { module, entry: change } => self.standby_change(module, *change, entry),
+            Body::Rolling { module, entry: change } => self.rolling_change(module, change, entry),
             Body::ModuleRemove(name) => self.module_remove(name),
             Body::ServiceAdd { module, service, mode } => self.service_add(module, service, *mode),
             Body::ServiceRemove { module, service } => self.service_remove(module, service),

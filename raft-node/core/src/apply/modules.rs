@@ -42,6 +42,7 @@ impl ClusterState {
             return Err(Problem::new("module_runs", fact, format!("farmctl module stop {name} --wait")));
         }
         let module = self.modules.remove(name).ok_or_else(|| unknown_module(name))?;
+        self.rolling_restarts.remove(name);
         let parties = parties(&module);
         for key in module.services.keys() {
             self.retire(*key, &parties);

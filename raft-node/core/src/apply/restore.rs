@@ -61,6 +61,7 @@ impl ClusterState {
         state.access.opens_at_secret_join = false;
         state.fences.clear();
         state.retired.clear();
+        state.rolling_restarts.clear();
         state.doubt_mirrors(me.0);
         state.tie_break = self.tie_break.as_ref().map(|tie_break| tie_break.untested());
         for node in state.nodes.values_mut() {

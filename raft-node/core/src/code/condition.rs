@@ -142,6 +142,9 @@ codes! {
     PortBlocked = "port_blocked" => red("A firewall blocks a port of {name}", "Un pare-feu bloque un port de {name}").fails(Fails::Service);
     Rejoining = "rejoining" => yellow("{name} is rejoining the farm", "{name} réintègre la ferme");
     ResourceDown = "resource_down" => yellow("A health check of {name} is failing", "Un contrôle de santé de {name} échoue");
+    RestartPending = "restart_pending" => chosen("{name} needs a restart", "{name} doit être redémarré");
+    RollingRestart = "rolling_restart" => yellow("{name} is being restarted, one server after the other", "{name} redémarre, un serveur après l’autre").follows();
+    RollingRestartFailed = "rolling_restart_failed" => red("The rolling restart of {name} has failed", "Le redémarrage progressif de {name} a échoué").symptom();
     RouterSilent = "router_silent" => red("The router {name} does not respond", "Le routeur {name} ne répond pas");
     ServiceNetworkDown = "service_network_down" => red("The service network is down", "Le réseau de service est en panne").fails(Fails::All);
     ServiceRetiring = "service_retiring" => yellow("The service {name} is being removed", "Le service {name} est en cours de suppression").follows();

@@ -219,6 +219,8 @@ codes! {
     Restarting = "restarting" => NORMAL;
     Restored = "restored" => NORMAL;
     RoleChanged = "role_changed" => NORMAL;
+    RollingRestart = "rolling_restart" => NORMAL;
+    RollingRestartFailed = "rolling_restart_failed" => PROBLEM;
     RouterAnswers = "router_answers" => NORMAL;
     RouterSilent = "router_silent" => PROBLEM;
     ScriptError = "script_error" => PROBLEM.part(Fault(1)).ended_by(&[ModuleOpened]);

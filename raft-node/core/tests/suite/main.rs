@@ -20,6 +20,7 @@ mod preview;
 mod reconcile;
 mod render;
 mod restore;
+mod rolling;
 mod rule;
 mod served;
 mod service;

@@ -29,7 +29,7 @@ use farm_host::cgroup::Cgroup;
 use farm_module::Definition;
 use farm_telemetry::journal::now_ms;
 use mirror::Mirroring;
-use program::Program;
+use program::{Currency, Program};
 use standby::Standing;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
@@ -85,6 +85,8 @@ struct ActiveKeeper {
     running: Program,
     /// The revision for the next start.
     newest: Program,
+    /// How `running` compares with `newest`.
+    currency: Currency,
     group: Cgroup,
     log_group: Cgroup,
     check_group: Cgroup,
@@ -388,6 +390,9 @@ impl ActiveKeeper {
             Ok(Some(program)) => {
                 self.life.set_limit(limit(&program.definition));
                 self.newest = program;
+                if self.currency != Currency::Lost {
+                    self.currency = Currency::of(&self.running, &self.newest);
+                }
                 self.supervision.define(&self.newest.definition);
                 self.supervision.restart_program_checks();
                 let kept = self.keeper.revisions(snapshot).map(|r| r.number);
@@ -472,6 +477,7 @@ impl ActiveKeeper {
             busy: !self.is_stopped(),
             waits: self.life.state().place == Place::Wait && self.life.step().is_none(),
             revision: self.running.revision,
+            outdated: self.currency != Currency::Current,
             born: self.born,
             coded_failed: failure.as_ref().and_then(farm_wire::coded),
             failed: failure.map(|failure| failure.text),

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use farm_core::code::EventCode;
+use farm_core::life::{Place, Script};
 use farm_core::model::Revision;
 use farm_core::state::Snapshot;
 use farm_core::{Fact, fact};
 use farm_host::cgroup::Cgroup;
-use farm_module::{Definition, Visibility};
+use farm_module::{Definition, Visibility, needs_restart};
 
 use super::{ActiveKeeper, Keeper, Ready, WEIGHT};
 use crate::memory::Memory;
@@ -24,6 +25,34 @@ pub(super) struct Program {
     pub definition: Arc<Definition>,
     /// Directory of its files.
     pub files: PathBuf,
+}
+
+/// How the revision that has started the application compares with the newest one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Currency {
+    /// A restart would change nothing.
+    Current,
+    /// A restart would use other scripts or settings.
+    Outdated,
+    /// It was outdated, and the cluster no longer stores it, so it cannot be compared again.
+    Lost,
+}
+
+impl Currency {
+    pub(super) fn of(running: &Program, newest: &Program) -> Self {
+        let differs =
+            running.revision != newest.revision && needs_restart(&running.definition, &newest.definition);
+        if differs { Self::Outdated } else { Self::Current }
+    }
+
+    /// After a restart of the daemon. `running` is the result of [`Keeper::running_program`].
+    pub(super) fn resumed(memory: &Memory, running: &Program, newest: &Program) -> Self {
+        if memory.outdated && running.revision == newest.revision {
+            Self::Lost
+        } else {
+            Self::of(running, newest)
+        }
+    }
 }
 
 impl Keeper {
@@ -94,6 +123,17 @@ impl Keeper {
 }
 
 impl ActiveKeeper {
+    /// Whether something runs that an outdated revision has started. A secondary uses the newest one when it takes over.
+    pub(super) fn is_restart_pending(&self) -> bool {
+        let has_scripts = |program: &Program| {
+            let has = |script: Script| program.definition.script(script.name()).is_some();
+            program.definition.wrapper.is_some() || has(Script::StartBoth) || has(Script::StartSecond)
+        };
+        self.currency != Currency::Current
+            && self.life.state().place == Place::Up
+            && (self.life.place() != Place::Second || has_scripts(&self.running) || has_scripts(&self.newest))
+    }
+
     /// Writes the files of the running revision again if one has been deleted. Changed files are left alone, because the
     /// application may have written them.
     pub(super) fn restore_files(&self) {

@@ -8,7 +8,7 @@ use farm_module::{Boot, Definition, On, Process, Scope, What};
 use farm_telemetry::journal::now_ms;
 use tokio::sync::{mpsc, watch};
 
-use super::{ActiveKeeper, Keeper, RateLimiter, Ready, first_readiness, limit};
+use super::{ActiveKeeper, Currency, Keeper, RateLimiter, Ready, first_readiness, limit};
 use crate::memory::Memory;
 use crate::readiness::Gate;
 use crate::supervision::{Observation, Supervision};
@@ -53,6 +53,7 @@ impl ActiveKeeper {
         let mut kept = Self {
             keeper,
             life,
+            currency: Currency::resumed(&memory, &running, &newest),
             running,
             newest,
             group,

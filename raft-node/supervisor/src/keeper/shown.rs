@@ -128,6 +128,7 @@ impl ActiveKeeper {
             never_started: self.is_stopped() && !self.asked,
             replica: self.replica(),
             needs_lease: self.needs_lease(),
+            restart_pending: self.is_restart_pending(),
         }
     }
 }

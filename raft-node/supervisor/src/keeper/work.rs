@@ -8,7 +8,7 @@ use farm_core::time::UnixTime;
 use farm_telemetry::journal::now_ms;
 use tokio::time::timeout;
 
-use super::{ActiveKeeper, DRAIN_SLACK, KILLED_WITHIN, PAUSE, Work};
+use super::{ActiveKeeper, Currency, DRAIN_SLACK, KILLED_WITHIN, PAUSE, Work};
 
 impl ActiveKeeper {
     pub(super) fn start(&mut self, step: Step) -> Work {
@@ -17,7 +17,7 @@ impl ActiveKeeper {
             && is_startup_script(run)
             && !self.keeps_revision()
         {
-            self.running = self.newest.clone();
+            (self.running, self.currency) = (self.newest.clone(), Currency::Current);
             self.prune_if_private();
         }
         self.runs = match step {

@@ -29,6 +29,15 @@ pub(super) async fn stop(call: Call, request: v1::ModuleControlRequest) -> Resul
     Ok(Accepted::new(&call, response, goal).await)
 }
 
+pub(super) async fn roll(
+    call: Call,
+    request: v1::ModuleRollingRestartRequest,
+) -> Result<Accepted<v1::ModuleRollingRestartResponse>> {
+    let begun = rpc!(call.client, module_rolling_restart, request.clone())?;
+    let goal = (!call.client.dry_run).then(|| Goal::roll(&request.module, &begun));
+    Ok(Accepted::new(&call, begun, goal).await)
+}
+
 pub(super) async fn swap(call: Call, request: v1::ModuleSwapRequest) -> Result<Accepted<v1::PrimaryChange>> {
     let change = rpc!(call.client, module_swap, request.clone())?;
     Ok(promotion(&call, &request.module, change, request.dry_run).await)

@@ -32,6 +32,14 @@ pub(super) async fn status(call: Call, path: ModulePath) -> Result<Json<v1::Modu
     find(&call.client, &path.module).await.map(Json::new)
 }
 
+pub(super) async fn cancel_rolling_restart(
+    call: Call,
+    path: ModulePath,
+) -> Result<Json<v1::ModuleRollingRestartResponse>> {
+    let request = v1::ModuleRollingRestartRequest { module: path.module, cancel: true };
+    rpc!(call.client, module_rolling_restart, request).map(Json::new)
+}
+
 pub(super) async fn find(client: &Client, name: &str) -> Result<v1::ModuleStatus> {
     let mut modules = member_status(client).await?.modules.into_iter();
     modules.find(|status| status.module.as_ref().is_some_and(|module| module.name == name)).ok_or_else(|| {

@@ -165,6 +165,10 @@ routes! {
     /// Restarts the application.
     POST "/modules/{module}/restart" restart_module: module_control + preview => long_actions::stop,
         fix("action", ModuleAction::Restart), without(CHECK_FIELDS), previewed();
+    /// Drains and restarts the application on one server after the other. It stops at the first server that does not come up.
+    POST "/modules/{module}/rolling-restart" restart_module_rolling: module_rolling_restart => long_actions::roll, without(&["cancel"]);
+    /// Restarts no further server, or dismisses a rolling restart that has failed.
+    DELETE "/modules/{module}/rolling-restart" cancel_rolling_restart: module_rolling_restart => modules::cancel_rolling_restart;
     /// Stops the module completely, and starts it again.
     POST "/modules/{module}/stopstart" stop_and_start_module: module_control + preview => long_actions::stop,
         fix("action", ModuleAction::Stopstart), without(CHECK_FIELDS), previewed();

@@ -1,12 +1,12 @@
 //! The result of an apply, on the page of the module.
 
 use farm_proto::{Rpc, v1};
-use farm_view::mirror::runs_application;
+
 use maud::{Markup, html};
 
 use super::texts::Texts;
 use crate::console::{Visit, url};
-use crate::pages::module::{Instance, control_url};
+use crate::pages::module::Instance;
 use crate::ui::{self, Tone};
 
 /// Follows the epoch in `?applied=` to each server.
@@ -15,7 +15,7 @@ pub(crate) fn applied(visit: &Visit, module: &v1::Module, status: &v1::ModuleSta
     let is_unstarted =
         Instance::all(visit, module, status).iter().any(|one| one.life.is_none_or(|life| life.never_started));
     html! {
-        @if let Ok(epoch) = visit.query.value("applied").parse() { (progress(visit, epoch, module, status)) }
+        @if let Ok(epoch) = visit.query.value("applied").parse() { (progress(visit, epoch, status)) }
         @if visit.query.has("unstarted") && is_unstarted { (ui::notice(Tone::Wait, t.unstarted())) }
         @if visit.query.has("firewall") && visit.may(Rpc::firewall_open) {
             (ui::notice(Tone::Wait, html! {
@@ -26,7 +26,7 @@ pub(crate) fn applied(visit: &Visit, module: &v1::Module, status: &v1::ModuleSta
     }
 }
 
-fn progress(visit: &Visit, epoch: u64, module: &v1::Module, status: &v1::ModuleStatus) -> Markup {
+fn progress(visit: &Visit, epoch: u64, status: &v1::ModuleStatus) -> Markup {
     let t = Texts(visit.language);
     let servers = |done: bool| {
         t.0.list(
@@ -34,26 +34,20 @@ fn progress(visit: &Visit, epoch: u64, module: &v1::Module, status: &v1::ModuleS
         )
     };
     let (done, pending) = (servers(true), servers(false));
-    let latest = module
-        .definition
+    let failed =
+        t.0.list(status.lives.iter().filter(|life| life.failed).map(|life| visit.node_name(life.node)));
+    let is_unfinished = status
+        .lives
         .iter()
-        .flat_map(|definition| &definition.revisions)
-        .next_back()
-        .map_or(0, |latest| latest.number);
-    let outdated = status.lives.iter().filter(|life| runs_application(life) && life.revision < latest);
-    let outdated: Vec<_> =
-        outdated.filter(|_| visit.query.has("restart")).map(|life| visit.node_name(life.node)).collect();
-    let content = html! {
-        p {
-            @if !done.is_empty() { (t.in_place(&done)) " " }
-            @if !pending.is_empty() { (t.pending(&pending)) }
-        }
-        @if let Some(first) = outdated.first() {
-            p {
-                (t.needs_restart(t.0.list(&outdated))) " "
-                a href=(control_url(&module.name, Some(first))) { (t.prepare_restart(first)) }
-            }
-        }
+        .any(|life| life.restart_pending || (life.wanted && life.status() != v1::LifeStatus::Ready));
+    let tone = match (failed.is_empty(), pending.is_empty() && !is_unfinished) {
+        (false, _) => Tone::Failed,
+        (true, false) => Tone::Wait,
+        (true, true) => Tone::Up,
     };
-    ui::notice(if pending.is_empty() { Tone::Up } else { Tone::Wait }, content)
+    let content = html! {
+        p { @if !done.is_empty() { (t.in_place(&done)) " " } @if !pending.is_empty() { (t.pending(&pending)) } }
+        @if !failed.is_empty() { p { (t.has_failed(&failed)) } }
+    };
+    ui::notice(tone, content)
 }

@@ -42,17 +42,11 @@ pub(super) async fn apply(
         tokio::join!(async { !start || start_everywhere(client, &module).await }, async {
             adds_service && has_firewall(client, &module).await
         });
-    let needs_restart = review.current.is_some()
-        && review.changes.iter().any(|change| change.effect() == v1::ChangeEffect::NextRun);
+
     let flag = |is_set| if is_set { "1" } else { "" };
     Ok(url(
         &["modules", &module],
-        &[
-            ("applied", &epoch),
-            ("restart", flag(needs_restart)),
-            ("unstarted", flag(!started)),
-            ("firewall", flag(firewall)),
-        ],
+        &[("applied", &epoch), ("unstarted", flag(!started)), ("firewall", flag(firewall))],
     ))
 }
 

@@ -190,9 +190,8 @@ crate::language::texts! {
         "La nouvelle version est en place sur {nodes}.";
     pending(nodes) = "Waiting for {nodes}. A server that is down gets the new version when it returns.",
         "En attente de {nodes}. Un serveur arrêté reçoit la nouvelle version à son retour.";
-    needs_restart(nodes) = "The application still runs with the previous files on {nodes}.",
-        "L’application utilise encore les anciens fichiers sur {nodes}.";
-    prepare_restart(node) = "Restart on {node}…", "Redémarrer sur {node}…";
+    has_failed(nodes) = "The application has failed on {nodes}. The reason is below.",
+        "L’application est en panne sur {nodes}. La raison figure ci-dessous.";
     unstarted = "Not every server accepted the start. Start the module there when the server responds.",
         "Certains serveurs n’ont pas accepté le démarrage. Démarrez-y le module dès qu’ils répondent.";
     firewall_active(name) = "A firewall is active, and may block the clients of {name}.",

@@ -158,6 +158,7 @@ fn state(t: Texts, instance: &Instance) -> Markup {
 fn actions(visit: &Visit, instances: &[Instance], background: &Background) -> Markup {
     let t = Texts(visit.language);
     let place = visit.path.get("node").map_or_else(|| t.all_servers(), String::from);
+    let can_roll = instances.iter().filter(|one| one.is_up()).count() > 1;
     let risky = |verb: &str, heading: String, preview, name: String| {
         html! {
             form.card.pad.stack id=(verb) method="post" {
@@ -178,6 +179,7 @@ fn actions(visit: &Visit, instances: &[Instance], background: &Background) -> Ma
             }
         }
         @if instances.iter().any(Instance::can_stop) { (risky("stop", t.if_stopped(), &background.stop, t.stop(&place))) }
+        @if can_roll { (super::rolling::offer(visit, &visit.path.value("module"))) }
         @if instances.iter().any(Instance::is_up) { (risky("restart", t.if_restarted(), &background.restart, t.restart(&place))) }
     }
 }

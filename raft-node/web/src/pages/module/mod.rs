@@ -5,6 +5,7 @@ mod control;
 mod instance;
 #[cfg(test)]
 mod module_test;
+mod rolling;
 mod standby;
 mod texts;
 mod weights;
@@ -33,6 +34,7 @@ pub(super) fn routes() -> Router {
     Router::new()
         .route("/modules/{module}", live_per_address(show).merge(submit(weights::change)))
         .route("/modules/{module}/active", submit(standby::activate))
+        .route("/modules/{module}/rolling", submit(rolling::act))
         .route("/modules/{module}/everywhere", control.clone())
         .route("/modules/{module}/on/{node}", control)
 }
@@ -118,6 +120,7 @@ fn page(visit: &Visit, background: &Background, outcome: &weights::Outcome) -> R
                 }
             }
             (super::editor::applied(visit, module, status))
+            (rolling::section(visit, &module.name, status))
             (super::mirror::section(visit, status))
             (standby::section(visit, module, status))
             section.card {

@@ -1,0 +1,59 @@
+//! The call that begins or cancels a rolling restart.
+
+use farm_core::id::NodeId;
+use farm_core::model::ModuleName;
+use farm_core::rolling::{RollingEntry, RollingRestart};
+use farm_proto::v1;
+use tonic::Status;
+
+use super::changes::{done, submit};
+use super::modules;
+use crate::handles::Handles;
+
+pub(super) async fn restart(
+    handles: &Handles,
+    request: v1::ModuleRollingRestartRequest,
+) -> Result<v1::ModuleRollingRestartResponse, Status> {
+    let name = ModuleName(request.module);
+    let (servers, entry) = if request.cancel {
+        (Vec::new(), RollingEntry::Cancel)
+    } else {
+        let (servers, previous) = plan(handles, &name).await?;
+        (servers.clone(), RollingEntry::Begin { servers, previous })
+    };
+    let index = done(submit(handles, entry.of(&name)).await?)?.index;
+    Ok(v1::ModuleRollingRestartResponse { servers, index })
+}
+
+/// The servers in the order of their restarts, and the revision to which a rollback would return.
+async fn plan(handles: &Handles, name: &ModuleName) -> Result<(Vec<String>, u64), Status> {
+    // Refuses a module without scripts.
+    modules::controlled_nodes(handles, name, "", v1::ModuleAction::Restart)?;
+    let (status, snapshot) = (handles.health.status().await, handles.cluster.snapshot());
+    let state = &snapshot.state;
+    let module = modules::module(state, name)?;
+    let newest = module.newest_revision();
+    let last_failed = state
+        .rolling_restarts
+        .get(name)
+        .and_then(RollingRestart::failed)
+        .and_then(|server| state.node_named(server));
+    // A server that has failed may be repaired by now. If the last rolling restart has broken it, no other one must go first.
+    let is_retried = |life: &v1::ModuleLife| {
+        Some(NodeId(life.node)) == last_failed || (life.failed && life.revision != newest)
+    };
+    let all = status.modules.iter().flat_map(|entry| &entry.lives).filter(|life| life.module == name.0);
+    let mut lives: Vec<&v1::ModuleLife> =
+        all.filter(|life| (life.wanted && !life.failed) || is_retried(life)).collect();
+    // An active server goes last, so that its clients move only once. So does this one, whose loss then delays no other.
+    lives.sort_by_key(|life| {
+        let node = NodeId(life.node);
+        (!is_retried(life), module.incumbent() == Some(node), node == handles.cluster.me())
+    });
+    let previous = lives
+        .iter()
+        .filter(|life| !is_retried(life) && life.revision != newest)
+        .map(|life| life.revision)
+        .max();
+    Ok((lives.iter().map(|life| state.name_of(NodeId(life.node))).collect(), previous.unwrap_or(0)))
+}

@@ -1,0 +1,154 @@
+//! A changed script is pending until a rolling restart has reached every server.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::{Context, Result, ensure};
+use farm_lab::app::App;
+use farm_lab::{Mode, Place, Status, shell};
+use farm_tests::farm::{Farm, LIMIT, farmctl_problem};
+use serde_json::Value;
+
+const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
+const ONE: Place = ALL[0];
+const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 101));
+const ROLL: [&str; 4] = ["module", "restart", "shop", "--rolling"];
+
+/// The module runs, and then gets a start script that begins with `line`.
+fn changed(prefix: &str, line: &str) -> Result<(Farm, App)> {
+    let farm = Farm::up(prefix, Mode::Directed)?;
+    let app = App::nginx("shop", VIP, 8080)?;
+    app.run(&farm)?;
+    app.edit("bin/start_both", |text| text.replace("set -eu", &format!("set -eu\n{line}")))?;
+    app.apply(&farm, ONE)?;
+    await_condition(&farm, "restart_pending")?;
+    Ok((farm, app))
+}
+
+/// The same with a script that leaves a line in a file at each start.
+fn counting(prefix: &str) -> Result<(Farm, App)> {
+    changed(prefix, "echo started >>\"$FARM_VAR/starts\"")
+}
+
+fn starts(farm: &Farm, node: Place) -> Result<usize> {
+    let file = farm.directory(node)?.join("data/modules/shop/var/starts");
+    Ok(std::fs::read_to_string(file).unwrap_or_default().lines().count())
+}
+
+/// Returns the next step of the condition.
+fn await_condition(farm: &Farm, code: &str) -> Result<String> {
+    shell::await_value(&format!("the status has {code}"), LIMIT, || {
+        let status: Value = farm.farmctl_json(ONE, &["cluster", "status"])?;
+        let found =
+            status["conditions"].as_array().into_iter().flatten().find(|condition| condition["code"] == code);
+        Ok(found.and_then(|condition| condition["next"].as_str()).map(String::from))
+    })
+}
+
+fn paste(farm: &Farm, command: &str) -> Result<String> {
+    farm.farmctl(ONE, &command.split(' ').skip(1).collect::<Vec<_>>())
+}
+
+fn await_green(farm: &Farm) -> Result<()> {
+    farm.await_status(ONE, "all is well", LIMIT, |status| status.conditions.is_empty()).map(drop)
+}
+
+fn without_failed_requests<T>(farm: &Farm, app: &App, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let (lab, is_done) = (&**farm, AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| -> Result<()> {
+            while !is_done.load(Ordering::Relaxed) {
+                ensure!(!app.texts(lab, Place::Client, 10)?.contains(""), "a request has failed");
+                std::thread::sleep(std::time::Duration::from_millis(20));
+            }
+            Ok(())
+        });
+        let result = work();
+        is_done.store(true, Ordering::Relaxed);
+        client.join().expect("the client does not panic")?;
+        result
+    })
+}
+
+#[test]
+fn a_restart_is_pending_until_the_next_step_has_restarted_every_server_without_a_failed_request() -> Result<()>
+{
+    let (farm, app) = counting("roll")?;
+    let next = await_condition(&farm, "restart_pending")?;
+    ensure!(next == "farmctl module restart shop --rolling", "{next}");
+    without_failed_requests(&farm, &app, || paste(&farm, &next))?;
+    for node in ALL {
+        ensure!(starts(&farm, node)? == 1, "{node}");
+    }
+    await_green(&farm)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_pending_restart_outlasts_a_single_restart_and_the_daemons_but_not_a_rollback() -> Result<()> {
+    let (farm, _app) = counting("roll-pending")?;
+    farm.farmctl(ONE, &["module", "restart", "shop", "--node", "node2", "--wait"])?;
+    farm.farmctl(ONE, &["node", "restart", "--all"])?;
+    let await_pending = |count: usize| {
+        shell::await_value(&format!("{count} restarts are pending"), LIMIT, || {
+            Ok((farm.farmctl(ONE, &["module", "list"])?.matches("restart pending").count() == count)
+                .then_some(()))
+        })
+    };
+    await_pending(2)?;
+    farm.farmctl(ONE, &["module", "rollback", "shop"])?;
+    await_pending(1)
+}
+
+#[test]
+#[ignore = "slow"]
+fn it_stops_at_the_first_server_that_fails_and_the_next_step_rolls_back() -> Result<()> {
+    let (farm, app) = changed("roll-back", "echo started >>\"$FARM_VAR/starts\"; exit 1")?;
+    without_failed_requests(&farm, &app, || {
+        let problem = farmctl_problem(&farm.farmctl_output(ONE, &[&ROLL[..], &["--json"]].concat())?)?;
+        ensure!(problem.code == "rolling_restart_failed", "{problem:?}");
+        ensure!(problem.cure.starts_with("farmctl module rollback shop"), "{problem:?}");
+        ensure!(await_condition(&farm, "rolling_restart_failed")? == problem.cure);
+        paste(&farm, &problem.cure)
+    })?;
+    ensure!(starts(&farm, ALL[1])? > 0 && starts(&farm, ALL[2])? == 0 && starts(&farm, ONE)? == 0);
+    app.await_served_by(&farm, &ALL)?;
+    await_green(&farm)
+}
+
+#[test]
+#[ignore = "slow"]
+fn it_continues_after_the_loss_of_the_leader_that_was_asked() -> Result<()> {
+    let (farm, _app) = counting("roll-lost")?;
+    let asked = farm.leader()?;
+    let others = farm.others(asked);
+    let waited = farm.farmctl_output(asked, &[&ROLL[..], &["--timeout", "1s", "--json"]].concat())?;
+    ensure!(farmctl_problem(&waited)?.code == "timeout");
+    let has_it = |status: &Status| status.conditions.iter().any(|c| c.code == "rolling_restart");
+    farm.await_status(others[0], "it has begun", LIMIT, has_it)?;
+    farm.kill_farmd(asked)?;
+    farm.await_status(others[0], "it has ended", LIMIT, |status| !has_it(status))?;
+    for node in &others {
+        ensure!(starts(&farm, *node)? == 1, "{node}");
+    }
+    ensure!(starts(&farm, asked)? == 0);
+    farm.start_farmd(asked)?;
+    let is_pending = |status: &Status| status.conditions.iter().any(|c| c.code == "restart_pending");
+    farm.await_status(others[0], "a restart is pending", LIMIT, is_pending)
+        .context("the skipped server")
+        .map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_module_that_cannot_spare_its_clients_is_refused() -> Result<()> {
+    let (farm, _app) = counting("roll-one")?;
+    farm.refuses(ONE, &["module", "swap", "shop"], "module_kind")?;
+    for node in ["node2", "node3"] {
+        farm.farmctl(ONE, &["module", "stop", "shop", "--node", node, "--wait"])?;
+    }
+    farm.refuses(ONE, &ROLL, "rolling_restart_impossible")?;
+    let next = await_condition(&farm, "restart_pending")?;
+    ensure!(next == "farmctl module restart shop --node node1", "{next}");
+    Ok(())
+}
