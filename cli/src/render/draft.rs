@@ -22,6 +22,10 @@ pub fn probed(answer: &v1::ModuleProbeResponse) -> String {
         if !server.failed.is_empty() {
             row("all", "unknown", &server.failed);
         }
+        if let Some(v1::Installation { missing, .. }) = &server.installation {
+            let result = if missing.is_empty() { "installed" } else { "missing" };
+            row("application", result, &missing.join(", "));
+        }
         for port in &server.ports {
             let service = format!("{} {}/{}", port.vip, port.port, view::protocol(port.protocol));
             row(&service, &word::<v1::PortUse>(port.state), &port.holder);

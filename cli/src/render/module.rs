@@ -15,12 +15,28 @@ pub fn applied(module: &str, answer: &ModuleApplyResponse, dry_run: bool) -> Str
         let findings: String = answer.findings.iter().map(finding).collect();
         return format!("{findings}{module} was not changed\n");
     }
-    let changes: String = answer.changes.iter().map(change).collect();
+    let changes: String =
+        answer.changes.iter().map(change).chain(installations(&answer.installations)).collect();
     match (answer.changes.is_empty(), dry_run) {
         (true, _) => format!("{module} is already up to date\n"),
         (false, true) => format!("{changes}dry run: nothing was changed\n"),
         (false, false) => format!("{changes}{module} is now at revision {}\n", answer.revision),
     }
+}
+
+/// One line for the servers that have the application, and a warning for each other one.
+fn installations(all: &[v1::Installation]) -> Vec<String> {
+    let (good, bad): (Vec<_>, Vec<_>) = all.iter().partition(|one| !one.unknown && one.missing.is_empty());
+    let nodes: Vec<&str> = good.iter().map(|one| one.node.as_str()).collect();
+    let good = (!nodes.is_empty()).then(|| format!("the application is installed on {}\n", nodes.join(", ")));
+    let bad = bad.into_iter().map(|v1::Installation { node, missing, unknown }| {
+        if *unknown {
+            format!("warning: {node} has not reported whether the application is installed\n")
+        } else {
+            format!("warning: the application is not installed on {node}; missing: {}\n", missing.join(", "))
+        }
+    });
+    good.into_iter().chain(bad).collect()
 }
 
 pub(super) fn finding(finding: &v1::Finding) -> String {

@@ -29,6 +29,7 @@ pub mod claim;
 pub mod established;
 pub mod fdb;
 pub mod handshake;
+pub mod installed;
 pub mod links;
 pub mod multicast;
 pub mod neighbour;

@@ -118,6 +118,13 @@ pub async fn is_enabled(unit: &str) -> bool {
     state.is_ok_and(|state| state.trim_end() == "enabled")
 }
 
+/// Whether systemd says that it does not know `unit`.
+pub async fn is_missing(unit: &str) -> bool {
+    let state =
+        run(Command::new("systemctl").args(["show", "--property=LoadState", "--value", "--", unit])).await;
+    state.is_ok_and(|state| state.trim_end() == "not-found")
+}
+
 /// Keeps systemd from starting `unit` at boot and, with `stop`, stops it.
 ///
 /// # Errors

@@ -108,6 +108,8 @@ pub struct Definition {
     pub hold: Option<Span>,
     /// Who may read its files; `None` if not set.
     pub visibility: Option<Visibility>,
+    /// The entries of `requires`, as they are written.
+    pub requires: Vec<String>,
     /// Variables of the scripts, besides those of Farm.
     pub env: BTreeMap<String, String>,
     /// How scripts are run.
@@ -173,6 +175,7 @@ impl Definition {
             drain: None,
             hold: None,
             visibility: None,
+            requires: Vec::new(),
             env: BTreeMap::new(),
             scripts: Scripts::default(),
             wrapper: None,

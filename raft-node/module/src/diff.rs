@@ -80,6 +80,8 @@ pub fn diff(old: Option<&Definition>, new: &Definition) -> Vec<Change> {
     if let Some(old) = old {
         let [from, to] = [old, new].map(|definition| definition.visibility.unwrap_or_default());
         changes.value(Effect::NextRun, "files", (&from, &to), |visibility| visibility.name().into());
+        let show = |all: &Vec<String>| or_nothing((!all.is_empty()).then(|| all.join(", ")).as_ref());
+        changes.value(Effect::AtOnce, "requires", (&old.requires, &new.requires), show);
     }
     changes.files(&before.files.0, &new.files.0);
     let rewritten = before.files.0.get(SETTINGS) != new.files.0.get(SETTINGS);

@@ -4,12 +4,12 @@ use farm_core::id::FeatureLevel;
 use farm_core::{Problem, fact};
 
 use crate::definition::Definition;
-use crate::draft::SettingsText;
+use crate::draft::{SettingsText, TablePath};
 use crate::finding::SETTINGS;
 use crate::macros;
 
 /// The feature level from which every node knows them.
-const LEVEL: FeatureLevel = FeatureLevel(5);
+pub(crate) const LEVEL: FeatureLevel = FeatureLevel(5);
 const KEYS: [(&str, &[&str]); 2] = [
     ("process", &["command_regex", "arguments_regex", "start_within", "grace", "on"]),
     ("check", &["monitor", "arguments", "anywhere", "on"]),
@@ -43,6 +43,9 @@ impl Definition {
     fn new_key(&self) -> Option<String> {
         let in_lists = || {
             let text = SettingsText::parse(&crate::text(&self.files.0.get(SETTINGS)?.bytes))?;
+            if text.keys(TablePath::Root).iter().any(|key| key.name == "requires") {
+                return Some("requires".into());
+            }
             KEYS.into_iter().find_map(|(list, new)| {
                 let mut keys = text.list(list).into_iter().flat_map(|table| text.keys(table));
                 keys.find(|key| new.contains(&key.name.as_str()))

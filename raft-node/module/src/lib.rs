@@ -18,6 +18,7 @@ mod macros;
 mod process;
 mod reader;
 mod replicate;
+mod requires;
 mod rule;
 pub mod safekit;
 mod settings;

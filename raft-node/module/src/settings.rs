@@ -15,6 +15,7 @@ use crate::macros;
 use crate::process::{self, Process};
 use crate::reader::{Reader, Table};
 use crate::replicate;
+use crate::requires;
 use crate::rule;
 use crate::standby;
 use crate::traffic;
@@ -53,6 +54,7 @@ pub(crate) fn read(
     let kind = reader.choice(&mut root, "kind", &kinds);
     definition.kind = kind.unwrap_or(ModuleKind::Farm);
     read_plain(&mut reader, &mut root, definition);
+    definition.requires = requires::read(&mut reader, &mut root);
     read_env(&mut reader, &mut root, definition);
     definition.wrapper = read_scripts(&mut reader, &mut root, &mut definition.scripts);
     (definition.services, definition.traffic) = traffic::read(&mut reader, &mut root, kind);

@@ -83,6 +83,11 @@ pub fn template_for(name: &str, level: FeatureLevel) -> Option<Files> {
         let disabled = "\n# Enable this after farmctl cluster finalize.\n#files = ";
         *settings = String::from_utf8_lossy(settings).replace("\nfiles = ", disabled).into_bytes();
     }
+    if level < crate::level::LEVEL {
+        let settings = &mut files.0.get_mut(SETTINGS)?.bytes;
+        let disabled = "\n# Enable this after farmctl cluster finalize.\n#requires = ";
+        *settings = String::from_utf8_lossy(settings).replace("\nrequires = ", disabled).into_bytes();
+    }
     Some(files)
 }
 

@@ -1,21 +1,27 @@
 //! Calls for module files that are not applied yet: the import from SafeKit, and a probe on every server.
 
 use std::net::ToSocketAddrs;
+use std::time::Duration;
 
 use farm_core::id::NodeId;
-use farm_core::model::Role;
+use farm_core::mirror::Pair;
+use farm_core::model::{Node, Role};
 use farm_core::{Fact, Problem, fact};
 use farm_host::systemd;
 use farm_module::Definition;
 use farm_module::safekit::{self, Imported, Note, Origin, Outcome};
 use farm_proto::v1;
 use futures::future::join_all;
+use tokio::time::timeout;
 use tonic::Status;
 
 use super::files;
 use super::modules::findings;
 use super::refuse::{invalid, refused};
 use crate::handles::Handles;
+
+/// How long a server may take to say what it lacks. The console asks while the administrator types.
+const INSTALLATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn probe(handles: &Handles, request: v1::ModuleProbeRequest) -> v1::ModuleProbeResponse {
     probe_servers(handles, request, "").await
@@ -66,6 +72,7 @@ async fn probe_servers(
         files: draft.files.pack().into(),
         disable_unit: disable_unit.into(),
         only_ports: false,
+        only_installation: false,
     };
     v1::ModuleProbeResponse { servers: ask_servers(handles, request).await, findings: Vec::new() }
 }
@@ -80,7 +87,10 @@ pub(super) async fn ask_servers(handles: &Handles, request: &v1::ProbeDraftReque
             failed: problem.fact,
             ..Default::default()
         });
-        v1::ProbedServer { node: state.name_of(id), ..answer }
+        let node = state.name_of(id);
+        let installation =
+            answer.installation.clone().map(|found| v1::Installation { node: node.clone(), ..found });
+        v1::ProbedServer { node, installation, ..answer }
     };
     let servers: Vec<NodeId> = state
         .nodes
@@ -89,6 +99,43 @@ pub(super) async fn ask_servers(handles: &Handles, request: &v1::ProbeDraftReque
         .map(|node| node.id)
         .collect();
     join_all(servers.into_iter().map(ask)).await
+}
+
+/// Whether the application of `draft` is installed on the servers that would run it. `pair` has those of a mirror.
+pub(super) async fn installations(
+    handles: &Handles,
+    draft: &Definition,
+    pair: Option<&Pair>,
+) -> Vec<v1::Installation> {
+    if draft.requirements().is_empty() && draft.units().is_empty() {
+        return Vec::new();
+    }
+    let request = &v1::ProbeDraftRequest {
+        module: draft.name.0.clone(),
+        files: draft.files.pack().into(),
+        // A server of an earlier version then runs no checks.
+        only_ports: true,
+        only_installation: true,
+        ..Default::default()
+    };
+    let snapshot = handles.cluster.snapshot();
+    let state = &snapshot.state;
+    let runs_it = |node: &&Node| {
+        node.role == Role::Server
+            && !state.has_returned(node)
+            && pair.is_none_or(|pair| pair.side_of(&node.name).is_some())
+    };
+    let servers: Vec<(NodeId, String)> =
+        state.nodes.values().filter(runs_it).map(|node| (node.id, node.name.clone())).collect();
+    let ask = |(id, node): (NodeId, String)| async move {
+        let found = match timeout(INSTALLATION_TIMEOUT, handles.peers.probe_draft(id, request.clone())).await
+        {
+            Ok(Ok(answer)) => answer.installation?,
+            Ok(Err(_)) | Err(_) => v1::Installation { unknown: true, ..Default::default() },
+        };
+        Some(v1::Installation { node, ..found })
+    };
+    join_all(servers.into_iter().map(ask)).await.into_iter().flatten().collect()
 }
 
 pub(super) fn import(request: &v1::ModuleImportRequest) -> Result<v1::ModuleImportResponse, Status> {

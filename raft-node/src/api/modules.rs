@@ -24,7 +24,7 @@ use tonic::{Code, Status};
 
 use super::changes::{catch_up, check_vip_available, done, named_or_all, propose_current, submit};
 use super::refuse::{self, invalid, status};
-use super::{exposure, files, mirrors, standby};
+use super::{drafts, exposure, files, mirrors, standby};
 use crate::handles::Handles;
 use crate::health::events::merge_journals;
 
@@ -141,13 +141,12 @@ async fn propose_files(
     snapshot.state.dry_run(&command()).map_err(refused)?;
     before.iter().try_for_each(|before| definition.ensure_can_replace(before)).map_err(refused)?;
     mirrors::preflight::check(handles, &snapshot.state, &definition, &command()).await.map_err(refused)?;
-    let vips: BTreeSet<(VirtualIp, VirtualIp)> =
-        outline.services.iter().map(|(s, _)| (s.vip, s.location())).collect();
-    for (vip, location) in vips {
-        check_vip_available(handles, vip, location).await?;
-    }
+    check_vips_available(handles, &outline).await?;
     changes.extend(exposure::changes(handles, &definition).await);
-    let answer = v1::ModuleApplyResponse { changes, ..v1::ModuleApplyResponse::default() };
+    let mut answer = v1::ModuleApplyResponse { changes, ..v1::ModuleApplyResponse::default() };
+    if !answer.changes.is_empty() {
+        answer.installations = drafts::installations(handles, &definition, outline.pair.as_ref()).await;
+    }
     if dry_run || answer.changes.is_empty() {
         return Ok(answer);
     }
@@ -161,7 +160,16 @@ async fn propose_files(
         Ok(done) => stored_by(handles, &name, done),
         Err(error) => stored_after(handles, &name, expected, &definition.files).ok_or(error)?,
     };
-    Ok(v1::ModuleApplyResponse { changes: answer.changes, ..stored })
+    Ok(v1::ModuleApplyResponse { changes: answer.changes, installations: answer.installations, ..stored })
+}
+
+async fn check_vips_available(handles: &Handles, outline: &Outline) -> Result<(), Status> {
+    let vips: BTreeSet<(VirtualIp, VirtualIp)> =
+        outline.services.iter().map(|(s, _)| (s.vip, s.location())).collect();
+    for (vip, location) in vips {
+        check_vip_available(handles, vip, location).await?;
+    }
+    Ok(())
 }
 
 /// The answer for an entry that was applied. A repeated entry makes no revision, so the number is that of the first one.

@@ -190,13 +190,27 @@ impl PeerHandler for PeerApi {
         request: v1::ProbeDraftRequest,
     ) -> Result<v1::ProbedServer, Status> {
         let draft = parse_draft(&request.module, &request.files)?;
+        if request.only_installation {
+            let installation = farm_supervisor::installation(&draft).await;
+            return Ok(v1::ProbedServer { installation, ..Default::default() });
+        }
         if request.only_ports {
             let ports = self.report.modules.listeners_in_ranges(&draft).await;
             return Ok(v1::ProbedServer { ports, ..Default::default() });
         }
         let snapshot = self.snapshot();
         let applied = snapshot.state.modules.get(&draft.name);
-        Ok(self.report.modules.probe(&draft, applied, &request.disable_unit).await)
+        let mut found = self.report.modules.probe(&draft, applied, &request.disable_unit).await;
+        // farmd does not listen on the virtual IP, but an application usually listens on all addresses.
+        let own = snapshot.state.own_ports(&self.collector.config.traffic().local_ports);
+        for port in found.ports.iter_mut().filter(|port| port.state() == v1::PortUse::Free) {
+            if own.iter().any(|(protocol, number)| {
+                (protocol.to_wire(), u32::from(*number)) == (port.protocol, port.port)
+            }) {
+                (port.state, port.holder) = (v1::PortUse::Taken.into(), "farmd".into());
+            }
+        }
+        Ok(found)
     }
 
     async fn preflight(

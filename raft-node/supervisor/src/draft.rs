@@ -12,6 +12,7 @@ use farm_core::resource::Verdict;
 use farm_core::service::Listener;
 use farm_host::cgroup::Cgroup;
 use farm_host::check::{Holder, holder, holders};
+use farm_host::installed::is_installed;
 use farm_host::sockets::SockDiag;
 use farm_host::systemd;
 use farm_module::{Check, Definition, What};
@@ -46,6 +47,7 @@ impl Modules {
             }
         }
         v1::ProbedServer {
+            installation: installation(draft).await,
             checks: join_all(draft.checks.iter().map(|check| try_check(check, draft))).await,
             ..found
         }
@@ -149,6 +151,28 @@ impl Modules {
             None => (if is_up { PortUse::Own } else { PortUse::Taken }, None),
         }
     }
+}
+
+/// What this node lacks of the application of `draft`; `None` if the draft names nothing that can be looked for here.
+pub async fn installation(draft: &Definition) -> Option<v1::Installation> {
+    let (requirements, mut units) = (draft.requirements(), draft.units());
+    units.retain(|_| systemd::manages());
+    if requirements.is_empty() && units.is_empty() {
+        return None;
+    }
+    let look = move || {
+        let missing = requirements
+            .into_iter()
+            .filter(|alternatives| !alternatives.iter().any(|name| is_installed(name)));
+        missing.map(|alternatives| alternatives.join(" | ")).collect()
+    };
+    let mut missing: Vec<String> = tokio::task::spawn_blocking(look).await.ok()?;
+    for unit in units {
+        if systemd::is_missing(&unit).await {
+            missing.push(systemd::full_name(&unit));
+        }
+    }
+    Some(v1::Installation { node: String::new(), missing, unknown: false })
 }
 
 /// The units that systemd starts at boot, among the `holders` of the draft's ports and the units that the draft starts itself.

@@ -23,6 +23,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 pub use context::{Context, Network, Settings};
+pub use draft::installation;
 use farm_consensus::Cluster;
 use farm_core::code::EventCode;
 use farm_core::life::{By, Request};

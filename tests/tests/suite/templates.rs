@@ -150,3 +150,31 @@ fn every_one_of_them_is_accepted_as_farmctl_writes_it() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_missing_application_and_a_port_of_farmd_are_reported_before_the_module_is_applied() -> Result<()> {
+    let farm = Farm::up("installed", Mode::Directed)?;
+    let app = App::nginx("pages", VIP, 7601)?;
+    let directory = app.directory().display().to_string();
+    let missing = || -> Result<Vec<serde_json::Value>> {
+        let answer: serde_json::Value =
+            farm.farmctl_json(ONE, &["module", "apply", &directory, "--dry-run"])?;
+        Ok(answer["installations"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|one| one["missing"].clone())
+            .collect())
+    };
+    ensure!(missing()? == vec![serde_json::json!([]); 3]);
+    app.edit("module.toml", |text| text.replace("[\"nginx\"]", "[\"nginx\", \"no-such | /no/such\"]"))?;
+    ensure!(missing()? == vec![serde_json::json!(["no-such | /no/such"]); 3]);
+
+    let probed = farm.farmctl_output(ONE, &["module", "probe", &directory, "--json"])?;
+    let answer: serde_json::Value = serde_json::from_slice(&probed.stdout)?;
+    let server = &answer["servers"][1];
+    ensure!(server["ports"][0]["state"] == "taken" && probed.status.code() == Some(8), "{answer}");
+    ensure!(server["installation"]["missing"][0] == "no-such | /no/such", "{answer}");
+    Ok(())
+}

@@ -39,7 +39,7 @@ pub enum Module {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Run the health checks of a directory once on every server, and look whether its ports are free
+    /// Run the health checks of a directory once on every server, and look whether its ports are free and its application is installed
     ///
     /// Nothing is applied, and no program of the module is run. The exit code is 8 if another program has a port.
     Probe {

@@ -75,7 +75,7 @@ fn values_of_the_module_itself() {
             &[(
                 2,
                 "booth is not known",
-                "known are macros, kind, boot, maxloop, loop_interval, drain, files, env, scripts, vip, service, weights, priorities, hold, process, check, rule, replicate",
+                "known are macros, kind, boot, maxloop, loop_interval, drain, files, requires, env, scripts, vip, service, weights, priorities, hold, process, check, rule, replicate",
             )],
         ),
         (

@@ -33,7 +33,7 @@ impl View<'_> {
                 h2 #changes-title { (t.what_changes()) }
                 div.stack.small {
                     @if is_refused { (ui::error(t.not_applied())) }
-                    div.stack role="status" { (self.obstacles()) }
+                    div.stack role="status" { (self.obstacles()) (self.installations()) }
                     @if review.is_clean() || !review.changes.is_empty() { (self.effects()) }
                 }
                 div.foot.buttons { (self.buttons()) }

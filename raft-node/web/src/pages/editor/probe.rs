@@ -55,6 +55,27 @@ impl View<'_> {
         }
     }
 
+    /// Whether the application is installed. The review has that, because it takes no time.
+    pub(super) fn installations(&self) -> Markup {
+        let t = self.t;
+        let mut groups = BTreeMap::<_, Vec<&str>>::new();
+        for one in &self.review.installations {
+            groups.entry((one.unknown, &one.missing)).or_default().push(&one.node);
+        }
+        html! {
+            @for ((unknown, missing), nodes) in groups {
+                @let nodes = t.0.list(nodes);
+                @if unknown {
+                    (line(Tone::Stop, &t.installation_unknown(nodes), ""))
+                } @else if missing.is_empty() {
+                    (line(Tone::Up, &t.installed(nodes), ""))
+                } @else {
+                    (ui::notice(Tone::Wait, t.not_installed(nodes, missing.join(", "))))
+                }
+            }
+        }
+    }
+
     pub(super) fn probed_ports(&self) -> Markup {
         let t = self.t;
         let results = self.by_result(|server| {

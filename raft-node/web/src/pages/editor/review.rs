@@ -16,6 +16,7 @@ pub(super) struct Review {
     /// The files that are applied now.
     pub(super) current: Option<Files>,
     pub(super) changes: Vec<v1::ModuleChange>,
+    pub(super) installations: Vec<v1::Installation>,
     pub(super) interruption: Option<Interruption>,
     pub(super) findings: Vec<v1::Finding>,
     pub(super) name_error: Option<String>,
@@ -71,6 +72,7 @@ impl Review {
             response.findings.extract_if(.., |finding| has_code(finding, "module_name_invalid")).count();
         self.name_error = (invalid_names > 0).then(|| t.name_invalid());
         (self.changes, self.findings) = (response.changes, response.findings);
+        self.installations = response.installations;
         Ok(())
     }
 

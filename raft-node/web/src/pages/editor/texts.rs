@@ -190,6 +190,11 @@ crate::language::texts! {
         "La nouvelle version est en place sur {nodes}.";
     pending(nodes) = "Waiting for {nodes}. A server that is down gets the new version when it returns.",
         "En attente de {nodes}. Un serveur arrêté reçoit la nouvelle version à son retour.";
+    installed(nodes) = "The application is installed on {nodes}.", "L’application est installée sur {nodes}.";
+    not_installed(nodes, missing) = "The application is not installed on {nodes}, so it cannot start there. Missing: {missing}",
+        "L’application n’est pas installée sur {nodes}, et ne peut donc pas y démarrer. Il manque : {missing}";
+    installation_unknown(nodes) = "No answer from {nodes}: the application may be missing there.",
+        "Aucune réponse de {nodes} : l’application y manque peut-être.";
     has_failed(nodes) = "The application has failed on {nodes}. The reason is below.",
         "L’application est en panne sur {nodes}. La raison figure ci-dessous.";
     unstarted = "Not every server accepted the start. Start the module there when the server responds.",
