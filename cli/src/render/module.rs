@@ -26,7 +26,8 @@ pub fn applied(module: &str, answer: &ModuleApplyResponse, dry_run: bool) -> Str
 
 /// One line for the servers that have the application, and a warning for each other one.
 fn installations(all: &[v1::Installation]) -> Vec<String> {
-    let (good, bad): (Vec<_>, Vec<_>) = all.iter().partition(|one| !one.unknown && one.missing.is_empty());
+    let (good, bad): (Vec<&v1::Installation>, Vec<&v1::Installation>) =
+        all.iter().partition(|one| !one.unknown && one.missing.is_empty());
     let nodes: Vec<&str> = good.iter().map(|one| one.node.as_str()).collect();
     let good = (!nodes.is_empty()).then(|| format!("the application is installed on {}\n", nodes.join(", ")));
     let bad = bad.into_iter().map(|v1::Installation { node, missing, unknown }| {

@@ -221,6 +221,8 @@ answers! {
     script(ScriptRequest) -> ScriptResponse = v1::ScriptResponse { limit_reached: true, loops: 3, life: None };
     explain(ExplainRequest) -> ExplainResponse = explained(r);
     counters(CountersRequest) -> CountersResponse = counters();
+    notify_show(NotifyShowRequest) -> NotifyShowResponse;
+    notify_set(NotifySetRequest) -> Done;
     notify_test(NotifyTestRequest) -> NotifyTestResponse =
         v1::NotifyTestResponse { ways: vec![v1::NotifyWay { way: "smtp".into(), ..Default::default() }] };
     drill(DrillRequest) -> DrillResponse = v1::DrillResponse { node: 2, name: "node2".into(), begins_in_ms: 0, for_ms: 10_000 };

@@ -145,6 +145,7 @@ fn body_to_wire(body: &Body) -> Proto {
         Body::RestartEnd { node, begun } => restart_end_to_wire(*node, begun),
         Body::RestartForget { node, begun } => restart_forget_to_wire(*node, begun),
         Body::ClusterRename(name) => Proto::ClusterRename(v1::ClusterRename { name: name.clone() }),
+        Body::NotificationsSet(sealed) => notifications_to_wire(sealed),
         Body::TieBreakSet(to) => tie_break_to_wire(to.as_ref()),
         Body::TieBreakTested { tried, rehearsal } => rehearsed_to_wire(tried, rehearsal),
         Body::ProfileSet(profile) => Proto::ProfileSet(v1::ProfileSet { profile: profile.to_wire() }),
@@ -216,6 +217,7 @@ fn parse_body(body: Proto) -> Result<Body, WireError> {
         Proto::RestartEnd(p) => parse_restart_end(p)?,
         Proto::RestartForget(p) => parse_restart_forget(p)?,
         Proto::ClusterRename(p) => Body::ClusterRename(text::name("ClusterRename.name", p.name)?),
+        Proto::NotificationsSet(p) => Body::NotificationsSet(p.sealed.to_vec().into()),
         Proto::TieBreakSet(p) => Body::TieBreakSet(p.tie_break.map(TieBreak::from_wire).transpose()?),
         Proto::TieBreakRehearsed(p) => parse_rehearsed(p)?,
         Proto::ProfileSet(p) => Body::ProfileSet(Profile::from_wire(p.profile)?),
@@ -248,6 +250,10 @@ fn module_apply_to_wire(module: &ModuleName, outline: &Outline, content: &[u8]) 
 
 fn weight_to_wire(module: &ModuleName, node: NodeId, weight: Weight) -> Proto {
     Proto::WeightSet(v1::WeightSet { module: module.0.clone(), node: node.0, weight: weight.0.into() })
+}
+
+fn notifications_to_wire(sealed: &[u8]) -> Proto {
+    Proto::NotificationsSet(v1::NotificationsSet { sealed: sealed.to_vec().into() })
 }
 
 fn drain_to_wire(module: &ModuleName, limit: Span) -> Proto {

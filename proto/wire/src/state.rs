@@ -43,6 +43,7 @@ impl Wire for ClusterState {
                 .collect(),
             keyring: self.keyring.to_wire(),
             access: self.access.to_wire(),
+            notifications: self.notifications.to_vec().into(),
             lease_bound_ns: self.lease_bound.0,
             retired: self.retired.iter().map(retired_to_wire).collect(),
             restarts: self.restarts.iter().map(restart_to_wire).collect(),
@@ -64,6 +65,7 @@ impl Wire for ClusterState {
             nodes: parse_nodes(p.nodes)?,
             keyring: Wire::from_wire(p.keyring)?,
             access: Wire::from_wire(p.access)?,
+            notifications: p.notifications.to_vec().into(),
             modules: p
                 .modules
                 .into_iter()

@@ -629,6 +629,7 @@ fn state() -> impl Strategy<Value = ClusterState> {
             modules,
             fences,
             rolling_restarts: BTreeMap::new(),
+            notifications: key[..3].into(),
             lease_bound: Span(lease_bound),
             retired: retired.into_iter().collect(),
             maintenance,
@@ -970,4 +971,10 @@ fn a_rolling_restart_of_the_first_version_opens() {
     let stored = b"\x0a\x01a\x10\x07\x1a\x05\x0a\x01b\x10\x05\x20\x05\x28\x03\x32\x01c";
     state.rolling_restarts.push(prost::Message::decode(&stored[..]).unwrap());
     assert_eq!(state.rolling_restarts, [farm_wire::rolling_to_wire(&module, &rolling)]);
+}
+
+#[test]
+fn the_command_for_notifications_stays_readable() {
+    let command = Command::any(Body::NotificationsSet([0xe1].into()));
+    assert_eq!(decode::<Command>(b"\x08\x05\xea\x08\x03\x0a\x01\xe1").unwrap(), command);
 }

@@ -240,6 +240,8 @@ pub enum Body {
         /// The entry that began it.
         begun: EntryId,
     },
+    /// Sets the notifications of the whole farm, which are encrypted. Empty bytes remove them.
+    NotificationsSet(Arc<[u8]>),
     /// Renames the cluster.
     ClusterRename(String),
     /// Sets the tie-break; `None` removes it.
@@ -378,6 +380,7 @@ impl Body {
             Self::RestartBegin { .. } => (1, &[Leases, CanWait]),
             Self::RestartEnd { .. } => (1, &[Epoch, Leases]),
             Self::RestartForget { .. } => (1, &[Leases]),
+            Self::NotificationsSet(_) => (5, &[Asked, Repeatable, CanWait]),
             Self::ClusterRename(_) => (2, &[Asked, CanWait]),
             Self::TieBreakSet(_) => (1, &[Asked, CanWait]),
             Self::TieBreakTested { .. } => (1, &[]),

@@ -137,6 +137,11 @@ kinds! {
         tie_break(to.as_ref());
     TieBreakTested { failure: Fact, unfit: Vec<Fact> } => EventCode::TieBreakRehearsed, "cluster",
         rehearsed(failure, unfit);
+    NotificationsSet { is_removed: bool } => EventCode::NotifySet, "cluster",
+        match is_removed {
+            true => fact!("notify_removed", "the notifications of the farm were turned off"),
+            false => fact!("notify_set", "the notifications of the farm were changed"),
+        };
     ProfileSet { profile: Profile } => EventCode::ProfileSet, "cluster",
         fact!("profile_set", "the timing profile is {profile}", profile = profile_name(*profile));
     LevelFinalized { level: FeatureLevel } => EventCode::LevelFinalized, "cluster",

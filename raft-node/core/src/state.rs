@@ -1,6 +1,7 @@
 //! The replicated state: what every member agrees on. [`ClusterState::apply`] is its only way to change.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::access::Access;
 use crate::electors::Electors;
@@ -42,6 +43,8 @@ pub struct ClusterState {
     pub keyring: Keyring,
     /// Users and API tokens.
     pub access: Access,
+    /// The notifications of the whole farm, encrypted with the data key; empty if none are set.
+    pub notifications: Arc<[u8]>,
     /// Servers in maintenance.
     pub maintenance: BTreeMap<NodeId, Maintenance>,
     /// Planned restarts of daemons, with what longer leases they allow.
@@ -105,6 +108,7 @@ impl ClusterState {
             nodes: BTreeMap::new(),
             keyring: Keyring::default(),
             access: Access::default(),
+            notifications: Arc::default(),
             maintenance: BTreeMap::new(),
             restarts: Restarts::new(),
             modules: BTreeMap::new(),

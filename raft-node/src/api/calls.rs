@@ -14,8 +14,8 @@ use super::dry_run::{self, DryRun};
 use super::refuse::refused;
 use super::{
     Api, Streamed, access, applog, backup, changes, collect, counters, doctor, drafts, events, explain,
-    firewall, keys, levels, login, mirrors, modules, preview, rolling, services, status, survival, tiebreak,
-    users,
+    firewall, keys, levels, login, mirrors, modules, notify, preview, rolling, services, status, survival,
+    tiebreak, users,
 };
 
 /// Implements [`Farm`] from rows of the form `LEVEL call(REQUEST) -> RESPONSE [, dry_run: KIND], audit: ACTION => HANDLER;`,
@@ -228,6 +228,11 @@ calls! {
     Admin profile_set(r: ProfileSetRequest) -> Done, dry_run: Offered,
         audit: action(Verb::Set, fact!("object_profile", "the timing profile to {profile}", profile = word(r.profile())))
         => changes::profile_set(&*api.handles()?, r).await;
+    Admin notify_show(_: NotifyShowRequest) -> NotifyShowResponse, audit: None => notify::show(&*api.handles()?);
+    Admin notify_set(r: NotifySetRequest) -> Done, dry_run: Offered,
+        audit: action(if r.settings.is_some() { Verb::Set } else { Verb::Remove },
+            fact!("object_farm_notifications", "the notifications of the farm"))
+        => notify::set(&*api.handles()?, r).await;
     Admin backup(_: BackupRequest) -> [BackupPart],
         audit: action(Verb::Download, fact!("object_backup", "a backup"))
         => backup::parts(&*api.handles()?);

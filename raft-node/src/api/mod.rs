@@ -23,6 +23,7 @@ mod login;
 pub mod look;
 mod mirrors;
 mod modules;
+mod notify;
 mod passwords;
 pub mod peer;
 mod preview;

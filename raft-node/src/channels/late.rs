@@ -45,11 +45,11 @@ impl MailRetry {
 
     /// Sends the mail again. Returns the result, and the next retry if one is needed.
     pub async fn resend(self, now: BootTime) -> (Delivery, Option<Self>) {
-        let result = self.smtp.send(&self.subject, &self.body).await;
+        let (name, result) = (self.smtp.name, self.smtp.send(&self.subject, &self.body).await);
         let smtp = result.as_ref().err().and_then(|missed| missed.later.clone());
         let left = self.left.saturating_sub(1);
         let retry =
             smtp.filter(|_| left > 0).map(|smtp| Self { smtp, due: now + RETRY_INTERVAL, left, ..self });
-        (("smtp", result), retry)
+        ((name, result), retry)
     }
 }

@@ -1,6 +1,7 @@
 //! The notification channels: mail and an external program.
 
 mod command;
+pub mod farm;
 mod late;
 mod smtp;
 
@@ -30,6 +31,8 @@ pub enum Channel {
     Smtp(Smtp),
     /// By a program.
     Command(Command),
+    /// By the program that is set for the whole farm.
+    FarmCommand(Command),
 }
 
 /// The name of a channel, and the result of sending a message through it.
@@ -39,10 +42,11 @@ impl Channel {
     /// Sends one message through this channel.
     async fn send(&self, subject: &str, body: &str) -> Delivery {
         match self {
-            Self::Smtp(smtp) => ("smtp", smtp.send(subject, body).await),
-            Self::Command(command) => {
+            Self::Smtp(smtp) => (smtp.name, smtp.send(subject, body).await),
+            Self::Command(command) | Self::FarmCommand(command) => {
+                let name = if matches!(self, Self::Command(_)) { "command" } else { "farm command" };
                 let done = command.run(subject, body).await;
-                ("command", done.map_err(|why| Undelivered { all_failed: true, why, later: None }))
+                (name, done.map_err(|why| Undelivered { all_failed: true, why, later: None }))
             }
         }
     }

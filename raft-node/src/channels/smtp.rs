@@ -1,11 +1,13 @@
 //! Sends mail (RFC 5321), by default over TLS (RFC 8314).
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use farm_core::{Fact, fact};
+use farm_proto::v1;
 use farm_telemetry::redact::redact;
 use futures::{StreamExt, stream};
 use lettre::address::Envelope;
@@ -71,13 +73,41 @@ pub enum TlsMode {
     Tls,
 }
 
+/// Where the password of the user is.
+#[derive(Clone, PartialEq, Eq)]
+enum Password {
+    File(PathBuf),
+    Text(String),
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Password(secret)")
+    }
+}
+
+impl Password {
+    async fn read(&self) -> Result<String, String> {
+        match self {
+            Self::Text(text) => Ok(text.clone()),
+            Self::File(file) => {
+                let bytes =
+                    tokio::fs::read(file).await.map_err(|error| format!("{}: {error}", file.display()))?;
+                Ok(farm_module::text(&bytes).trim().to_owned())
+            }
+        }
+    }
+}
+
 /// A server, the sender and the recipients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Smtp {
+    /// The name of the channel.
+    pub(super) name: &'static str,
     server: String,
     port: Option<u16>,
     tls: TlsMode,
-    user: Option<(String, PathBuf)>,
+    user: Option<(String, Password)>,
     helo_name: Option<String>,
     from: Mailbox,
     to: Vec<Mailbox>,
@@ -96,7 +126,7 @@ impl Smtp {
             return Err("[notify.smtp] to: there is no recipient".into());
         }
         let user = match (section.user, section.password_file) {
-            (Some(user), Some(file)) => Some((user, file)),
+            (Some(user), Some(file)) => Some((user, Password::File(file))),
             (None, None) => None,
             _ => return Err("[notify.smtp]: user and password_file go together".into()),
         };
@@ -111,6 +141,7 @@ impl Smtp {
             ));
         }
         Ok(Self {
+            name: "smtp",
             helo_name: section.helo_name,
             from: mailbox("from", &section.from)?,
             to: section.to.iter().map(|to| mailbox("to", to)).collect::<Result<_, _>>()?,
@@ -119,6 +150,61 @@ impl Smtp {
             tls: section.tls,
             user,
         })
+    }
+
+    /// Validates the settings of the whole farm.
+    ///
+    /// # Errors
+    /// What is wrong, and what to enter instead.
+    pub fn of_farm(settings: &v1::NotifySettings, password: &str) -> Result<Self, Fact> {
+        let v1::NotifySettings { server, user, helo_name, .. } = settings;
+        let mailbox = |text: &String| {
+            text.parse::<Mailbox>().map_err(|_| {
+                fact!(
+                    "mail_address_invalid",
+                    "{text} is not a mail address such as farm@example.org",
+                    text = format!("{text:?}")
+                )
+            })
+        };
+        let tls = match settings.tls.as_str() {
+            "" | "starttls" => TlsMode::Starttls,
+            "tls" => TlsMode::Tls,
+            "none" => TlsMode::None,
+            _ => return Err(fact!("mail_tls_unknown", "the encryption must be starttls, tls or none")),
+        };
+        let port = u16::try_from(settings.port)
+            .map_err(|_| fact!("mail_port_invalid", "the port must be 1 to 65535"))?;
+        let is_host = server.parse::<IpAddr>().is_ok() || is_fqdn(&format!("host.{server}"));
+        let mistake = if !is_host {
+            fact!(
+                "mail_server_invalid",
+                "the mail server must be a host name such as mail.example.org, or an IP address, without a port"
+            )
+        } else if settings.from.is_empty() || settings.to.is_empty() {
+            fact!("mail_address_missing", "a mail needs a sender and at least one recipient")
+        } else if user.is_empty() != password.is_empty() {
+            fact!(
+                "mail_login_incomplete",
+                "a login needs both a user and a password; enter them again if the server, the port or the user changes"
+            )
+        } else if !user.is_empty() && tls == TlsMode::None {
+            fact!("mail_login_in_clear", "a login needs encryption: choose starttls or tls")
+        } else if !helo_name.is_empty() && !is_fqdn(helo_name) {
+            fact!("mail_helo_invalid", "the HELO name must be a full host name such as node1.example.org")
+        } else {
+            return Ok(Self {
+                name: "farm smtp",
+                server: server.clone(),
+                port: (port != 0).then_some(port),
+                tls,
+                user: (!user.is_empty()).then(|| (user.clone(), Password::Text(password.into()))),
+                helo_name: (!helo_name.is_empty()).then(|| helo_name.clone()),
+                from: mailbox(&settings.from)?,
+                to: settings.to.iter().map(mailbox).collect::<Result<_, _>>()?,
+            });
+        };
+        Err(mistake)
     }
 
     /// Sends a separate mail to each recipient, so that one that is refused does not affect the others.
@@ -207,11 +293,8 @@ impl Smtp {
         if let Some(port) = self.port {
             builder = builder.port(port);
         }
-        if let Some((user, file)) = &self.user {
-            let password = tokio::fs::read(file).await;
-            let password = password.map_err(|error| format!("{}: {error}", file.display()))?;
-            let password = farm_module::text(&password);
-            builder = builder.credentials(Credentials::new(user.clone(), password.trim().to_owned()));
+        if let Some((user, password)) = &self.user {
+            builder = builder.credentials(Credentials::new(user.clone(), password.read().await?));
         }
         Ok(builder.build())
     }

@@ -211,3 +211,38 @@ fn a_daemon_without_anybody_to_tell_says_so() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+#[ignore = "slow"]
+fn settings_of_the_whole_farm_reach_every_node_without_a_restart() -> Result<()> {
+    let farm = Farm::up("notify-farm", Mode::Directed)?;
+    let mail = Mail::start(&farm)?;
+    let set = [
+        "notify",
+        "set",
+        "--smtp",
+        "10.77.0.50",
+        "--tls",
+        "none",
+        "--after",
+        "1s",
+        "--from",
+        "farm@example.org",
+        "--to",
+    ];
+    farm.refuses(ONE, &[&set[..], &["nobody"]].concat(), "notify_invalid")?;
+    let asked = farm.leader()?;
+    farm.farmctl(asked, &[&set[..], &[OPS]].concat())?;
+    let others = farm.others(asked);
+    for node in &others {
+        shell::await_value("the node has the settings", LIMIT, || {
+            Ok(farm.farmctl(*node, &["notify", "test"]).ok())
+        })?;
+        mail.await_mail(&format!("test message from {node}"))?;
+    }
+    farm.kill_farmd(asked)?;
+    mail.await_mail(&format!("{asked}: node_silent"))?;
+    farm.farmctl(others[0], &["notify", "off"])?;
+    ensure!(farm.farmctl_output(others[0], &["notify", "test"])?.status.code() == Some(8));
+    Ok(())
+}

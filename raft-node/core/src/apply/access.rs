@@ -57,6 +57,15 @@ impl ClusterState {
         }
     }
 
+    pub(super) fn notifications_set(&mut self, sealed: &Arc<[u8]>) -> Done {
+        // Without keys, the password of the mail server could not be encrypted.
+        self.ensure_secured()?;
+        if std::mem::replace(&mut self.notifications, sealed.clone()) == *sealed {
+            return NO_EVENT;
+        }
+        happened(Kind::NotificationsSet { is_removed: sealed.is_empty() })
+    }
+
     fn set_authority(&mut self, authority: &Authority, replaces: Option<&String>) -> Done {
         let current = self.access.authority.as_ref().map(|current| &current.certificate);
         ensure(current == replaces && authority.data_key == self.keyring.data.count, keys_changed)?;

@@ -239,6 +239,7 @@ impl ClusterState {
             }
             Body::RestartEnd { node, begun } => self.restart_end(*node, *begun),
             Body::RestartForget { node, begun } => self.restart_forget(*node, *begun),
+            Body::NotificationsSet(sealed) => self.notifications_set(sealed),
             Body::ClusterRename(name) => self.cluster_rename(name),
             Body::TieBreakSet(tie_break) => self.tie_break_set(tie_break.as_ref()),
             Body::TieBreakTested { tried, rehearsal } => self.tie_break_rehearsed(tried, rehearsal),

@@ -206,6 +206,7 @@ codes! {
     NodeUpdated = "node_updated" => NORMAL;
     NotifyFailed = "notify_failed" => PROBLEM;
     NotifySent = "notify_sent" => NORMAL;
+    NotifySet = "notify_set" => NORMAL;
     PeersAtOdds = "peers_at_odds" => PROBLEM.part(Fault(1));
     ProcessDown = "process_down" => PROBLEM.part(Fault(1)).ended_by(&[ModuleOpened]).cuts();
     ProfileSet = "profile_set" => NORMAL.part(Changed);

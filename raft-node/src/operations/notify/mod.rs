@@ -19,7 +19,7 @@ use tokio::sync::broadcast::error::TryRecvError;
 use tokio::time::{MissedTickBehavior, interval};
 
 pub use self::told::Notified;
-use crate::channels::{Delivery, MailRetry, NotifyConfig};
+use crate::channels::{Delivery, MailRetry, NotifyConfig, farm};
 use crate::health::Health;
 
 /// Interval between checks of the conditions.
@@ -37,13 +37,19 @@ pub struct Notifier {
     pub journal: Journal,
     /// Conditions, status and incidents.
     pub health: Arc<Health>,
-    /// The channels.
+    /// The channels in the farmd.toml of this node.
     pub config: NotifyConfig,
     /// What was sent, and what failed.
     pub told: Arc<Notified>,
 }
 
 impl Notifier {
+    /// The channels of this node, and those of the whole farm.
+    fn channels(&self) -> NotifyConfig {
+        let stored = farm::open(&self.cluster.vault(), &self.cluster.snapshot().state.notifications);
+        self.config.with_farm(NotifyConfig::of_farm(&stored).unwrap_or_default())
+    }
+
     /// Sends a test message, and returns the result of each channel.
     pub async fn test(&self) -> v1::NotifyTestResponse {
         let (node, cluster) = (&self.name, &self.cluster.snapshot().state.name);
@@ -51,7 +57,7 @@ impl Notifier {
         let body =
             format!("{node} sends a message like this when something is not green.\nNothing is wrong.\n")
                 + &self.console_links().await;
-        let deliveries = self.config.deliver(&subject, &body).await;
+        let deliveries = self.channels().deliver(&subject, &body).await;
         let way = |(way, result): Delivery| {
             let failed = result.err().map(|missed| missed.why).unwrap_or_default();
             v1::NotifyWay { way: way.into(), coded_failed: farm_wire::coded(&failed), failed: failed.text }
@@ -67,29 +73,37 @@ impl Notifier {
 
     /// Checks the conditions and sends notifications while this node is a member.
     pub async fn run(self: Arc<Self>) {
-        let config = self.config.clone();
-        if config.channels.is_empty() {
-            return;
-        }
+        let mut config = self.channels();
         let mut notices = Notices::new(config.patience);
         let (_, mut events) = self.journal.tail(0);
         let mut ticks = interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut was_sender = false;
-        let mut retry: Option<MailRetry> = None;
+        let mut retries: Vec<MailRetry> = Vec::new();
         loop {
             ticks.tick().await;
             if !self.cluster.snapshot().state.is_founded() {
                 // This node has just joined, and has not received the state yet.
                 continue;
             }
+            let latest = self.channels();
+            if latest != config {
+                // The new recipients have not heard of the problems that are open, and earlier failures were those of other settings.
+                (notices, retries, config) = (Notices::new(latest.patience), Vec::new(), latest);
+                self.told.clear();
+            }
             loop {
                 match events.try_recv() {
-                    Ok(event) if self.is_critical(&event) => notices.note(&event.text),
+                    Ok(event) if !config.channels.is_empty() && self.is_critical(&event) => {
+                        notices.note(&event.text)
+                    }
                     Ok(_) | Err(TryRecvError::Lagged(_)) => {}
                     Err(TryRecvError::Empty) => break,
                     Err(TryRecvError::Closed) => return,
                 }
+            }
+            if config.channels.is_empty() {
+                continue;
             }
             let is_sender = self.cluster.role().leader.is_none_or(|leader| leader == self.cluster.me());
             let open = self.open(is_sender, config.yellow).await;
@@ -103,13 +117,14 @@ impl Notifier {
             }
             was_sender = is_sender;
             if let Some(message) = notices.due(farm_lease::now()) {
-                self.send(&mut notices, &message, &mut retry).await;
+                self.send(&mut notices, &message, &mut retries).await;
             }
-            if let Some(due) = retry.take_if(|retry| retry.is_due(farm_lease::now())) {
+            if let Some(at) = retries.iter().position(|retry| retry.is_due(farm_lease::now())) {
+                let due = retries.remove(at);
                 let subject = due.subject().to_owned();
                 let (deliveries, left) = due.resend(farm_lease::now()).await;
                 self.report(&subject, &[deliveries]);
-                retry = left;
+                retries.extend(left);
             }
             self.told.set_open(notices.told().cloned().collect());
         }
@@ -155,14 +170,14 @@ impl Notifier {
         .collect()
     }
 
-    async fn send(&self, notices: &mut Notices, message: &Message, retry: &mut Option<MailRetry>) {
+    async fn send(&self, notices: &mut Notices, message: &Message, retries: &mut Vec<MailRetry>) {
         let cluster = self.cluster.snapshot().state.name.clone();
         let about = message.new.first().or(message.over.first()).or(message.passed.first());
         let about = about.map(|open| open.resource.clone()).unwrap_or_default();
         let story = self.health.why(v1::WhyRequest { about, at_ms: 0 }).await.lines;
         let subject = message.subject(&cluster);
         let body = message.body(&self.name, &story) + &self.console_links().await;
-        let deliveries = self.config.deliver(&subject, &body).await;
+        let deliveries = self.channels().deliver(&subject, &body).await;
         let now = farm_lease::now();
         // One successful channel is enough; the others do not get everything twice.
         if deliveries.iter().any(|(_, result)| result.as_ref().err().is_none_or(|missed| !missed.all_failed))
@@ -170,7 +185,8 @@ impl Notifier {
             notices.delivered(now, message);
             self.journal.note(EventCode::NotifySent, fact!("notify_sent", "sent: {subject}", subject));
             // This message lists everything that is still open, so it replaces any pending retry.
-            *retry = MailRetry::of(&deliveries, &subject, &body, now);
+            *retries =
+                deliveries.chunks(1).filter_map(|one| MailRetry::of(one, &subject, &body, now)).collect();
         } else {
             notices.failed(now);
         }

@@ -30,6 +30,12 @@ impl Notified {
         *lock(&self.open) = open;
     }
 
+    /// Forgets everything, because the channels have changed.
+    pub fn clear(&self) {
+        lock(&self.open).clear();
+        lock(&self.failures).clear();
+    }
+
     /// The condition of `node` if its last message did not reach all recipients.
     #[must_use]
     pub fn conditions(&self, node: &str) -> Vec<v1::Condition> {

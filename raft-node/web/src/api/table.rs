@@ -221,6 +221,12 @@ routes! {
     POST "/previews" preview: preview, require(&["action"]);
     /// Causes a failure on purpose, if the farm would survive it now.
     POST "/drills" start_drill: drill => long_actions::drill;
+    /// Shows the notifications of the whole farm, without the password.
+    GET "/notifications" show_notifications: notify_show;
+    /// Replaces the notifications of the whole farm.
+    PUT "/notifications" set_notifications: notify_set, require(&["settings"]);
+    /// Removes them.
+    DELETE "/notifications" remove_notifications: notify_set, without(&["settings", "password"]);
     /// Sends a test notification through every channel of the answering node.
     POST "/notifications/test" test_notifications: notify_test;
 

@@ -10,6 +10,7 @@ mod login;
 mod logs;
 mod mirror;
 mod module;
+mod notifications;
 mod overview;
 mod servers;
 mod traffic;
@@ -34,6 +35,7 @@ pub(crate) fn routes() -> Router {
         .merge(logs::routes())
         .merge(mirror::routes())
         .merge(module::routes())
+        .merge(notifications::routes())
         .merge(overview::routes())
         .merge(servers::routes())
 }

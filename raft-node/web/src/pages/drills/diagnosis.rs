@@ -25,11 +25,12 @@ texts! {
     warning = "Warning", "Avertissement";
     advice = "Advice", "Conseil";
     notifications = "Notifications", "Notifications";
-    notifications_about = "Each server sends notifications through the channels in its own farmd.toml, so test each server.",
-        "Chaque serveur envoie ses notifications par les canaux de son propre farmd.toml : testez donc chaque serveur.";
+    notifications_about = "Any server may be the one that sends notifications, so test each server.",
+        "Tout serveur peut avoir à envoyer les notifications : testez donc chaque serveur.";
     send(node) = "Send a test from {node}", "Envoyer un test depuis {node}";
-    no_channel(node) = "{node} has no channel. Add a `[notify]` section to its farmd.toml, and restart its daemon.",
-        "{node} n’a aucun canal. Ajoutez une section `[notify]` à son farmd.toml, puis redémarrez son démon.";
+    no_channel(node) = "{node} has no channel. An administrator can set up notifications for all servers.",
+        "{node} n’a aucun canal. Un administrateur peut configurer les notifications pour tous les serveurs.";
+    set_up = "Set up notifications", "Configurer les notifications";
     sent(channel) = "Sent: {channel}", "Envoyé : {channel}";
     not_sent(channel) = "Not sent: {channel}", "Non envoyé : {channel}";
 }
@@ -62,7 +63,8 @@ fn page(visit: &Visit, found: Option<&[v1::DoctorFinding]>, sent: Option<&[v1::N
             form.card.pad.stack method="post" {
                 h2 { (t.notifications()) }
                 p { (t.notifications_about()) }
-                div.buttons { button.button name="do" value="notify" { (t.send(&node)) } }
+                div.buttons { button.button name="do" value="notify" { (t.send(&node)) }
+                    @if visit.may(farm_proto::Rpc::notify_set) { a.button href="/notifications" { (t.set_up()) } } }
                 div.stack aria-live="polite" { @if let Some(sent) = sent { (channels(t, &node, sent)) } }
                 (other_consoles(visit))
             }

@@ -224,6 +224,7 @@ fn tasks(visit: &Visit) -> Markup {
         (Rpc::maintenance_on, "/servers", t.maintenance(), t.maintenance_about()),
         (Rpc::drill, "/drills", t.drill(), t.drill_about()),
         (Rpc::doctor, "/doctor", t.doctor(), t.doctor_about()),
+        (Rpc::notify_set, "/notifications", t.notifications(), t.notifications_about()),
         (Rpc::backup, "/backup", t.backup(), t.backup_about()),
         (Rpc::collect, "/support", t.support(), t.support_about()),
     ];
