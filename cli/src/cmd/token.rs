@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use farm_proto::v1;
+use serde::Serialize;
 
 use super::done;
 use crate::client::{Daemon, ORDINARY};
@@ -29,6 +30,13 @@ pub enum Token {
         /// When it expires: 12h, 90d, 1y, or a date in UTC, 2030-01-31
         #[arg(long, default_value = "90d", value_parser = validity, value_name = "TIME")]
         expires: Duration,
+        /// Keep a token of this name if it has this role and has not expired, and print nothing; otherwise replace it.
+        /// The command can then be repeated
+        #[arg(long)]
+        update: bool,
+        /// Dry run: only say whether a token would be created
+        #[arg(long, requires = "update")]
+        dry_run: bool,
     },
     /// List the tokens with their roles and expiry dates
     List,
@@ -42,9 +50,12 @@ pub enum Token {
 pub(crate) async fn run(command: Token, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
     match command {
-        Token::Create { name, role, expires } => {
+        Token::Create { name, role, expires, update, dry_run } => {
             let valid_ms = u64::try_from(expires.as_millis()).unwrap_or(u64::MAX);
             let request = v1::TokenCreateRequest { name, role: v1::UserRole::from(role).into(), valid_ms };
+            if update {
+                return create_or_keep(&daemon, request, dry_run, out).await;
+            }
             let answer = daemon.call(ORDINARY, async |mut c| c.token_create(request).await).await?;
             out.hint(&render::token_created(&answer))?;
             out.show(&answer, || format!("{}\n", answer.token)).map(|()| Exit::Done)
@@ -60,4 +71,46 @@ pub(crate) async fn run(command: Token, global: &Global, out: &mut Output<'_>) -
             done(out, &answer, &format!("the token {name} was revoked"))
         }
     }
+}
+
+/// The JSON of `token create --update`.
+#[derive(Serialize)]
+struct Updated {
+    /// A token was created or, in a dry run, would be.
+    changed: bool,
+    #[serde(flatten)]
+    created: Option<v1::TokenCreateResponse>,
+}
+
+async fn create_or_keep(
+    daemon: &Daemon,
+    request: v1::TokenCreateRequest,
+    dry_run: bool,
+    out: &mut Output<'_>,
+) -> Result<Exit, Error> {
+    let all = daemon.call(ORDINARY, async |mut c| c.token_list(v1::TokenListRequest {}).await).await?;
+    let known = all.tokens.into_iter().find(|token| token.name.eq_ignore_ascii_case(request.name.trim()));
+    let changed = known.as_ref().is_none_or(|token| token.expired || token.role != request.role);
+    if !changed || dry_run {
+        let name = &request.name;
+        if !changed {
+            out.hint(&format!("the token {name} is already up to date"))?;
+        }
+        let said = || {
+            if changed {
+                format!("the token {name} would be created\ndry run: nothing was changed\n")
+            } else {
+                String::new()
+            }
+        };
+        return out.show(&Updated { changed, created: None }, said).map(|()| Exit::Done);
+    }
+    if let Some(v1::ApiToken { name, .. }) = known {
+        let outdated = v1::TokenRevokeRequest { name };
+        daemon.call(ORDINARY, async |mut c| c.token_revoke(outdated).await).await?;
+    }
+    let created = daemon.call(ORDINARY, async |mut c| c.token_create(request).await).await?;
+    out.hint(&render::token_created(&created))?;
+    let line = format!("{}\n", created.token);
+    out.show(&Updated { changed, created: Some(created) }, || line).map(|()| Exit::Done)
 }

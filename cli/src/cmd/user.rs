@@ -23,6 +23,15 @@ pub enum User {
         /// What the user may do
         #[arg(long, ignore_case = true)]
         role: UserRole,
+        /// If the user exists, change the role and the password where they differ. The command can then be repeated
+        #[arg(long)]
+        update: bool,
+        /// Use the password only for a new user
+        #[arg(long, requires = "update")]
+        keep_password: bool,
+        /// Dry run: only say whether something would change
+        #[arg(long, requires = "update")]
+        dry_run: bool,
     },
     /// List the users with their roles
     List,
@@ -56,7 +65,16 @@ pub enum User {
 
 pub(crate) async fn run(command: User, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     match command {
-        User::Add { name, role } => add(&name, role.into(), global, out).await,
+        User::Add { name, role, update: false, .. } => add(&name, role.into(), global, out).await,
+        User::Add { name, role, update: true, keep_password, dry_run } => {
+            let role = v1::UserRole::from(role).into();
+            put(
+                v1::UserPutRequest { name, role, password: String::new(), keep_password, dry_run },
+                global,
+                out,
+            )
+            .await
+        }
         User::List => {
             let users = list(&Daemon::connect(global).await?).await?;
             out.show(&users, || render::users(&users)).map(|()| Exit::Done)
@@ -83,6 +101,19 @@ async fn add(name: &str, role: v1::UserRole, global: &Global, out: &mut Output<'
     let request = v1::UserAddRequest { name: name.into(), role: role.into(), password };
     let answer = daemon.call(ORDINARY, async |mut c| c.user_add(request).await).await?;
     done(out, &answer, &format!("{name} can log in with the role {}", render::user_role(role.into())))
+}
+
+async fn put(request: v1::UserPutRequest, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+    let (name, dry_run) = (request.name.clone(), request.dry_run);
+    let (password, daemon) = ask_password(&name, global).await?;
+    let request = v1::UserPutRequest { password, ..request };
+    let answer = daemon.call(ORDINARY, async |mut c| c.user_put(request).await).await?;
+    out.show(&answer, || match (answer.changed, dry_run) {
+        (false, _) => format!("the user {name} is already up to date\n"),
+        (true, true) => format!("the user {name} would be added or changed\ndry run: nothing was changed\n"),
+        (true, false) => format!("the user {name} was added or changed\n"),
+    })?;
+    Ok(Exit::Done)
 }
 
 async fn set_password(name: &str, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {

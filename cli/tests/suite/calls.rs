@@ -180,6 +180,7 @@ answers! {
     user_list(UserListRequest) -> UserListResponse;
     user_add(UserAddRequest) -> Done;
     user_set(UserSetRequest) -> Done;
+    user_put(UserPutRequest) -> UserPutResponse;
     user_remove(UserRemoveRequest) -> Done;
     token_list(TokenListRequest) -> TokenListResponse;
     token_create(TokenCreateRequest) -> TokenCreateResponse;

@@ -241,6 +241,10 @@ calls! {
         audit: action(Verb::Add, fact!("object_new_user", "the user {name} with the role {role}",
             name = shown(&r.name), role = word(r.role())))
         => users::add(&*api.handles()?, &api.passwords, r).await;
+    Admin user_put(r: UserPutRequest) -> UserPutResponse,
+        audit: action(Verb::Set, fact!("object_new_user", "the user {name} with the role {role}",
+            name = shown(&r.name), role = word(r.role()))).unless(r.dry_run)
+        => users::put(&*api.handles()?, &api.passwords, r).await;
     Admin user_set(r: UserSetRequest) -> Done,
         audit: user_set(&r)
         => users::set(&*api.handles()?, &api.passwords, r).await;

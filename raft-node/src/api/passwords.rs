@@ -76,6 +76,19 @@ impl Passwords {
         hash(turn, verify).await?.map_err(too_early)
     }
 
+    /// Whether `password` is the `stored` one. It is for administrators, so it counts as no attempt to log in.
+    pub(super) async fn matches(
+        &self,
+        cluster: &Cluster,
+        name: &str,
+        stored: Arc<[u8]>,
+        password: String,
+    ) -> Result<bool, Status> {
+        let (vault, name) = (cluster.vault(), name.to_owned());
+        let verify = move || password::verify(&vault, &name, Some(&stored[..]), &password);
+        hash(self.turn.clone().lock_owned().await, verify).await
+    }
+
     fn enqueue(&self, address: IpAddr) -> Result<Slot, Status> {
         self.waiting.take(address).ok_or_else(|| {
             throttled(fact!("logins_in_progress", "too many logins are in progress"), Span::seconds(1))

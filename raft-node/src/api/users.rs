@@ -16,7 +16,7 @@ use tonic::Status;
 use super::changes::propose;
 use super::passwords::Passwords;
 use super::refuse::{invalid, refused};
-use super::{Api, login};
+use super::{Api, dry_run, login};
 use crate::handles::Handles;
 
 /// How long a token is valid if the request does not say.
@@ -75,6 +75,33 @@ pub(super) async fn set(
         }
     };
     change(handles, AccessChange::SetUser { name, role, password }).await
+}
+
+pub(super) async fn put(
+    handles: &Handles,
+    passwords: &Passwords,
+    request: v1::UserPutRequest,
+) -> Result<v1::UserPutResponse, Status> {
+    let (name, role, cluster) = (normalized(&request.name), parse_role(request.role)?, &handles.cluster);
+    let known = cluster.snapshot().state.access.users.get(&name).cloned();
+    let wanted = match known {
+        None => {
+            let password = passwords.seal(cluster, &name, request.password).await?;
+            AccessChange::AddUser(name, User::new(role, password))
+        }
+        Some(user) => {
+            let is_kept = request.keep_password
+                || passwords.matches(cluster, &name, user.password.clone(), request.password.clone()).await?;
+            if is_kept && user.role == role {
+                return Ok(v1::UserPutResponse { changed: false });
+            }
+            let password =
+                if is_kept { None } else { Some(passwords.seal(cluster, &name, request.password).await?) };
+            AccessChange::SetUser { name, role: Some(role), password }
+        }
+    };
+    dry_run::scope(request.dry_run, change(handles, wanted)).await?;
+    Ok(v1::UserPutResponse { changed: true })
 }
 
 pub(super) async fn password_link(

@@ -234,6 +234,8 @@ routes! {
     GET "/users" list_users: user_list;
     /// Adds a user.
     POST "/users" add_user: user_add, require(&["name", "role", "password"]);
+    /// Adds a user, or gives an existing one this role and password. It can be repeated.
+    PUT "/users/{name}" put_user: user_put, require(&["role", "password"]);
     /// Changes the role or the password of a user.
     PATCH "/users/{name}" set_user: user_set;
     /// Creates a link with which the user chooses a password. With a role, it adds the user.
