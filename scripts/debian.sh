@@ -9,8 +9,8 @@ cd "$(dirname "$0")/.."
 
 release=${1:?name a release: bookworm or trixie}
 packages=systemd-sysv,dbus,linux-image-amd64,initramfs-tools,openssh-server,iproute2,nftables,procps,curl,nginx-light
-# Firewalls and the RPM are tested on one release only.
-[ "$release" != bookworm ] || packages+=,libpam-systemd,ufw,firewalld,rpm
+# Firewalls, the RPM and Ansible are tested on one release only.
+[ "$release" != bookworm ] || packages+=,libpam-systemd,ufw,firewalld,rpm,python3-apt
 [[ $release != *-mirror ]] || packages=drbd-utils,mdadm,e2fsprogs,acl,attr,postgresql,mariadb-server,samba,smbclient,qemu-system-x86,qemu-utils,libvirt-daemon-system,libvirt-clients
 cache=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debian/$release
 root=$cache/root

@@ -15,8 +15,9 @@ TEST=("${DEMO[@]}" g++ ethtool e2fsprogs curl openssl iputils-ping bpftool busyb
     chromium chromium-driver)
 # The guests of the mirror lab; their applications are installed inside. Some of their disks have XFS.
 MIRRORS=("${TEST[@]}" debootstrap zstd xfsprogs xz-utils)
-# Applications in containers and in Java, a load balancer in front of a farm, a server with systemd, servers that need ranges of ports, a pair to switch over.
-TEST_ALL=("${MIRRORS[@]}" media-types podman runc haproxy tomcat10 openssh-client rpm xz-utils zip vsftpd tftpd-hpa keepalived)
+# Applications in containers and in Java, a load balancer in front of a farm, a server with systemd, servers that need ranges of ports, a pair to switch over, the role for Ansible.
+TEST_ALL=("${MIRRORS[@]}" media-types podman runc haproxy tomcat10 openssh-client rpm xz-utils zip vsftpd tftpd-hpa keepalived
+    ansible-core)
 # Small disks, the API, a supervised application; faults of filters, disks and clocks.
 CHAOS=("${DEMO[@]}" ethtool e2fsprogs curl busybox-static bpftool strace libfaketime)
 # What Farm is compared with.

@@ -1,5 +1,6 @@
 //! Farm as an administrator installs it: on Debian with systemd.
 
+mod ansible;
 mod packages;
 mod setup;
 mod shutdown;
