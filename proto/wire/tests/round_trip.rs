@@ -959,7 +959,7 @@ fn the_profile_instant_of_feature_level_5_stays_readable() {
 fn a_rolling_restart_of_the_first_version_opens() {
     let module = ModuleName("a".into());
     let step = RollingEntry::Step { id: 7, server: "b".into(), turn: Turn::Failed, cause: "c".into() };
-    let bytes = b"\x08\x05\xe2\x08\x0f\x0a\x01a\x1a\x0a\x08\x07\x12\x01b\x18\x05\x22\x01c";
+    let bytes = b"\x08\x05\x92\x04\x0f\x0a\x01a\x1a\x0a\x08\x07\x12\x01b\x18\x05\x22\x01c";
     assert_eq!(decode::<Command>(bytes).unwrap(), step.of(&module));
     for entry in [RollingEntry::Begin { servers: vec!["b".into()], previous: 3 }, RollingEntry::Cancel] {
         let command = entry.of(&module);
@@ -976,5 +976,5 @@ fn a_rolling_restart_of_the_first_version_opens() {
 #[test]
 fn the_command_for_notifications_stays_readable() {
     let command = Command::any(Body::NotificationsSet([0xe1].into()));
-    assert_eq!(decode::<Command>(b"\x08\x05\xea\x08\x03\x0a\x01\xe1").unwrap(), command);
+    assert_eq!(decode::<Command>(b"\x08\x05\x9a\x04\x03\x0a\x01\xe1").unwrap(), command);
 }

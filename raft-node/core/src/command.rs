@@ -329,19 +329,7 @@ impl Body {
             Self::Keys(KeyChange::Use(_)) => (3, &[Asked, CanWait]),
             Self::Keys(KeyChange::Rotate(_)) => (3, &[]),
             Self::Keys(KeyChange::ShutOut(_)) => (3, &[Repeatable]),
-            Self::Access(change) => match change {
-                AccessChange::SetClosed(false) => (3, &[Asked, Repeatable, CanWait]),
-                AccessChange::OpenAtSecretJoin => (5, &[Asked]),
-                AccessChange::AddUser(..) | AccessChange::AddFirstAdmin(..) | AccessChange::AddToken(..) => {
-                    (3, &[Asked, CanWait])
-                }
-                AccessChange::SetAuthority { .. } | AccessChange::LogOut(..) => (3, &[CanWait]),
-                // An administrator must always be able to take access away.
-                AccessChange::SetClosed(true) => (3, &[Repeatable]),
-                AccessChange::SetUser { .. } | AccessChange::RemoveUser(_) | AccessChange::RevokeToken(_) => {
-                    (3, &[])
-                }
-            },
+            Self::Access(change) => access_traits(change),
             Self::NodeUpdate(_) | Self::NodeRemove(_) => (1, &[Epoch]),
             Self::NodeAway(_) | Self::NodeBack(_) | Self::NodeLeave(_) | Self::NodeOverrule(_) => (1, &[]),
             Self::TakeOver { .. } => (1, &[Epoch, Electors]),
@@ -415,6 +403,21 @@ impl Body {
         let level = FeatureLevel(self.traits().0);
         let level = if has_other_subnet { level.max(FeatureLevel::ADDRESSES) } else { level };
         if has_range { level.max(FeatureLevel::PORT_RANGES) } else { level }
+    }
+}
+
+const fn access_traits(change: &AccessChange) -> (u32, &'static [Trait]) {
+    use Trait::{Asked, CanWait, Repeatable};
+    match change {
+        AccessChange::SetClosed(false) => (3, &[Asked, Repeatable, CanWait]),
+        AccessChange::OpenAtSecretJoin => (5, &[Asked]),
+        AccessChange::AddUser(..) | AccessChange::AddFirstAdmin(..) | AccessChange::AddToken(..) => {
+            (3, &[Asked, CanWait])
+        }
+        AccessChange::SetAuthority { .. } | AccessChange::LogOut(..) => (3, &[CanWait]),
+        // An administrator must always be able to take access away.
+        AccessChange::SetClosed(true) => (3, &[Repeatable]),
+        AccessChange::SetUser { .. } | AccessChange::RemoveUser(_) | AccessChange::RevokeToken(_) => (3, &[]),
     }
 }
 
