@@ -13,6 +13,7 @@ pub(super) fn what_to_type(language: Language, code: &str) -> Option<String> {
         "bad_reason" => ("enter one short line", "saisissez une seule ligne courte"),
         "bad_until" => ("choose a time in the future", "choisissez une date future"),
         "bad_weight" => ("enter a whole number from 0 to 65535", "saisissez un nombre entier de 0 à 65535"),
+        "notify_invalid" => ("correct that, and save again", "corrigez cela, puis enregistrez à nouveau"),
         _ => return None,
     };
     Some(language.pick(english, french).into())

@@ -137,12 +137,6 @@ fn form(visit: &Visit, settings: &v1::NotifySettings, problem: Option<&Problem>)
     let or = |stored: &str, usual: &str| if stored.is_empty() { usual.to_owned() } else { stored.to_owned() };
     let port = if settings.port == 0 { String::new() } else { settings.port.to_string() };
     let yellow = if visit.form.has("server") { visit.form.has("yellow") } else { settings.yellow };
-    // The next step of a wrong value is a command, and the message already says what to enter.
-    let error = problem.map(|problem| {
-        let mut fact = facts::problem(t.0, problem);
-        fact.remedy.take_if(|_| problem.code == "notify_invalid");
-        ui::error(ui::fact(t.0, &fact))
-    });
     html! {
         form #notifications .card.pad.stack method="post" action=(PATH) {
             h2 { (t.mail()) }
@@ -164,7 +158,7 @@ fn form(visit: &Visit, settings: &v1::NotifySettings, problem: Option<&Problem>)
                 (field("pause", t.pause()).or(or(&settings.pause, "1m")).text())
             }
             (ui::checkbox("yellow", t.yellow(), yellow))
-            (error.unwrap_or_default())
+            (ui::problem(t.0, problem))
             div.buttons { button.button.first name="do" value="save" { (t.save()) } }
         }
     }

@@ -58,8 +58,13 @@ impl Step {
             ["node", "list", ..] | ["cluster", "check", ..] => page(None, "/servers", t.servers()),
             ["events", ..] => page(None, "/logs", t.events()),
             ["why", ..] => page(Some(Rpc::incidents), "/incidents", t.incidents()),
+            ["notify", "set", ..] => page(Some(Rpc::notify_set), "/notifications", t.settings()),
             ["doctor" | "notify", ..] => page(Some(Rpc::doctor), "/doctor", t.doctor()),
             ["module", "new", ..] => page(Some(Rpc::module_apply), "/new-module", t.add_module()),
+            // The page of the module has the buttons for both.
+            ["module", "restart" | "rollback", module, ..] if all.contains(&"--rolling") => {
+                page(Some(Rpc::module_control), &url(&["modules", module], &[]), t.restart(module))
+            }
             ["module", verb, module, ..] => Self::of_module(t, verb, module, option("--node")),
             ["checker", _, module, ..] => Self::of_module(t, "show", module, None),
             ["node", "invite", ..] => page(Some(Rpc::invite), "/servers", t.add_server()),
@@ -171,6 +176,7 @@ mod tests {
             ("farmctl module applog shop --node node2", "/logs?module=shop&amp;node=node2"),
             ("farmctl module start shop --node node2", "/modules/shop/on/node2"),
             ("farmctl module stop shop --wait", "/modules/shop/everywhere"),
+            ("farmctl module rollback shop --revision 7 --rolling", "/modules/shop"),
             ("farmctl node maintenance off node2", "/servers/node2"),
             ("farmctl firewall open --module shop", "/firewall?module=shop"),
             ("farmctl access close", "/access#reading"),
