@@ -7,7 +7,8 @@ use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
 use farm_lab::{Mode, Place, Status, shell};
 use farm_tests::farm::{Farm, LIMIT, farmctl_problem};
-use serde_json::Value;
+use farm_tests::web::Caller;
+use serde_json::{Value, json};
 
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 const ONE: Place = ALL[0];
@@ -150,5 +151,27 @@ fn a_module_that_cannot_spare_its_clients_is_refused() -> Result<()> {
     farm.refuses(ONE, &ROLL, "rolling_restart_impossible")?;
     let next = await_condition(&farm, "restart_pending")?;
     ensure!(next == "farmctl module restart shop --node node1", "{next}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn another_server_follows_the_operation_of_the_api() -> Result<()> {
+    let (farm, _app) = counting("roll-api")?;
+    let token = farm.create_token(ONE, "deploy", "control")?;
+    let begun = Caller::new(&farm, ONE)?
+        .with_token(&token)
+        .api("POST", "/modules/shop/rolling-restart", &json!({}))?
+        .json(202)?;
+    let operation = format!("/operations/{}", begun["operation"]["id"].as_str().context("an operation")?);
+    let other = Caller::new(&farm, ALL[1])?.with_token(&token);
+    shell::await_value("the operation is done", LIMIT, || {
+        let state = other.api("GET", &operation, &json!({}))?.json(200)?;
+        ensure!(state["state"] != "failed", "{state}");
+        Ok((state["state"] == "done").then_some(()))
+    })?;
+    for node in ALL {
+        ensure!(starts(&farm, node)? == 1, "{node}");
+    }
     Ok(())
 }
