@@ -9,8 +9,8 @@ use crate::model::{Membership, Module, ModuleName, Node};
 use crate::reach::Reachability;
 use crate::time::{BootTime, Span};
 
-/// How long a failure must last. A failover restarts the application, so it waits out an election or a crash of the daemon.
-const GRACE: Span = Span::seconds(2);
+/// How long systemd needs to replace a daemon that has crashed: `RestartSec`, and as long again for the start.
+const DAEMON_RESTART: Span = Span::millis(500);
 /// How long the preferred primary must be ready before the application returns to it.
 const FAILBACK_DELAY: Span = Span::seconds(10);
 /// Returns to a preferred primary that keeps failing. Then the application stays where it is until an operator swaps it.
@@ -30,7 +30,18 @@ pub(super) struct Need {
 /// What each mirror needs, and since when.
 pub(super) type Needs = BTreeMap<ModuleName, (Need, BootTime)>;
 
+/// When the next of `needs` becomes due.
+pub(super) fn next_due(needs: &Needs, now: BootTime) -> Option<BootTime> {
+    needs.values().map(|(need, since)| *since + need.delay).filter(|at| *at > now).min()
+}
+
 impl View<'_> {
+    /// How long a failure must last. A failover restarts the application, so it waits out a crash of the daemon and the
+    /// election that may follow.
+    fn grace(&self) -> Span {
+        DAEMON_RESTART + self.timing.election_max
+    }
+
     pub(super) fn mirror_needs(&self) -> Needs {
         let needs = self.state.modules.iter().filter_map(|(name, module)| {
             let need = self.need(module).filter(|_| self.hears_majority())?;
@@ -59,7 +70,7 @@ impl View<'_> {
             (None, Some((reason, delay))) | (Some(_), Some((reason @ Reason::Lost, delay))) => {
                 handover(Some(reason), delay)
             }
-            (Some(reason), _) if reason == Reason::Lost || successor.is_none() => handover(None, GRACE),
+            (Some(reason), _) if reason == Reason::Lost || successor.is_none() => handover(None, self.grace()),
             (Some(_), _) => handover(Some(Reason::Lost), RELEASE_TIMEOUT),
             (None, None) if record.failbacks > 0 && mirror.pair.prefer == Some(record.primary) => {
                 need(record.primary, Entry::Stable, STABLE)
@@ -81,14 +92,14 @@ impl View<'_> {
         let Some(primary) = member else { return Some((Reason::Lost, Span::ZERO)) };
         let presence = &self.controller.presence;
         if !self.serves(primary.id) {
-            return Some((Reason::Lost, GRACE));
+            return Some((Reason::Lost, self.grace()));
         }
         if !self.state.takes_part(primary) {
             return Some((Reason::Drained, Span::ZERO));
         }
         if let Some(reason) = mirror.ledger.incapacity() {
             // If both servers are started, the primary may be a moment later.
-            return Some((reason, GRACE));
+            return Some((reason, self.grace()));
         }
         // The primary still runs the application, so a successor that has just returned or keeps failing must wait.
         if !self.is_let_in(successor.id) {
@@ -96,7 +107,7 @@ impl View<'_> {
         }
         let unreached = module.has_clients() && presence.reachability(primary.id) == Reachability::Unreached;
         if unreached && presence.is_better(successor.id, primary.id, self.now, self.timing) {
-            return Some((Reason::Unreached, GRACE));
+            return Some((Reason::Unreached, self.grace()));
         }
         let returns = mirror.pair.prefer == Some(record.primary.peer()) && record.reason != Reason::Swap;
         (returns && record.failbacks < FAILBACKS_MAX).then_some((Reason::Preferred, FAILBACK_DELAY))

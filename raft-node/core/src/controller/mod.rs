@@ -474,7 +474,8 @@ impl Controller {
 
     fn wake(&self, now: BootTime, state: &ClusterState, observed: &Observed, timing: &Timing) -> BootTime {
         let hold = View::new(self, now, state, observed, timing).next_end_of_hold();
-        let next = [self.presence.next(now, observed, timing), self.reports.next(now), hold];
+        let handover = mirrors::next_due(&self.mirrors, now);
+        let next = [self.presence.next(now, observed, timing), self.reports.next(now), hold, handover];
         next.into_iter().flatten().fold(now + timing.renewal, BootTime::min)
     }
 }

@@ -322,7 +322,8 @@ fn the_tie_break_favours_the_data_and_then_the_primary() {
 fn a_lost_primary_is_replaced_after_the_grace_period_and_the_clients_follow() {
     let mut farm = Farm::running(None);
     farm.server(A).cut = true;
-    assert_eq!(farm.handover_after(1_900), None);
+    // The profile `fast`: 75 ms without a renewal, and a grace period of 650 ms.
+    assert_eq!(farm.handover_after(600), None);
     assert_eq!(farm.handover_after(300), Some(Reason::Lost));
     farm.take_over(B);
     assert_eq!(farm.handover_after(500), None);
