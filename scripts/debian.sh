@@ -11,7 +11,7 @@ release=${1:?name a release: bookworm or trixie}
 packages=systemd-sysv,dbus,linux-image-amd64,initramfs-tools,openssh-server,iproute2,nftables,procps,curl,nginx-light
 # Firewalls, the RPM and Ansible are tested on one release only.
 [ "$release" != bookworm ] || packages+=,libpam-systemd,ufw,firewalld,rpm,python3-apt
-[[ $release != *-mirror ]] || packages=drbd-utils,mdadm,e2fsprogs,acl,attr,postgresql,mariadb-server,samba,smbclient,qemu-system-x86,qemu-utils,libvirt-daemon-system,libvirt-clients
+[[ $release != *-mirror ]] || packages=drbd-utils,mdadm,tcpdump,e2fsprogs,acl,attr,postgresql,mariadb-server,samba,smbclient,qemu-system-x86,qemu-utils,libvirt-daemon-system,libvirt-clients
 cache=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debian/$release
 root=$cache/root
 
@@ -44,7 +44,7 @@ extend() {
     rm -rf --one-file-system "$cache"
     mkdir -p "$cache"
     cp -a "$minimal" "$root"
-    write etc/dpkg/dpkg.cfg.d/storage path-include=\*/kernel/drivers/{block,md,dax,net/tun}\* path-exclude=/usr/share/{doc,locale}/\*
+    write etc/dpkg/dpkg.cfg.d/storage path-include=\*/kernel/drivers/{block,md,dax,net/tun,net/wireguard}\* path-exclude=/usr/share/{doc,locale}/\*
     # The initial RAM disk is complete, and the hook of mdadm would add the arrays of this machine.
     write etc/initramfs-tools/update-initramfs.conf update_initramfs=no
     printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$root/usr/sbin/policy-rc.d"

@@ -26,7 +26,12 @@ pub(super) fn details(mirror: &MirrorView<'_>) -> String {
     if let Some(replica) = mirror.active().and_then(MirrorServer::replica) {
         let link = if replica.connected { "connected" } else { "not connected" };
         let port = replica.port;
-        lines.push(format!("replication: {} on TCP ports {port} and {}, {link}", replica.engine, port + 1));
+        let way = if replica.encrypted {
+            format!("encrypted on UDP port {port}")
+        } else {
+            format!("on TCP ports {port} and {}", port + 1)
+        };
+        lines.push(format!("replication: {} {way}, {link}", replica.engine));
     }
     lines.extend(
         mirror.space().map(|(free, total)| format!("volume: {} of {} free", size(free), size(total))),

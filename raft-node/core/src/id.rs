@@ -50,6 +50,8 @@ impl FeatureLevel {
     pub const STANDBY: Self = Self(5);
     /// Lists and ranges of ports.
     pub const PORT_RANGES: Self = Self(5);
+    /// Mirrors that are encrypted, grow, or are mounted without their application.
+    pub const VOLUMES: Self = Self(5);
 }
 
 impl Epoch {

@@ -20,8 +20,8 @@ use crate::mounts::{self, MountTable};
 use crate::retry::retry;
 use crate::volume::{Volume, free_bytes, remove_tree, set_fallback_aside};
 use crate::{
-    Disk, Engine, EngineConfig, EngineStatus, LinkState, LocalCopy, Plan, Scratch, Storage, Survey, content,
-    directories, preflight,
+    Disk, Engine, EngineConfig, EngineStatus, Link, LinkState, LocalCopy, Plan, Scratch, Storage, Survey,
+    content, directories, preflight, tunnel,
 };
 
 /// The storage of this machine.
@@ -34,6 +34,10 @@ impl Storage for Disks {
         survey.problems.extend(preflight::check_engine(plan.engine).err());
         survey.problems.extend(units.iter().filter_map(|unit| preflight::check_unit(unit).err()));
         survey
+    }
+
+    fn check_encryption(&self) -> Result<()> {
+        tunnel::check_encryption()
     }
 
     fn has_volume(&self, plan: &Plan) -> bool {
@@ -49,6 +53,7 @@ impl Storage for Disks {
     }
 
     fn restore_directories(&self, plan: &Plan) -> Result<()> {
+        tunnel::remove(plan.slot)?;
         directories::release(plan, |directory| &directory.original)
     }
 
@@ -173,6 +178,14 @@ impl LocalCopy for DiskCopy {
         free_bytes(&self.root).ok()
     }
 
+    fn prepare_link(&self, link: &Link) -> Result<()> {
+        tunnel::prepare(self.plan.slot, link)
+    }
+
+    fn is_encrypted(&self) -> bool {
+        tunnel::exists(self.plan.slot)
+    }
+
     fn has_files(&self) -> Result<bool> {
         directories::have_files(&self.plan)
     }
@@ -288,6 +301,7 @@ impl LocalCopy for DiskCopy {
         let disk = self.attached_disk()?;
         self.stop()?;
         if self.is_staged() || (fresh && disk == Disk::Complete) {
+            tunnel::remove(self.plan.slot)?;
             self.stage_outgoing()?;
             directories::release(&self.plan, |directory| &directory.outgoing)?;
         } else {

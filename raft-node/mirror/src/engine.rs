@@ -97,6 +97,8 @@ pub struct Link {
     pub port: u16,
     /// Authenticates the peer.
     pub secret: [u8; 32],
+    /// The peer's own address, if the link is encrypted. `local` and `peer` are then inside a tunnel on the UDP port `port`.
+    pub endpoint: Option<IpAddr>,
 }
 
 /// What an engine reports.

@@ -41,6 +41,8 @@ pub struct Observed {
     pub out_of_sync: u64,
     /// The free bytes in the volume, while it is mounted.
     pub free: Option<u64>,
+    /// Whether the last link was set up with encryption.
+    pub encrypted: bool,
     /// The images that were set aside.
     pub kept: Vec<PathBuf>,
 }
@@ -81,6 +83,7 @@ impl Executor {
             verified_equal: status.verified_equal,
             out_of_sync: status.out_of_sync,
             free: engine.mounted.then(|| copy.free_bytes()).flatten(),
+            encrypted: copy.is_encrypted(),
             kept: copy.kept(),
         })
     }
@@ -197,6 +200,7 @@ fn connect(copy: &dyn LocalCopy, link: Option<&Link>) -> Result<()> {
     let link = link.ok_or_else(|| {
         failed(fact!("mirror_link_unknown", "the address or the key of the peer is not known yet"))
     })?;
+    copy.prepare_link(link)?;
     if copy.engine().state()?.primary {
         return copy.engine().lead(link);
     }
@@ -246,8 +250,13 @@ mod tests {
     }
 
     fn run(executor: &Executor, steps: &[Step]) -> EngineState {
-        let link =
-            Link { local: [192, 0, 2, 1].into(), peer: [192, 0, 2, 2].into(), port: 7700, secret: [0; 32] };
+        let link = Link {
+            local: [192, 0, 2, 1].into(),
+            peer: [192, 0, 2, 2].into(),
+            port: 7700,
+            secret: [0; 32],
+            endpoint: None,
+        };
         for step in steps {
             executor.execute(*step, Some(&link)).unwrap();
         }

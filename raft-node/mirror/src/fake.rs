@@ -45,6 +45,7 @@ struct Server {
     has_files: bool,
     /// When those files were last changed, in seconds since 1970.
     changed_s: u64,
+    encrypted: bool,
     kept: Vec<PathBuf>,
     changed: Arc<Notify>,
 }
@@ -177,6 +178,7 @@ impl World {
         let isolated = [source.state.connection, target.state.connection].contains(&LinkState::Isolated);
         if self.cut
             || isolated
+            || source.encrypted != target.encrypted
             || source.state.primary == target.state.primary
             || !source.writes.starts_with(&target.writes)
         {
@@ -270,6 +272,10 @@ impl Storage for Side {
         Survey::default()
     }
 
+    fn check_encryption(&self) -> Result<()> {
+        Ok(())
+    }
+
     fn has_volume(&self, _: &Plan) -> bool {
         self.pair.world().servers[self.index].id.is_some()
     }
@@ -311,6 +317,15 @@ impl LocalCopy for Side {
 
     fn free_bytes(&self) -> Option<u64> {
         None
+    }
+
+    fn prepare_link(&self, link: &Link) -> Result<()> {
+        let is_isolated = |server: &Server| server.state.connection == LinkState::Isolated;
+        self.step("prepare_link", is_isolated, |server| server.encrypted = link.endpoint.is_some())
+    }
+
+    fn is_encrypted(&self) -> bool {
+        self.pair.world().servers[self.index].encrypted
     }
 
     fn has_files(&self) -> Result<bool> {

@@ -25,12 +25,14 @@ mod executor;
 mod loop_device;
 mod md;
 mod mounts;
+mod netlink;
 mod preflight;
 mod retry;
 mod scratch;
 mod selinux;
 mod storage;
 mod tool;
+mod tunnel;
 mod users;
 mod volume;
 
@@ -48,6 +50,7 @@ pub use preflight::{check_engine, check_owners};
 pub use scratch::Scratch;
 pub use selinux::selinux_risks;
 pub use storage::{LocalCopy, Owner, Plan, Storage, Survey};
+pub use tunnel::{check_encryption, tunnel_addresses, tunnel_name};
 
 /// Ignores poisoning, because no value in this crate is left half changed by a panic.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

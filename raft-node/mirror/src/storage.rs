@@ -9,7 +9,7 @@ use farm_core::mirror::{Content, VolumeId};
 use farm_module::EngineKind;
 use tokio::sync::Notify;
 
-use crate::{Engine, Result};
+use crate::{Engine, Link, Result};
 
 /// What one server stores for a mirror module.
 #[derive(Clone, Debug)]
@@ -35,6 +35,12 @@ pub trait Storage: Send + Sync {
     /// Checks whether this server can hold the mirror, without changing any data. `units` are the systemd units of the
     /// application.
     fn preflight(&self, plan: &Plan, units: &[String]) -> Survey;
+
+    /// Checks that this server can encrypt a replication.
+    ///
+    /// # Errors
+    /// What is missing.
+    fn check_encryption(&self) -> Result<()>;
 
     /// Whether the volume exists.
     fn has_volume(&self, plan: &Plan) -> bool;
@@ -75,6 +81,12 @@ pub trait LocalCopy: Send + Sync {
 
     /// The free space in the mounted volume.
     fn free_bytes(&self) -> Option<u64>;
+
+    /// Sets up the encryption of `link`, or removes it, before the engine connects.
+    fn prepare_link(&self, link: &Link) -> Result<()>;
+
+    /// Whether the last link was prepared with encryption, also by an earlier daemon.
+    fn is_encrypted(&self) -> bool;
 
     /// Whether [`move_in`](Self::move_in) would find any file.
     fn has_files(&self) -> Result<bool>;

@@ -209,6 +209,7 @@ impl Definition {
             );
             return Err(Problem::new("level_not_final", fact, "farmctl cluster finalize"));
         }
+        self.replicate.iter().try_for_each(|replicate| replicate.ensure_supported(level))?;
         self.ensure_keys_supported(level)?;
         let needed = Visibility::LEVEL;
         if self.visibility.is_none() || level >= needed {
@@ -229,8 +230,8 @@ impl Definition {
     /// # Errors
     /// `mirror_fixed`.
     pub fn ensure_can_replace(&self, old: &Self) -> Result<(), Problem> {
-        let [old, new] = [old, self].map(|definition| definition.replicate.iter().flat_map(Replicate::fixed));
-        let Some(((key, _), _)) = old.zip(new).find(|(old, new)| old != new) else { return Ok(()) };
+        let Some((new, old)) = self.replicate.as_ref().zip(old.replicate.as_ref()) else { return Ok(()) };
+        let Some(key) = new.changed_fixed_key(old) else { return Ok(()) };
         let fact = fact!(
             "mirror_fixed",
             "[replicate] {key} of {module} cannot change; stop and remove the module, which moves its data back into the directories, then apply it again",

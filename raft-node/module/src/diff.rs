@@ -167,9 +167,8 @@ impl Changes {
     }
 
     fn replicate(&mut self, old: Option<&Replicate>, new: Option<&Replicate>) {
-        let shown = |replicate: &Replicate| replicate.fixed().into_iter().chain(replicate.changeable());
-        let mut old = old.into_iter().flat_map(shown);
-        for (key, after) in new.into_iter().flat_map(shown) {
+        let mut old = old.into_iter().flat_map(Replicate::shown);
+        for (key, after) in new.into_iter().flat_map(Replicate::shown) {
             let before = old.next().and_then(|(_, before)| before);
             self.value(Effect::AtOnce, format!("[replicate] {key}"), (&before, &after), |value| {
                 or_nothing(value.as_ref())

@@ -4,8 +4,9 @@ use core::ops::RangeInclusive;
 use core::time::Duration;
 use std::path::{Component, Path, PathBuf};
 
+use farm_core::id::FeatureLevel;
 use farm_core::model::{ModuleKind, is_name};
-use farm_core::{Fact, fact};
+use farm_core::{Fact, Problem, fact};
 use serde::{Deserialize, Serialize};
 
 use crate::finding::wrong_value;
@@ -94,32 +95,51 @@ pub struct Replicate {
     pub port: Option<u16>,
     /// The time between automatic verifications; `None` disables them.
     pub verify_interval: Option<Duration>,
+    /// The network is not marked as private, so the data goes through a tunnel.
+    pub encrypted: bool,
 }
 
-/// Keys with their values as people read them.
-pub(crate) type Shown<const N: usize> = [(&'static str, Option<String>); N];
+/// The keys that cannot change once the volumes exist.
+const FIXED: [&str; 3] = ["engine", "network", "port"];
 
 impl Replicate {
-    /// The settings that cannot change once the volumes exist.
-    pub(crate) fn fixed(&self) -> Shown<5> {
+    /// The keys with their values as people read them.
+    pub(crate) fn shown(&self) -> [(&'static str, Option<String>); 9] {
         let directories: Vec<_> = self.directories.iter().map(|path| path.to_string_lossy()).collect();
+        let interval = humantime::format_duration(self.verify_interval.unwrap_or_default());
         [
             ("directories", Some(directories.join(", "))),
             ("size", Some(size_text(self.size))),
             ("engine", Some(self.engine.name().into())),
             ("network", self.network.clone()),
             ("port", self.port.map(|port| port.to_string())),
-        ]
-    }
-
-    /// The other settings.
-    pub(crate) fn changeable(&self) -> Shown<3> {
-        let interval = humantime::format_duration(self.verify_interval.unwrap_or_default());
-        [
             ("nodes", self.nodes.as_ref().map(|nodes| nodes.join(", "))),
             ("prefer", self.prefer.clone()),
             ("verify_interval", Some(interval.to_string())),
+            ("private_network", Some((!self.encrypted).to_string())),
         ]
+    }
+
+    pub(crate) fn ensure_supported(&self, level: FeatureLevel) -> Result<(), Problem> {
+        if !self.encrypted || level >= FeatureLevel::VOLUMES {
+            return Ok(());
+        }
+        let fact = fact!(
+            "encryption_needs_level",
+            "encrypted replication needs feature level {needed}, but the cluster uses {level}: finish the upgrade, or write private_network = true under [replicate] if only trusted machines can reach the network",
+            needed = FeatureLevel::VOLUMES,
+            level
+        );
+        Err(Problem::new("level_not_final", fact, "farmctl cluster finalize"))
+    }
+
+    /// The first key that cannot change, but differs from `old`.
+    pub(crate) fn changed_fixed_key(&self, old: &Self) -> Option<&'static str> {
+        let mut pairs = old.shown().into_iter().zip(self.shown());
+        if old.directories.iter().any(|path| !self.directories.contains(path)) || old.size != self.size {
+            return Some(if old.size == self.size { "directories" } else { "size" });
+        }
+        pairs.find(|(old, new)| FIXED.contains(&old.0) && old != new).map(|((key, _), _)| key)
     }
 }
 
@@ -131,7 +151,7 @@ pub(crate) fn read<'t>(
 ) -> Option<Replicate> {
     if kind == Some(ModuleKind::Mirror) && !root.contains("replicate") {
         let fact = fact!("key_missing", "{key} is missing", key = "[replicate]");
-        let remedy = fact!("add_replicate", "add it, with the keys directories, size and private_network");
+        let remedy = fact!("add_replicate", "add it, with the keys directories and size");
         reader.found.line(root.line, fact, remedy);
     }
     let mut table = reader.table(root, "replicate")?;
@@ -144,7 +164,7 @@ pub(crate) fn read<'t>(
     let directories = read_directories(reader, &mut table);
     reader.need(&table, "size", "\"20GiB\"");
     let size = reader.size(&mut table, "size", SIZE, "20GiB");
-    require_private_network(reader, &mut table);
+    let encrypted = reader.flag(&mut table, "private_network").is_none_or(|private| !private.value);
     let nodes = read_nodes(reader, &mut table);
     let prefer = read_prefer(reader, &mut table, nodes.as_ref());
     let network = reader.text(&mut table, "network").map(|name| name.value);
@@ -155,22 +175,7 @@ pub(crate) fn read<'t>(
     let verify_interval = Some(interval.unwrap_or(VERIFY_INTERVAL)).filter(|interval| !interval.is_zero());
     reader.finish(table);
     let size = size?.next_multiple_of(1 << 20);
-    Some(Replicate { directories, size, nodes, prefer, network, engine, port, verify_interval })
-}
-
-fn require_private_network<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>) {
-    let missing = (!table.contains("private_network")).then_some(At { value: false, line: table.line });
-    if let Some(At { value: false, line }) = reader.flag(table, "private_network").or(missing) {
-        let fact = fact!(
-            "replicate_not_private",
-            "replication is not encrypted, and its network is not marked as private"
-        );
-        let remedy = fact!(
-            "mark_private",
-            "if only trusted machines can reach that network, write private_network = true under [replicate]"
-        );
-        reader.found.line(line, fact, remedy);
-    }
+    Some(Replicate { directories, size, nodes, prefer, network, engine, port, verify_interval, encrypted })
 }
 
 fn read_directories<'t>(reader: &mut Reader<'t>, table: &mut Table<'t>) -> Vec<PathBuf> {

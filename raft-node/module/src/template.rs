@@ -9,7 +9,7 @@ use crate::finding::SETTINGS;
 /// The names of the templates for applications that run on all servers.
 pub const TEMPLATES: [&str; 6] = ["nginx", "apache", "tomcat", "haproxy", "service", "container"];
 
-/// The names of the templates for mirrors. They are not valid until the operator has set `private_network`.
+/// The names of the templates for mirrors.
 pub const MIRROR_TEMPLATES: [&str; 5] = ["postgresql", "mariadb", "samba", "kvm", "mirror"];
 
 /// The names of the templates for standby modules.
@@ -97,14 +97,10 @@ mod tests {
     use crate::Definition;
 
     #[test]
-    fn mirror_templates_are_valid_once_the_network_is_declared_private() {
+    fn mirror_templates_are_valid_and_encrypted() {
         for name in MIRROR_TEMPLATES {
-            let mut files = template(name).unwrap();
-            assert!(Definition::parse("shop", files.clone()).is_err(), "{name}");
-            let settings = &mut files.0.get_mut(SETTINGS).unwrap().bytes;
-            *settings =
-                String::from_utf8_lossy(settings).replace("_network = false", "_network = true").into_bytes();
-            assert!(Definition::parse("shop", files).unwrap().replicate.is_some(), "{name}");
+            let definition = Definition::parse("shop", template(name).unwrap()).unwrap();
+            assert!(definition.replicate.unwrap().encrypted, "{name}");
         }
     }
 

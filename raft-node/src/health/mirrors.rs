@@ -107,16 +107,7 @@ fn redundancy(mirror: &MirrorView<'_>, now_ms: u64) -> Option<v1::Condition> {
             condition(ConditionCode::MirrorResynchronizing, module, resync(module, node, done), &show(module))
         }
         _ if is_cut_off && age(primary).min(age(peer)) > CONNECT_TIMEOUT.as_millis() => {
-            let port = peer.replica()?.port;
-            let cause = fact!(
-                "mirror_no_connection",
-                "{module} is not replicated: {primary} and {node} have no connection on TCP ports {port} and {next}",
-                module,
-                primary = primary.name,
-                node,
-                port,
-                next = port + 1
-            );
+            let cause = disconnected(module, primary.name, node, peer.replica()?);
             condition(
                 ConditionCode::MirrorDisconnected,
                 module,
@@ -142,6 +133,29 @@ fn redundancy(mirror: &MirrorView<'_>, now_ms: u64) -> Option<v1::Condition> {
         }
     };
     Some(v1::Condition { since_ms: age(primary), ..found })
+}
+
+fn disconnected(module: &str, primary: &str, node: &str, replica: &v1::Replica) -> Fact {
+    let port = replica.port;
+    if replica.encrypted {
+        return fact!(
+            "mirror_no_tunnel",
+            "{module} is not replicated: {primary} and {node} have no connection through their tunnel on UDP port {port}",
+            module,
+            primary,
+            node,
+            port
+        );
+    }
+    fact!(
+        "mirror_no_connection",
+        "{module} is not replicated: {primary} and {node} have no connection on TCP ports {port} and {next}",
+        module,
+        primary,
+        node,
+        port,
+        next = port + 1
+    )
 }
 
 /// The time is in whole minutes, because `watch --plain` prints a line for every change.

@@ -14,7 +14,7 @@ use farm_proto::v1;
 use farm_view::firewall::{Manager, Ports, Rule, Side};
 use tokio::process::Command;
 
-use super::mirrors;
+use super::mirrors::{self, ReplicationRules};
 use crate::config::Config;
 
 /// Both managers are Python programs, which take about a second on a busy machine.
@@ -134,10 +134,13 @@ async fn module_rules(
         return Ok(Vec::new());
     };
     let mut rules = service_rules(node, module);
-    if let Some((own, rule)) = mirrors::firewall_rule(vault, state, name, &node.name) {
+    if let Some(ReplicationRules { address, outer, inner }) =
+        mirrors::firewall_rules(vault, state, name, &node.name)
+    {
         let mut links = links::list(&Netlink::open()?).await?.into_iter();
-        let link = links.find(|link| link.addresses.iter().any(|net| net.addr() == own));
-        rules.extend(link.map(|link| (link.name, vec![rule])));
+        let link = links.find(|link| link.addresses.iter().any(|net| net.addr() == address));
+        rules.extend(link.map(|link| (link.name, vec![outer])));
+        rules.extend(inner.map(|(tunnel, rule)| (tunnel, vec![rule])));
     }
     Ok(rules)
 }

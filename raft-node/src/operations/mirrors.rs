@@ -8,6 +8,7 @@ use farm_core::fact;
 use farm_core::model::ModuleName;
 use farm_core::state::ClusterState;
 use farm_doctor::{Finding, Level};
+use farm_mirror::{check_encryption, check_engine, tunnel_addresses, tunnel_name};
 use farm_module::{Definition, Replicate};
 use farm_supervisor::{MirrorRoute, volume_home};
 use farm_view::firewall::{Rule, Side};
@@ -25,38 +26,65 @@ pub fn newest(vault: &Vault, state: &ClusterState, module: &ModuleName) -> Optio
     Definition::parse(&module.0, vault.newest_files(state.modules.get(module)?)?).ok()
 }
 
-/// The address on which `node` replicates a module, and the rule that lets in its peer and no other host.
+/// The rules that let in the peer of a mirror, and no other host.
+pub struct ReplicationRules {
+    /// The address on which this server replicates.
+    pub address: IpAddr,
+    /// The rule for the interface with that address.
+    pub outer: Rule,
+    /// The interface of the tunnel and its rule, because a firewall sees the packets again when they are decrypted.
+    pub inner: Option<(String, Rule)>,
+}
+
+/// The rules that `node` needs to replicate a module.
 #[must_use]
-pub fn firewall_rule(
+pub fn firewall_rules(
     vault: &Vault,
     state: &ClusterState,
     module: &ModuleName,
     node: &str,
-) -> Option<(IpAddr, Rule)> {
+) -> Option<ReplicationRules> {
     let mirror = state.mirror(module).ok()?;
-    let side = mirror.pair.side_of(node)?;
-    let MirrorRoute { addresses, port, .. } =
-        MirrorRoute::of(state, mirror, state.modules[module].slot, &replicate(vault, state, module)?).ok()?;
-    let address = addresses[side.peer()].to_string();
-    Some((
-        addresses[side],
-        Rule { side: Side::Source, address, protocol: "tcp", ports: vec![port..=port, port + 1..=port + 1] },
-    ))
+    let (side, slot) = (mirror.pair.side_of(node)?, state.modules[module].slot);
+    let MirrorRoute { addresses, port, encrypted, .. } =
+        MirrorRoute::of(state, mirror, slot, &replicate(vault, state, module)?).ok()?;
+    let tcp = |addresses: [IpAddr; 2]| Rule {
+        side: Side::Source,
+        address: addresses[side.peer()].to_string(),
+        protocol: "tcp",
+        ports: vec![port..=port, port + 1..=port + 1],
+    };
+    let outer = if encrypted {
+        Rule { protocol: "udp", ports: vec![port..=port], ..tcp(addresses) }
+    } else {
+        tcp(addresses)
+    };
+    let inner = encrypted.then(|| (tunnel_name(slot.into()), tcp(tunnel_addresses(&module.0))));
+    Some(ReplicationRules { address: addresses[side], outer, inner })
 }
 
-/// Whether this server, `node`, still has the engine of each of its mirrors. A new kernel may lack it.
+/// Whether this server, `node`, still has the engine and the encryption of each of its mirrors. A new kernel may lack them.
 pub async fn engine_findings(vault: &Vault, state: &ClusterState, node: &str) -> Vec<Finding> {
     let own = state.mirrors().filter(|(_, mirror)| mirror.pair.side_of(node).is_some());
-    let engines: Vec<_> =
-        own.filter_map(|(name, _)| Some((name.0.clone(), replicate(vault, state, name)?.engine))).collect();
-    let findings = engines.into_iter().map(|(module, engine)| match farm_mirror::check_engine(engine) {
-        Ok(()) => Finding::ok(
-            "mirror_engine",
-            module,
-            fact!("mirror_engine_present", "the engine {engine} is available", engine = engine.name()),
-        ),
-        Err(problem) => Finding::new("mirror_engine", Level::Fault, module, problem.observed(), problem.cure),
-    });
+    let mirrors: Vec<_> =
+        own.filter_map(|(name, _)| Some((name.0.clone(), replicate(vault, state, name)?))).collect();
+    let findings =
+        mirrors.into_iter().map(|(module, Replicate { engine, encrypted, .. })| {
+            match check_engine(engine).and_then(|()| if encrypted { check_encryption() } else { Ok(()) }) {
+                Ok(()) => Finding::ok(
+                    "mirror_engine",
+                    module,
+                    fact!(
+                        "mirror_engine_present",
+                        "the engine {engine} is available",
+                        engine = engine.name()
+                    ),
+                ),
+                Err(problem) => {
+                    Finding::new("mirror_engine", Level::Fault, module, problem.observed(), problem.cure)
+                }
+            }
+        });
     tokio::task::spawn_blocking(|| findings.collect()).await.unwrap_or_default()
 }
 

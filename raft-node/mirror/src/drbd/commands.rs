@@ -282,7 +282,8 @@ mod tests {
 
     fn endpoints(role: Role) -> Endpoints {
         let [local, peer] = ["2001:db8::1", "2001:db8::2"].map(|address| address.parse().unwrap());
-        let (local, peer) = role.addresses(&Link { local, peer, port: 7700, secret: [0; 32] });
+        let (local, peer) =
+            role.addresses(&Link { local, peer, port: 7700, secret: [0; 32], endpoint: None });
         Endpoints::new(local, peer)
     }
 

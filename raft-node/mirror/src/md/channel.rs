@@ -1,5 +1,5 @@
 //! A connection from the primary to the secondary. Both prove that they know the secret, then exchange JSON messages. This
-//! replaces the handshake of NBD. As with DRBD, what follows is neither encrypted nor signed.
+//! replaces the handshake of NBD. As with DRBD, only a tunnel encrypts and signs what follows.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -130,7 +130,7 @@ pub(super) fn receive<T: DeserializeOwned>(mut stream: &TcpStream) -> io::Result
     Ok(serde_json::from_slice(&text)?)
 }
 
-pub(super) fn read_array<const N: usize>(reader: &mut impl Read) -> io::Result<[u8; N]> {
+pub(crate) fn read_array<const N: usize>(reader: &mut impl Read) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     reader.read_exact(&mut bytes).map(|()| bytes)
 }

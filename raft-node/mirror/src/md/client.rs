@@ -249,14 +249,14 @@ fn link_file(config: &EngineConfig) -> PathBuf {
     config.directory.join("md-link.json")
 }
 
-/// The link of the last [`Client::start`], for the next daemon.
+/// The link of the last [`Client::start`], for the next daemon. Its tunnel, if it has one, is still in the kernel.
 pub(super) fn saved_link(config: &EngineConfig) -> Option<Link> {
     let (local, peer, port, secret) = serde_json::from_slice(&fs::read(link_file(config)).ok()?).ok()?;
-    Some(Link { local, peer, port, secret })
+    Some(Link { local, peer, port, secret, endpoint: None })
 }
 
 fn save_link(config: &EngineConfig, link: &Link) -> io::Result<()> {
-    if saved_link(config).as_ref() == Some(link) {
+    if saved_link(config) == Some(Link { endpoint: None, ..link.clone() }) {
         return Ok(());
     }
     farm_files::replace(

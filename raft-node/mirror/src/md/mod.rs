@@ -38,6 +38,7 @@ use std::sync::{Arc, Mutex};
 use farm_core::fact;
 
 use self::array::Array;
+pub(crate) use self::channel::read_array;
 use self::client::Client;
 use self::leg::Leg;
 use self::server::Server;

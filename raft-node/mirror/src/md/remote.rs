@@ -5,11 +5,9 @@ use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
-use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket};
-
-use super::channel::read_array;
 use super::superblock::SECTOR;
 use super::{nbd, system};
+use crate::netlink::{self, NESTED, attribute};
 
 /// Far above the devices that other programs pick. A fixed number ensures that a mirror never disconnects another one.
 const FIRST_INDEX: u32 = 7700;
@@ -27,16 +25,6 @@ const SOCKETS: u16 = 7;
 const DEAD_CONN_TIMEOUT: u16 = 8;
 const SOCK_ITEM: u16 = 1;
 const SOCK_FD: u16 = 1;
-
-const CONTROLLER: u16 = 16;
-const GET_FAMILY: u8 = 3;
-const FAMILY_ID: u16 = 1;
-const FAMILY_NAME: u16 = 2;
-const NESTED: u16 = 1 << 15;
-const REQUEST_WITH_ACK: u16 = 1 | 4;
-const ERROR_OR_ACK: u16 = 2;
-/// `nlmsghdr` and `genlmsghdr`.
-const HEADERS: usize = 20;
 
 #[derive(Clone, Copy)]
 pub(super) struct Remote {
@@ -78,44 +66,6 @@ impl Remote {
 
     fn command(self, command: u8, attributes: &[u8]) -> io::Result<()> {
         let index = attribute(INDEX, &self.index.to_ne_bytes());
-        request(family()?, command, &[&index, attributes].concat()).map(drop)
-    }
-}
-
-fn family() -> io::Result<u16> {
-    let reply = request(CONTROLLER, GET_FAMILY, &attribute(FAMILY_NAME, b"nbd\0"))?;
-    let mut rest = reply.as_slice();
-    loop {
-        let length = usize::from(u16::from_ne_bytes(read_array(&mut rest)?));
-        if u16::from_ne_bytes(read_array(&mut rest)?) == FAMILY_ID {
-            return read_array(&mut rest).map(u16::from_ne_bytes);
-        }
-        rest = rest.get(length.saturating_sub(4).next_multiple_of(4)..).unwrap_or_default();
-    }
-}
-
-fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
-    let length = u16::try_from(4 + value.len()).expect("attributes are short");
-    let mut bytes = [&length.to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
-    bytes.resize(bytes.len().next_multiple_of(4), 0);
-    bytes
-}
-
-/// Returns the attributes of the reply.
-fn request(family: u16, command: u8, attributes: &[u8]) -> io::Result<Vec<u8>> {
-    let socket =
-        socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkGeneric)?;
-    let length = u32::try_from(HEADERS + attributes.len()).expect("attributes are short").to_ne_bytes();
-    let (family, flags) = (family.to_ne_bytes(), REQUEST_WITH_ACK.to_ne_bytes());
-    let message = [&length[..], &family, &flags, &[0; 8], &[command, 1, 0, 0], attributes].concat();
-    send(socket.as_raw_fd(), &message, MsgFlags::empty())?;
-    let mut reply = [0; 4096];
-    let length = recv(socket.as_raw_fd(), &mut reply, MsgFlags::empty())?;
-    if reply[4..6] != ERROR_OR_ACK.to_ne_bytes() {
-        return Ok(reply.get(HEADERS..length).unwrap_or_default().to_vec());
-    }
-    match i32::from_ne_bytes(read_array(&mut &reply[16..])?) {
-        0 => Ok(Vec::new()),
-        error => Err(io::Error::from_raw_os_error(-error)),
+        netlink::call("nbd", command, &[&index, attributes].concat())
     }
 }

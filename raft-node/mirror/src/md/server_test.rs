@@ -32,8 +32,13 @@ impl Secondary {
         let leg = Arc::new(Leg::new(image.reopen().unwrap(), LAYOUT.data).unwrap());
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
-        let link =
-            Link { local: address.ip(), peer: address.ip(), port: address.port() - 1, secret: [7; 32] };
+        let link = Link {
+            local: address.ip(),
+            peer: address.ip(),
+            port: address.port() - 1,
+            secret: [7; 32],
+            endpoint: None,
+        };
         Self {
             server: Server::start(listener, &link, leg.clone(), Arc::default()).unwrap(),
             leg,

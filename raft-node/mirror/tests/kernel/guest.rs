@@ -43,7 +43,13 @@ pub fn run(number: u8, engine: EngineKind, size: u64) -> Result<()> {
         size,
         engine,
     };
-    let link = Link { local: address(number), peer: address(3 - number), port: 7700, secret: [7; 32] };
+    let link = Link {
+        local: address(number),
+        peer: address(3 - number),
+        port: 7700,
+        secret: [7; 32],
+        endpoint: None,
+    };
     let executor = Executor::new(Arc::new(Disks), plan, Arc::default());
     for stream in TcpListener::bind((link.local, PORT))?.incoming() {
         let (mut stream, mut request) = (stream?, String::new());

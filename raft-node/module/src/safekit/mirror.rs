@@ -92,16 +92,13 @@ impl Converter<'_> {
         }
     }
 
-    /// Leaves two keys invalid, because only the administrator knows their values.
+    /// Leaves the size invalid, because only the administrator knows it.
     fn volume(&mut self, element: &mut Element) {
         element.take_if("scripts", &["off"]);
         element.take_if("syncdelta", &["0", "0m"]);
         self.settings.set(&REPLICATE.key("size"), "");
         self.settings.set(&REPLICATE.key("private_network"), "false");
-        let text = fact!(
-            "import_replication",
-            "<rfs> becomes [replicate]; enter the size of the volume, and confirm that the network is private"
-        );
+        let text = fact!("import_replication", "<rfs> becomes [replicate]; enter the size of the volume");
         self.adapted(element, text);
         let text = fact!(
             "import_deconfigure",

@@ -49,9 +49,7 @@ fn each_mistake_is_reported_once_with_its_line() {
         ("/etc//shop", "/var/lib/shop/log", 5, "overlaps /var/lib/shop"),
         ("\"1TiB\"", "20", 7, "has no unit"),
         ("1TiB", "1MiB", 7, "is not 64MiB to 15TiB"),
-        ("true", "false", 8, "not marked as private"),
         ("true", "\"yes\"", 8, "is not true or false"),
-        ("private_network = true", "", 2, "not marked as private"),
         ("\"b\", ", "", 9, "is not a list of 2"),
         ("\"b\"", "\"a\"", 9, "listed twice"),
         ("\"b\"", "\"B\"", 9, "not a valid node name"),
@@ -90,6 +88,24 @@ fn the_preferred_primary_can_change_but_the_volume_cannot() {
 }
 
 #[test]
+fn a_mirror_is_encrypted_unless_its_network_is_private() {
+    let private = with("", "").unwrap();
+    assert!(!private.replicate.as_ref().unwrap().encrypted);
+    for new in ["", "private_network = false"] {
+        let encrypted = with("private_network = true", new).unwrap();
+        assert!(encrypted.replicate.as_ref().unwrap().encrypted);
+        assert_eq!(
+            [4, 5].map(|level| encrypted.ensure_supported(FeatureLevel(level)).is_ok()),
+            [false, true]
+        );
+        assert_eq!(
+            diff(Some(&private), &encrypted)[0].text.text,
+            "[replicate] private_network: true → false"
+        );
+    }
+}
+
+#[test]
 fn an_imported_mirror_lacks_only_what_safekit_does_not_know() {
     let config = r#"<safe><macro name="Data" value="/var/lib/pgsql"/>
 <service mode="mirror" defaultprim="NODE1" failover="on">
@@ -109,7 +125,6 @@ fn an_imported_mirror_lacks_only_what_safekit_does_not_know() {
     let file = imported.files.0.get_mut("module.toml").unwrap();
     let mut text = SettingsText::parse(file.as_text().unwrap()).unwrap();
     text.set(&TablePath::Named("replicate").key("size"), "1GiB");
-    text.set(&TablePath::Named("replicate").key("private_network"), "true");
     file.bytes = text.as_str().into();
     let definition = Definition::parse("shop", imported.files).unwrap();
     assert_eq!((definition.processes.len(), definition.checks.len()), (1, 1));

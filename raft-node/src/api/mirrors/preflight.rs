@@ -18,8 +18,8 @@ use crate::operations::mirrors::{newest, replicate};
 /// The problems that one refusal lists. More would hide the first one, to which its cure belongs.
 const LISTED_MAX: usize = 3;
 
-/// `apply` is the command for `definition`. Servers are asked only if a server or a systemd unit is new to the mirror, so
-/// that a script can be corrected while a server is down.
+/// `apply` is the command for `definition`. Servers are asked only if the mirror needs something new of them, so that a
+/// script can be corrected while a server is down.
 pub(in crate::api) async fn check(
     handles: &Handles,
     state: &ClusterState,
@@ -32,10 +32,13 @@ pub(in crate::api) async fn check(
     let mirror = later.mirror(&definition.name)?;
     let same_servers =
         state.mirror(&definition.name).is_ok_and(|before| before.pair.servers == mirror.pair.servers);
-    let known_units = newest(&handles.cluster.vault(), state, &definition.name).map(|before| before.units());
+    let before = newest(&handles.cluster.vault(), state, &definition.name);
+    let known_units = before.as_ref().map(Definition::units);
     let has_new_unit =
         known_units.is_some_and(|known| definition.units().iter().any(|unit| !known.contains(unit)));
-    if same_servers && !has_new_unit {
+    let known = before.as_ref().and_then(|before| before.replicate.as_ref());
+    let needs_more = known.is_some_and(|known| settings.encrypted && !known.encrypted);
+    if same_servers && !has_new_unit && !needs_more {
         return Ok(());
     }
     let port = MirrorRoute::of(&later, mirror, later.modules[&definition.name].slot, settings)?.port;

@@ -183,6 +183,19 @@ fn a_failing_repair_is_retried_and_reported_once() {
 
 #[test]
 #[ignore = "slow"]
+fn the_encryption_is_switched_while_the_application_runs() {
+    let mut trio = Trio::running();
+    for (keys, encrypted) in [("private_network = true", false), ("", true)] {
+        trio.apply(keys);
+        let has_switched = |replica: v1::Replica| replica.connected && replica.encrypted == encrypted;
+        trio.until(|trio| [A, B].iter().all(|node| trio.life(*node).replica.is_some_and(has_switched)));
+        trio.until_redundant(A);
+    }
+    assert_eq!(trio.calls(A), "start_prim");
+}
+
+#[test]
+#[ignore = "slow"]
 fn planned_stops_hand_over() {
     let mut trio = Trio::running();
     let request = v1::MaintenanceOnRequest { node: NAMES[A].into(), ..Default::default() };

@@ -48,7 +48,6 @@ action = "restart"
 [replicate]
 directories = ["/srv/shop"]
 size = "64MiB"
-private_network = true
 "#;
 
 struct Node {

@@ -140,7 +140,7 @@ impl Driver {
         if let Some(bytes) = self.verifier.observe(&observed) {
             self.note_verified(bytes);
         }
-        let step = decision.step.or_else(|| self.renew_link(state, &seen));
+        let step = decision.step.or_else(|| self.renew_link(state, &seen, observed.encrypted));
         if step.is_none() && self.pace.retry_at().is_none() {
             self.recovered();
         }
@@ -286,15 +286,19 @@ impl Driver {
         ))
     }
 
-    /// Ends a link to a former peer, one that waits with an old address or secret, or one whose volumes differ. The next
-    /// decision connects again.
-    fn renew_link(&self, state: &ClusterState, seen: &Observation) -> Option<Step> {
+    /// Ends a link to a former peer, one that waits with an old address or secret, one whose encryption was switched, or one
+    /// whose volumes differ. The next decision connects again.
+    fn renew_link(&self, state: &ClusterState, seen: &Observation, is_encrypted: bool) -> Option<Step> {
         let agreed = self.agreed_link(state).ok().flatten().filter(|_| seen.ledger.is_some())?;
         let is_obsolete = match seen.engine.connection {
             Connection::Waiting => self.link != Some(agreed),
             Connection::Syncing | Connection::InSync => {
                 self.verifier.needs_repair()
-                    || self.link.as_ref().is_some_and(|link| link.peer != agreed.peer)
+                    || is_encrypted != agreed.endpoint.is_some()
+                    || self
+                        .link
+                        .as_ref()
+                        .is_some_and(|link| (link.peer, link.endpoint) != (agreed.peer, agreed.endpoint))
             }
             _ => false,
         };
@@ -304,10 +308,9 @@ impl Driver {
     fn agreed_link(&self, state: &ClusterState) -> Result<Option<Link>, Problem> {
         let Some((mirror, side)) = self.seat(state) else { return Ok(None) };
         let slot = state.modules[&self.name].slot;
-        let MirrorRoute { addresses, port, .. } =
-            MirrorRoute::of(state, mirror, slot, &self.requests.replicate.borrow())?;
+        let route = MirrorRoute::of(state, mirror, slot, &self.requests.replicate.borrow())?;
         let secret = self.context.cluster.vault().derive(&format!("mirror/{}", self.name));
-        Ok(secret.map(|secret| Link { local: addresses[side], peer: addresses[side.peer()], port, secret }))
+        Ok(secret.map(|secret| route.link(&self.name, side, secret)))
     }
 
     async fn take(&mut self, step: Step, state: &ClusterState) {

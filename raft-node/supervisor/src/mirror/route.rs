@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
-use farm_core::mirror::Mirror;
-use farm_core::model::default_mirror_port;
+use farm_core::mirror::{Mirror, Side};
+use farm_core::model::{ModuleName, default_mirror_port};
 use farm_core::state::ClusterState;
 use farm_core::{Problem, fact};
+use farm_mirror::{Link, tunnel_addresses};
 use farm_module::Replicate;
 
 /// The first of the two TCP ports of a mirror.
@@ -23,6 +24,8 @@ pub struct MirrorRoute {
     pub addresses: [IpAddr; 2],
     /// See [`first_port`].
     pub port: u16,
+    /// The engine connects through a tunnel between `addresses`.
+    pub encrypted: bool,
 }
 
 impl MirrorRoute {
@@ -41,7 +44,12 @@ impl MirrorRoute {
         let route = addresses(first).into_iter().flatten().find_map(|(network, address)| {
             let addresses = [*address, *addresses(second)?.get(network)?];
             let is_chosen = replicate.network.as_ref().is_none_or(|chosen| chosen == network);
-            is_chosen.then(|| Self { network: network.clone(), addresses, port: first_port(slot, replicate) })
+            is_chosen.then(|| Self {
+                network: network.clone(),
+                addresses,
+                port: first_port(slot, replicate),
+                encrypted: replicate.encrypted,
+            })
         });
         route.ok_or_else(|| {
             let fact = match &replicate.network {
@@ -61,5 +69,12 @@ impl MirrorRoute {
             };
             Problem::new("mirror_no_network", fact, "farmctl node list")
         })
+    }
+
+    /// The link of the server on `side`.
+    pub(super) fn link(&self, module: &ModuleName, side: Side, secret: [u8; 32]) -> Link {
+        let inner = if self.encrypted { tunnel_addresses(&module.0) } else { self.addresses };
+        let endpoint = self.encrypted.then_some(self.addresses[side.peer()]);
+        Link { local: inner[side], peer: inner[side.peer()], port: self.port, secret, endpoint }
     }
 }

@@ -81,6 +81,7 @@ pub(super) fn replica(observed: &Observed, slot: u8, replicate: &Replicate) -> v
         out_of_sync_bytes: observed.out_of_sync,
         resync: observed.resync.map(progress),
         port: first_port(slot, replicate).into(),
+        encrypted: observed.encrypted,
         kept: observed.kept.iter().map(|path| path.display().to_string()).collect(),
         ..v1::Replica::default()
     }

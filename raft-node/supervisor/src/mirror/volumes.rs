@@ -90,7 +90,13 @@ impl Volumes {
         // The slot and the side are not assigned yet, and do not matter here.
         let plan = self.plan(&definition.name, Layout::new(replicate, 0, Side::A));
         let (storage, units) = (self.storage.clone(), definition.units());
-        blocking(move || storage.preflight(&plan, &units)).await
+        let encrypted = replicate.encrypted;
+        blocking(move || {
+            let mut survey = storage.preflight(&plan, &units);
+            survey.problems.extend(encrypted.then(|| storage.check_encryption()).and_then(Result::err));
+            survey
+        })
+        .await
     }
 
     pub(crate) async fn content(

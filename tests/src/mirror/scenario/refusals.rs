@@ -18,7 +18,9 @@ pub(super) fn run(servers: &Servers, engine: Engine) -> Result<()> {
     };
 
     module.set("private_network", "false")?;
-    refused(&["private_network", "encrypted"])?;
+    let file = two.run("modprobe --remove wireguard; modinfo --filename wireguard")?;
+    let (hide, restore) = (format!("mv {} /hidden", file.trim()), format!("mv /hidden {file}"));
+    mistake(two, &hide, &restore, &["mirror_no_encryption", "private_network"])?;
     module.set("private_network", "true")?;
 
     let (driver, fix) = if engine == Engine::Drbd { ("drbd", "linux-image") } else { ("nbd", "nbd") };

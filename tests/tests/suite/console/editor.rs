@@ -144,7 +144,8 @@ fn a_template_is_filled_in_tested_started_and_rebalanced() -> Result<()> {
     browser.screenshot("new-module")?;
     browser.click("PostgreSQL")?;
     browser.fill("Virtual IP", &app.at.ip().to_string())?;
-    browser.await_text("Still to fill in: Network between the servers")?;
+    browser.await_text("Network between the servers")?;
+    browser.await_no_text("Still to fill in")?;
     browser.screenshot("new-mirror")?;
     browser.click("nginx")?;
     browser.fill("Name of the module", "Small 1")?;

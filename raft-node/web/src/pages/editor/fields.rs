@@ -84,7 +84,7 @@ impl Setting {
 
     /// Whether a template has left this field to the user, who has not filled it in yet.
     pub(super) fn is_unanswered(&self) -> bool {
-        self.value.is_empty() || (self.key == REPLICATE.key("private_network") && self.value == self.default)
+        self.value.is_empty()
     }
 
     pub(super) fn write(&self, typed: &str, text: &mut SettingsText) {

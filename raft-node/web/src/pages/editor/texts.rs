@@ -142,9 +142,9 @@ crate::language::texts! {
     size_hint = "For example 20GiB. Farm reserves it on both servers. You cannot change it later.",
         "Par exemple 20GiB. Farm la réserve sur les deux serveurs. Elle ne pourra plus être modifiée.";
     network = "Network between the servers", "Réseau entre les serveurs";
-    not_private = "Not confirmed", "Non confirmé";
-    private = "Only trusted hosts can access it", "Seuls des hôtes de confiance y ont accès";
-    network_hint = "Replication is not encrypted, so it needs a private network.", "La réplication n’est pas chiffrée : elle exige un réseau privé.";
+    not_private = "Any network: encrypt the replication", "Réseau quelconque : chiffrer la réplication";
+    private = "Private network: do not encrypt", "Réseau privé : ne pas chiffrer";
+    network_hint = "A network is private if only trusted hosts can access it.", "Un réseau est privé si seuls des hôtes de confiance y ont accès.";
     engine = "Replication engine", "Moteur de réplication";
     engine_hint = "Choose md on RHEL, whose kernel has no DRBD.", "Choisissez md sous RHEL, dont le noyau n’a pas DRBD.";
     mirror_servers = "The two servers", "Les deux serveurs";
