@@ -36,6 +36,7 @@ pub(super) fn details(mirror: &MirrorView<'_>) -> String {
     lines.extend(
         mirror.space().map(|(free, total)| format!("volume: {} of {} free", size(free), size(total))),
     );
+    lines.extend(mirror.growing().map(|server| format!("the volume is growing on {}", server.name)));
     lines.extend(mirror.verifying().map(|done| format!("verifying: {}", progress(done))));
     lines.extend(
         mirror.verified().map(|result| format!("verified at {}: {}", time(result.at_ms), verified(result))),

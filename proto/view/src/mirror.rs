@@ -148,6 +148,12 @@ impl<'a> MirrorView<'a> {
         self.replicas().find_map(|replica| Some((replica.free_bytes?, replica.size_bytes)))
     }
 
+    /// A server whose volume does not have the wanted size yet.
+    #[must_use]
+    pub fn growing(&self) -> Option<MirrorServer<'a>> {
+        self.servers.into_iter().find(|server| server.replica().is_some_and(|replica| replica.growing))
+    }
+
     /// The copies that Farm has kept: the server, and the file.
     pub fn kept(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
         self.servers.into_iter().flat_map(|server| {

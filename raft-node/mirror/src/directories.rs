@@ -52,13 +52,19 @@ pub(crate) fn recorded_in(home: &Path) -> Result<Vec<Directory>> {
     }
 }
 
+/// The directories of `plan` that have never been sealed.
+pub(crate) fn unrecorded<'p>(plan: &'p Plan, recorded: &[Directory]) -> Vec<&'p PathBuf> {
+    plan.directories.iter().filter(|path| recorded.iter().all(|known| known.path != **path)).collect()
+}
+
 /// Seals the directories on which the volume is not mounted.
 pub(crate) fn seal(plan: &Plan) -> Result<Vec<Directory>> {
     let mounts = MountTable::read()?;
     let mut directories = recorded(plan)?;
-    if directories.is_empty() {
-        plan.directories.iter().try_for_each(|path| ensure_movable(path, &mounts))?;
-        directories = plan.directories.iter().map(|path| Directory::new(path)).collect();
+    let added = unrecorded(plan, &directories);
+    if !added.is_empty() {
+        added.iter().try_for_each(|path| ensure_movable(path, &mounts))?;
+        directories.extend(added.iter().map(|path| Directory::new(path)));
         let path = manifest(plan);
         farm_files::replace(&path, &serde_json::to_vec_pretty(&directories).at(&path)?).at(&path)?;
     }
@@ -185,7 +191,7 @@ fn unused_name(path: &Path, suffix: &str) -> PathBuf {
     name
 }
 
-fn has_entries(path: &Path) -> Result<bool> {
+pub(crate) fn has_entries(path: &Path) -> Result<bool> {
     match fs::read_dir(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         entries => Ok(entries.at(path)?.next().is_some()),

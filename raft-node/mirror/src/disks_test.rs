@@ -73,6 +73,9 @@ impl Engine for Unreplicated {
     fn abort(&self) -> Result<()> {
         unreachable!()
     }
+    fn grow(&self, _: u64) -> Result<()> {
+        Ok(())
+    }
     fn verify(&self) -> Result<()> {
         unreachable!()
     }
@@ -445,6 +448,53 @@ fn unsuitable_directories_and_sizes_are_refused() {
     assert_eq!(refusals(&second), ["directory_is_mounted"]);
     copy.unmount().unwrap();
     assert_eq!(refusals(&second), ["directory_cannot_seal"]);
+}
+
+#[test]
+fn a_mounted_volume_grows_and_an_interrupted_growth_is_taken_back() {
+    let server = Server::new();
+    let (before, larger) = (server.content(), Plan { size: 128 * MIB, ..server.plan.clone() });
+    let copy = server.start();
+    assert_eq!(refusals(&Plan { size: 250 * MIB, ..server.plan.clone() }), ["volume_no_space"]);
+    copy.volume.extend(larger.size).unwrap();
+    copy.stop().unwrap();
+    assert!(copy.close_if_replaced().unwrap() && server.open().close_if_growth_was_interrupted().unwrap());
+
+    let copy = server.start();
+    assert!(copy.volume.size() == Size::of(64 * MIB) && copy.volume.has_length_for(64 * MIB).unwrap());
+    let filler = File::create(server.data.join("filler")).unwrap();
+    let allocate = |size| rustix::fs::fallocate(&filler, rustix::fs::FallocateFlags::empty(), 0, size);
+    assert!(!copy.is_full() && allocate(80 * MIB).is_err() && copy.is_full());
+    copy.set_plan(larger);
+    copy.grow().unwrap();
+    assert!(copy.extend_file_system().unwrap());
+    assert!(!copy.is_full() && allocate(80 * MIB).is_ok());
+    let table = server.data.join("base/table");
+    assert_eq!(server.content()[&table], before[&table]);
+}
+
+#[test]
+fn an_added_directory_is_mounted_at_once_only_if_it_is_empty() {
+    let mut server = Server::new();
+    let copy = server.start();
+    let [empty, filled] = ["empty", "new/filled"].map(|name| server.disk.join(name));
+    server.plan.directories.push(empty);
+    copy.set_plan(server.plan.clone());
+    copy.add_directories().unwrap();
+    assert!(copy.is_mounted().unwrap());
+
+    populate(&filled, &filled.join("log"));
+    let before = BTreeMap::from_iter(describe(&filled));
+    server.plan.directories.push(filled.clone());
+    assert_eq!(preflight::survey(&server.plan).filled, [filled.as_path()]);
+    copy.set_plan(server.plan.clone());
+    copy.add_directories().unwrap();
+    assert!(!copy.is_mounted().unwrap());
+    copy.mount().unwrap();
+    assert!(copy.is_mounted().unwrap());
+    assert_eq!(BTreeMap::from_iter(describe(&filled)), before);
+    copy.move_out(true).unwrap();
+    assert_eq!(BTreeMap::from_iter(describe(&filled)), before);
 }
 
 #[test]

@@ -55,6 +55,16 @@ pub trait Engine: Send + Sync {
     /// resynchronization repairs the differences.
     fn verify(&self) -> Result<()>;
 
+    /// Moves the metadata to the end of a backing device that has grown, for a volume of `size` bytes. DRBD must be attached,
+    /// and enlarges its device once the peer has grown too. md must be detached, and opened again afterwards.
+    fn grow(&self, size: u64) -> Result<()>;
+
+    /// Whether the metadata at the end of the backing device must be used after an interrupted [`grow`](Self::grow).
+    /// Otherwise the old metadata is still valid.
+    fn has_grown(&self) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Whether a write that this primary has completed may still be in a volatile cache. It does not change before
     /// [`detach`](Self::detach).
     fn needs_flushes(&self) -> bool {

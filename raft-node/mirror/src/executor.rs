@@ -19,7 +19,7 @@ const FREEZE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The storage of one mirror module on this server.
 pub struct Executor {
     storage: Arc<dyn Storage>,
-    plan: Plan,
+    plan: Mutex<Plan>,
     changed: Arc<Notify>,
     copy: Mutex<Option<Arc<dyn LocalCopy>>>,
     /// The result of a mount or unmount that waits for a frozen engine.
@@ -41,6 +41,10 @@ pub struct Observed {
     pub out_of_sync: u64,
     /// The free bytes in the volume, while it is mounted.
     pub free: Option<u64>,
+    /// Whether the volume is mounted, and an application may fail for lack of space in it.
+    pub full: bool,
+    /// The size of the volume, if there is one.
+    pub size: Option<u64>,
     /// Whether the last link was set up with encryption.
     pub encrypted: bool,
     /// The images that were set aside.
@@ -52,7 +56,7 @@ impl Executor {
     /// Touches nothing yet. `changed` is notified when it is worth observing again, except for progress.
     #[must_use]
     pub fn new(storage: Arc<dyn Storage>, plan: Plan, changed: Arc<Notify>) -> Self {
-        Self { storage, plan, changed, copy: Mutex::default(), pending: Mutex::default() }
+        Self { storage, plan: Mutex::new(plan), changed, copy: Mutex::default(), pending: Mutex::default() }
     }
 
     /// Reads the state, also that which an earlier daemon has left. It creates no volume.
@@ -83,6 +87,8 @@ impl Executor {
             verified_equal: status.verified_equal,
             out_of_sync: status.out_of_sync,
             free: engine.mounted.then(|| copy.free_bytes()).flatten(),
+            full: engine.mounted && copy.is_full(),
+            size: Some(copy.size()),
             encrypted: copy.is_encrypted(),
             kept: copy.kept(),
         })
@@ -113,6 +119,30 @@ impl Executor {
         }
     }
 
+    /// Adopts the size and the directories of the newest revision; see [`LocalCopy::add_directories`].
+    pub fn adapt(&self, size: u64, directories: Vec<PathBuf>) -> Result<()> {
+        let before = self.plan();
+        let adds = directories != before.directories;
+        if !adds && size == before.size {
+            return Ok(());
+        }
+        *lock(&self.plan) = Plan { size, directories, ..before };
+        let Some(copy) = lock(&self.copy).clone() else { return Ok(()) };
+        copy.set_plan(self.plan());
+        if adds { self.unless_frozen(&copy, |copy| copy.add_directories()).map(drop) } else { Ok(()) }
+    }
+
+    /// See [`LocalCopy::grow`]. It returns early if the engine freezes.
+    pub fn grow(&self) -> Result<()> {
+        self.unless_frozen(&self.open()?, |copy| copy.grow()).map(drop)
+    }
+
+    /// See [`LocalCopy::extend_file_system`]. It may take minutes and block on a frozen engine, but delays no other call.
+    pub fn extend_file_system(&self) -> Result<bool> {
+        let copy = lock(&self.copy).clone();
+        copy.map_or(Ok(false), |copy| copy.extend_file_system())
+    }
+
     /// Starts to compare all blocks with the peer.
     pub fn verify(&self) -> Result<()> {
         self.open()?.engine().verify()
@@ -122,8 +152,12 @@ impl Executor {
     pub fn move_out(&self, fresh: bool) -> Result<Option<PathBuf>> {
         match self.existing()? {
             Some(copy) => self.close(|| copy.move_out(fresh)),
-            None => self.storage.restore_directories(&self.plan).map(|()| None),
+            None => self.storage.restore_directories(&self.plan()).map(|()| None),
         }
+    }
+
+    fn plan(&self) -> Plan {
+        lock(&self.plan).clone()
     }
 
     fn existing(&self) -> Result<Option<Arc<dyn LocalCopy>>> {
@@ -133,8 +167,8 @@ impl Executor {
         {
             *copy = None;
         }
-        if copy.is_none() && self.storage.has_volume(&self.plan) {
-            *copy = Some(self.storage.open(&self.plan, Arc::clone(&self.changed))?);
+        if copy.is_none() && self.storage.has_volume(&self.plan()) {
+            *copy = Some(self.storage.open(&self.plan(), Arc::clone(&self.changed))?);
         }
         Ok(copy.clone())
     }
@@ -144,7 +178,7 @@ impl Executor {
             return Ok(copy);
         }
         let mut copy = lock(&self.copy);
-        Ok(Arc::clone(copy.insert(self.storage.open(&self.plan, Arc::clone(&self.changed))?)))
+        Ok(Arc::clone(copy.insert(self.storage.open(&self.plan(), Arc::clone(&self.changed))?)))
     }
 
     /// Forgets the copy even if `end` fails, because its loop device may belong to another file by then.
@@ -175,7 +209,7 @@ impl Executor {
         thread::Builder::new()
             .name("farm-mount".into())
             .spawn(move || sender.send(job(&*shared)).is_ok())
-            .at(&self.plan.home)?;
+            .at(self.plan().home)?;
         let result = wait(&**copy, &receiver);
         *pending = result.is_none().then_some(receiver);
         Ok(result.transpose()?.is_some())

@@ -7,6 +7,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use farm_core::Fact;
 use farm_core::mirror::{Content, VolumeId};
+use farm_module::EngineKind;
 use tokio::sync::Notify;
 
 use crate::error::failed;
@@ -46,6 +47,10 @@ struct Server {
     /// When those files were last changed, in seconds since 1970.
     changed_s: u64,
     encrypted: bool,
+    full: bool,
+    size: u64,
+    /// The size that the volume should have, and its engine.
+    plan: (u64, EngineKind),
     kept: Vec<PathBuf>,
     changed: Arc<Notify>,
 }
@@ -87,6 +92,14 @@ impl Pair {
     #[must_use]
     pub fn read(&self, side: usize) -> Vec<u64> {
         self.world().servers[side].writes.clone()
+    }
+
+    /// Fills both volumes, or frees space in them.
+    pub fn fill(&self, full: bool) {
+        for server in &mut self.world().servers {
+            server.full = full;
+            server.changed.notify_one();
+        }
     }
 
     /// Cuts or repairs the cable.
@@ -290,11 +303,15 @@ impl Storage for Side {
         Ok(())
     }
 
-    fn open(&self, _: &Plan, changed: Arc<Notify>) -> Result<Arc<dyn LocalCopy>> {
+    fn open(&self, plan: &Plan, changed: Arc<Notify>) -> Result<Arc<dyn LocalCopy>> {
         let World { servers, last_id, .. } = &mut *self.pair.world();
         *last_id += 1;
-        servers[self.index].changed = changed;
-        Ok(Arc::new(Self { id: *servers[self.index].id.get_or_insert(VolumeId(*last_id)), ..self.clone() }))
+        let server = &mut servers[self.index];
+        (server.changed, server.plan) = (changed, (plan.size, plan.engine));
+        if server.id.is_none() {
+            server.size = plan.size;
+        }
+        Ok(Arc::new(Self { id: *server.id.get_or_insert(VolumeId(*last_id)), ..self.clone() }))
     }
 }
 
@@ -316,7 +333,35 @@ impl LocalCopy for Side {
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        None
+        Some(if self.is_full() { 0 } else { self.size() })
+    }
+
+    fn is_full(&self) -> bool {
+        self.pair.world().servers[self.index].full
+    }
+
+    fn size(&self) -> u64 {
+        self.pair.world().servers[self.index].size
+    }
+
+    fn set_plan(&self, plan: Plan) {
+        self.pair.world().servers[self.index].plan = (plan.size, plan.engine);
+    }
+
+    fn add_directories(&self) -> Result<()> {
+        Ok(())
+    }
+
+    fn grow(&self) -> Result<()> {
+        let (size, engine) = self.pair.world().servers[self.index].plan;
+        let is_attached = self.pair.state(self.index).disk != Disk::Detached;
+        if is_attached == (engine == EngineKind::Drbd) { Engine::grow(self, size) } else { Ok(()) }
+    }
+
+    fn extend_file_system(&self) -> Result<bool> {
+        let servers = &self.pair.world().servers;
+        let (server, peer) = (&servers[self.index], &servers[1 - self.index]);
+        Ok(server.plan.1 == EngineKind::Md || peer.id.is_none() || peer.size >= server.size)
     }
 
     fn prepare_link(&self, link: &Link) -> Result<()> {
@@ -458,6 +503,10 @@ impl Engine for Side {
         self.step("verify", allows, |server| {
             (server.state.out_of_sync, server.state.verified_equal) = (out_of_sync, out_of_sync == 0)
         })
+    }
+
+    fn grow(&self, size: u64) -> Result<()> {
+        self.always(|server| server.size = size)
     }
 
     fn device(&self) -> PathBuf {

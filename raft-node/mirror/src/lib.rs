@@ -22,6 +22,7 @@ mod drbd;
 mod engine;
 mod error;
 mod executor;
+mod file_system;
 mod loop_device;
 mod md;
 mod mounts;

@@ -71,6 +71,11 @@ impl LoopDevice {
         Path::new("/dev").join(&self.name)
     }
 
+    /// Adopts the new length of the image.
+    pub fn set_capacity(&self) -> Result<()> {
+        run(command("losetup").arg("--set-capacity").arg(self.path())).map(drop)
+    }
+
     pub fn detach(&self) -> Result<()> {
         // Newer kernels keep the limit for the next user of the device. Older ones reset it, and may refuse this value.
         let _ = self.read("queue/discard_max_hw_bytes").and_then(|limit| self.limit_discards(&limit));

@@ -13,7 +13,7 @@ use crate::error::{At, Result, quoted};
 use crate::mounts::{BLOCK_SIZE, BYTES_PER_INODE, MountTable};
 use crate::tool::{self, command, run};
 use crate::users::FileId;
-use crate::volume::{self, MIB, Volume};
+use crate::volume::{self, MIB};
 use crate::{Owner, Plan, Survey, directories, drbd, md};
 
 /// Checks that this machine has the tools and kernel modules for `engine`, and loads the modules.
@@ -95,9 +95,7 @@ fn refuse_enabled(unit: &str, property: impl Fn(&str, &str) -> Result<String>) -
 /// Checks the space and the directories, as far as the mirror does not have them already.
 pub(crate) fn survey(plan: &Plan) -> Survey {
     let mut survey = Survey::default();
-    if !Volume::exists(&plan.home) {
-        survey.problems.extend(volume::ensure_space(&plan.home, plan.size).err());
-    }
+    survey.problems.extend(volume::ensure_room(&plan.home, plan.size).err());
     if plan.engine == EngineKind::Drbd {
         survey.problems.extend(drbd::check_file_system(&plan.home).err());
     }
@@ -108,21 +106,22 @@ pub(crate) fn survey(plan: &Plan) -> Survey {
 
 fn survey_directories(plan: &Plan, survey: &mut Survey) -> Result<()> {
     let mut content = Content::default();
-    if !directories::recorded(plan)?.is_empty() {
-        // A new peer needs the same owners as the mounted volume.
-        plan.directories.iter().try_for_each(|path| content.add(path))?;
-        survey.owners = content.owners();
-        return Ok(());
-    }
-    let mounts = MountTable::read()?;
-    for path in &plan.directories {
+    let recorded = directories::recorded(plan)?;
+    // A new peer needs the same owners as the mounted volume.
+    recorded.iter().try_for_each(|directory| content.add(&directory.path))?;
+    let (mounts, added) = (MountTable::read()?, directories::unrecorded(plan, &recorded));
+    for &path in &added {
         let checked =
             ensure_apart(path, &plan.home).and_then(|()| directories::ensure_movable(path, &mounts));
         survey.problems.extend(checked.and_then(|()| content.add(path)).err());
+        if directories::has_entries(path).unwrap_or(false) {
+            survey.filled.push(path.clone());
+        }
     }
     survey.owners = content.owners();
     let (needed, size) = (content.volume_size().div_ceil(MIB), plan.size / MIB);
-    if needed <= size {
+    // What is in the volume fits, whatever the estimate says.
+    if needed <= size || (survey.filled.is_empty() && !recorded.is_empty()) {
         return Ok(());
     }
     let fact = fact!(
@@ -158,6 +157,22 @@ pub(crate) fn ensure_copies_fit(trees: &[(PathBuf, PathBuf)]) -> Result<()> {
         content.add(source)?;
         volume::ensure_free(parent, content.bytes)
     })
+}
+
+/// Checks that `directory` fits in the volume that is mounted at `root`.
+pub(crate) fn ensure_fits_in_volume(directory: &Path, root: &Path) -> Result<()> {
+    let mut content = Content::default();
+    content.add(directory)?;
+    if content.bytes <= volume::free_bytes(root)? {
+        return Ok(());
+    }
+    let fact = fact!(
+        "volume_no_room",
+        "the volume has no space for the {needed} MiB of {path}; increase size in module.toml",
+        needed = content.bytes.div_ceil(MIB),
+        path = directory.display()
+    );
+    Err(Problem::new("mirror_no_space", fact, format!("du -sh {}", quoted(directory))))
 }
 
 /// What the directories contain.

@@ -24,7 +24,7 @@ pub struct Plan {
     pub home: PathBuf,
     /// The replicated directories: absolute, and not nested.
     pub directories: Vec<PathBuf>,
-    /// The size of the file system in bytes, a multiple of 1 MiB.
+    /// The size that the volume should have in bytes, a multiple of 1 MiB.
     pub size: u64,
     /// The engine.
     pub engine: EngineKind,
@@ -82,6 +82,25 @@ pub trait LocalCopy: Send + Sync {
     /// The free space in the mounted volume.
     fn free_bytes(&self) -> Option<u64>;
 
+    /// Whether an application may fail for lack of space or inodes in the mounted volume.
+    fn is_full(&self) -> bool;
+
+    /// The size of the volume. Its file system is smaller until [`extend_file_system`](Self::extend_file_system).
+    fn size(&self) -> u64;
+
+    /// Adopts the size and the directories of a new revision. It changes nothing on disk.
+    fn set_plan(&self, plan: Plan);
+
+    /// Seals the directories that the plan has added. If they are empty and the volume is mounted, it mounts them too.
+    /// Otherwise the next [`mount`](Self::mount) copies their files into the volume.
+    fn add_directories(&self) -> Result<()>;
+
+    /// Gives the volume the size of the plan; see [`Engine::grow`]. While md is attached, it only checks for space.
+    fn grow(&self) -> Result<()>;
+
+    /// Makes the mounted file system fill the volume. Returns `false` if the engine still waits for the peer to grow.
+    fn extend_file_system(&self) -> Result<bool>;
+
     /// Sets up the encryption of `link`, or removes it, before the engine connects.
     fn prepare_link(&self, link: &Link) -> Result<()>;
 
@@ -118,7 +137,8 @@ pub trait LocalCopy: Send + Sync {
     /// Keeps that copy for good, because the resynchronization will never end.
     fn set_fallback_aside(&self) -> Result<()>;
 
-    /// Ends this copy if the engine is detached and an administrator has deleted or replaced the image. Returns whether it did.
+    /// Ends this copy if the engine is detached and an administrator has deleted or replaced the image, or its size has
+    /// changed. Returns whether it did.
     fn close_if_replaced(&self) -> Result<bool>;
 
     /// The images that were set aside, and the fallback while a resynchronization is interrupted.
@@ -140,6 +160,8 @@ pub struct Survey {
     pub problems: Vec<Problem>,
     /// The owners of the files. The peer checks them with [`check_owners`](crate::check_owners).
     pub owners: BTreeSet<Owner>,
+    /// The directories that are not replicated yet, and have files.
+    pub filled: Vec<PathBuf>,
 }
 
 /// A user or a group that owns replicated files.

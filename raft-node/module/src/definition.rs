@@ -228,17 +228,10 @@ impl Definition {
     /// Checks that this definition fits the volumes that were created for `old`.
     ///
     /// # Errors
-    /// `mirror_fixed`.
-    pub fn ensure_can_replace(&self, old: &Self) -> Result<(), Problem> {
-        let Some((new, old)) = self.replicate.as_ref().zip(old.replicate.as_ref()) else { return Ok(()) };
-        let Some(key) = new.changed_fixed_key(old) else { return Ok(()) };
-        let fact = fact!(
-            "mirror_fixed",
-            "[replicate] {key} of {module} cannot change; stop and remove the module, which moves its data back into the directories, then apply it again",
-            key,
-            module = self.name
-        );
-        Err(Problem::new("mirror_fixed", fact, format!("farmctl module stop {}", self.name)))
+    /// `mirror_fixed`, `level_not_final`.
+    pub fn ensure_can_replace(&self, old: &Self, level: FeatureLevel) -> Result<(), Problem> {
+        let both = self.replicate.as_ref().zip(old.replicate.as_ref());
+        both.map_or(Ok(()), |(new, old)| new.ensure_can_replace(old, &self.name, level))
     }
 
     /// The systemd units that it watches, each once.

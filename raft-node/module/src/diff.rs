@@ -12,7 +12,7 @@ use crate::definition::{Boot, Definition, Scripts};
 use crate::files::File;
 use crate::finding::SETTINGS;
 use crate::process::{APPEARS_WITHIN, Process, Scope, What};
-use crate::replicate::Replicate;
+use crate::replicate::{EngineKind, Replicate};
 use crate::rule::Rule;
 use crate::standby::On;
 use crate::units::size_text;
@@ -167,12 +167,28 @@ impl Changes {
     }
 
     fn replicate(&mut self, old: Option<&Replicate>, new: Option<&Replicate>) {
+        let both = old.zip(new);
         let mut old = old.into_iter().flat_map(Replicate::shown);
         for (key, after) in new.into_iter().flat_map(Replicate::shown) {
             let before = old.next().and_then(|(_, before)| before);
             self.value(Effect::AtOnce, format!("[replicate] {key}"), (&before, &after), |value| {
                 or_nothing(value.as_ref())
             });
+        }
+        let Some((old, new)) = both else { return };
+        if new.size > old.size && new.engine == EngineKind::Md {
+            let text = fact!(
+                "diff_growth_restarts",
+                "the application is restarted, because md grows only while it is stopped"
+            );
+            self.add(Effect::AtOnce, text);
+        }
+        if new.directories.len() > old.directories.len() {
+            let text = fact!(
+                "diff_directory_moves_in",
+                "if the primary has files in an added directory, the application stops while they are copied into the volume"
+            );
+            self.add(Effect::AtOnce, text);
         }
     }
 

@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::path::{Component, Path, PathBuf};
 
 use farm_core::id::FeatureLevel;
-use farm_core::model::{ModuleKind, is_name};
+use farm_core::model::{ModuleKind, ModuleName, is_name};
 use farm_core::{Fact, Problem, fact};
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,8 @@ use crate::units::size_text;
 const DIRECTORIES: usize = 16;
 /// From room for a journal and the engine's metadata, to what a file on ext4 can hold.
 const SIZE: RangeInclusive<u64> = (64 << 20)..=(15 << 40);
+/// A volume grows by at least this part of its size, so that the engine's new metadata does not overwrite the old one.
+const SMALLEST_GROWTH: u64 = 100;
 /// A mirror also uses the next port.
 const PORTS: RangeInclusive<u32> = 1024..=65534;
 /// A verification reads both volumes completely, so it is rare.
@@ -133,13 +135,63 @@ impl Replicate {
         Err(Problem::new("level_not_final", fact, "farmctl cluster finalize"))
     }
 
-    /// The first key that cannot change, but differs from `old`.
-    pub(crate) fn changed_fixed_key(&self, old: &Self) -> Option<&'static str> {
+    /// Whether the volumes that were created for `old` must grow, or get further directories.
+    #[must_use]
+    pub fn extends(&self, old: &Self) -> bool {
+        self.size > old.size || self.directories.iter().any(|path| !old.directories.contains(path))
+    }
+
+    /// Checks that the volumes that were created for `old` can follow, in a cluster at `level`.
+    pub(crate) fn ensure_can_replace(
+        &self,
+        old: &Self,
+        module: &ModuleName,
+        level: FeatureLevel,
+    ) -> Result<(), Problem> {
+        let refuse = |fact: Fact, verb: &str| {
+            Err(Problem::new("mirror_fixed", fact, format!("farmctl module {verb} {module}")))
+        };
         let mut pairs = old.shown().into_iter().zip(self.shown());
-        if old.directories.iter().any(|path| !self.directories.contains(path)) || old.size != self.size {
-            return Some(if old.size == self.size { "directories" } else { "size" });
+        if let Some(((key, _), _)) = pairs.find(|(old, new)| FIXED.contains(&old.0) && old != new) {
+            let fact = fact!(
+                "mirror_fixed",
+                "[replicate] {key} of {module} cannot change; stop and remove the module, which moves its data back into the directories, then apply it again",
+                key,
+                module
+            );
+            return refuse(fact, "stop");
         }
-        pairs.find(|(old, new)| FIXED.contains(&old.0) && old != new).map(|((key, _), _)| key)
+        if let Some(path) = old.directories.iter().find(|path| !self.directories.contains(path)) {
+            let fact = fact!(
+                "mirror_directory_stays",
+                "{path} cannot be taken out of {module}; keep it in directories, or remove the module and apply it again",
+                path = path.display(),
+                module
+            );
+            return refuse(fact, "show");
+        }
+        let smallest = (old.size + old.size / SMALLEST_GROWTH).next_multiple_of(1 << 20);
+        if self.size != old.size && self.size < smallest {
+            let fact = fact!(
+                "mirror_only_grows",
+                "the volume of {module} cannot shrink, and grows by at least 1%; keep size at {size}, or set it to {smallest} or more",
+                module,
+                size = size_text(old.size),
+                smallest = size_text(smallest)
+            );
+            return refuse(fact, "show");
+        }
+        // An earlier version would take the new layout for another mirror, and move the data out.
+        if self.extends(old) && level < FeatureLevel::VOLUMES {
+            let fact = fact!(
+                "growth_needs_level",
+                "a larger volume or a further directory needs feature level {needed}, but the cluster uses {level}: finish the upgrade",
+                needed = FeatureLevel::VOLUMES,
+                level
+            );
+            return Err(Problem::new("level_not_final", fact, "farmctl cluster finalize"));
+        }
+        Ok(())
     }
 }
 

@@ -139,7 +139,10 @@ async fn propose_files(
     };
     definition.ensure_supported(snapshot.state.level).map_err(refused)?;
     snapshot.state.dry_run(&command()).map_err(refused)?;
-    before.iter().try_for_each(|before| definition.ensure_can_replace(before)).map_err(refused)?;
+    before
+        .iter()
+        .try_for_each(|before| definition.ensure_can_replace(before, snapshot.state.level))
+        .map_err(refused)?;
     mirrors::preflight::check(handles, &snapshot.state, &definition, &command()).await.map_err(refused)?;
     check_vips_available(handles, &outline).await?;
     changes.extend(exposure::changes(handles, &definition).await);

@@ -54,8 +54,9 @@ pub(super) fn reported(state: &ClusterState, reports: &NodeReports) -> Vec<v1::C
 /// `now_ms` is Unix time.
 pub(super) fn conditions(mirror: &MirrorView<'_>, now_ms: u64) -> Vec<v1::Condition> {
     let faults = mirror.servers.into_iter().filter_map(|server| fault(mirror.name, server));
-    let found = faults.chain(redundancy(mirror, now_ms)).chain(difference(mirror)).chain(space(mirror));
-    found.chain(versions(mirror)).collect()
+    let others =
+        [redundancy(mirror, now_ms), difference(mirror), space(mirror), growth(mirror), versions(mirror)];
+    faults.chain(others.into_iter().flatten()).collect()
 }
 
 fn show(module: &str) -> String {
@@ -214,6 +215,17 @@ fn versions(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
         others = only(two, one)
     );
     Some(condition(ConditionCode::MirrorVersionsDiffer, module, cause, &show(module)))
+}
+
+fn growth(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
+    let (module, node) = (mirror.name, mirror.growing()?.name);
+    let cause = fact!(
+        "mirror_growing",
+        "the volume of {module} on {node} does not have its new size yet; it grows while the module is started on both servers",
+        module,
+        node
+    );
+    Some(condition(ConditionCode::MirrorGrowing, module, cause, &format!("farmctl module log {module}")))
 }
 
 fn space(mirror: &MirrorView<'_>) -> Option<v1::Condition> {

@@ -8,6 +8,7 @@ mod content;
 mod decide;
 mod engine;
 mod event;
+mod growth;
 mod ledger;
 mod request;
 mod suspect;

@@ -10,8 +10,8 @@ use farm_core::id::{ClusterId, Decided, EntryId, FeatureLevel, NodeId};
 use farm_core::keyring::Keyring;
 use farm_core::mirror::Side::{A, B};
 use farm_core::mirror::{
-    Connection, Data, Decision, EngineRole, EngineState, Entry, Ledger, Observation, Proposal, Reason,
-    Replica, Report, Side, Step, VolumeId, Wait, Wish,
+    Application, Connection, Data, Decision, EngineRole, EngineState, Entry, Ledger, Observation, Proposal,
+    Reason, Replica, Report, Side, Step, VolumeId, Wait, Wish,
 };
 use farm_core::model::{Mode, ModuleKind, Node, Outline, Readiness, Weight};
 use farm_core::preview::PlannedAction;
@@ -365,6 +365,22 @@ fn decide(state: &ClusterState, side: Side, engine: EngineState) -> Decision {
         running: engine.mounted,
         now: UnixTime(60_000),
     })
+}
+
+#[test]
+fn a_primary_that_must_detach_to_grow_stops_its_application_first_and_needs_a_record() {
+    let engine = EngineState { role: EngineRole::Primary, data: Data::Complete, ..Default::default() };
+    let known = Some(ledger(&running()));
+    let detaching = |ledger, running, step| {
+        let seen =
+            Observation { side: A, prefer: None, ledger, engine, wish: Wish::Run, running, now: UnixTime(0) };
+        let decision = Decision { step, application: Application::Run, wait: None }.detaching(&seen);
+        (decision.step, decision.application)
+    };
+    assert_eq!(detaching(known, true, None), (None, Application::Stop));
+    assert_eq!(detaching(known, false, None), (Some(Step::Demote), Application::Stop));
+    assert_eq!(detaching(known, false, Some(Step::Resume)), (Some(Step::Resume), Application::Stop));
+    assert_eq!(detaching(None, true, None), (None, Application::Run));
 }
 
 #[test]

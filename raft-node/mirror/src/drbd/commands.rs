@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::kernel::{FIRST_MINOR, Version};
 use crate::{EngineConfig, Link, Result, tool};
@@ -103,7 +104,7 @@ pub(super) struct Resource {
     pub name: String,
     pub minor: u32,
     pub backing: PathBuf,
-    size: u64,
+    pub size: AtomicU64,
     node_id: u8,
     peer_id: u8,
 }
@@ -115,7 +116,7 @@ impl Resource {
             name: format!("farm-{}", config.module),
             minor: FIRST_MINOR + u32::from(config.slot),
             backing: config.backing.clone(),
-            size: config.size,
+            size: AtomicU64::new(config.size),
             node_id: config.position,
             peer_id: config.position ^ 1,
         }
@@ -161,7 +162,7 @@ impl Resource {
 
     pub fn attach(&self) -> [Call; 3] {
         let Self { name, minor, node_id, .. } = self;
-        let (disk, kib) = (self.backing.display(), self.size / 1024);
+        let (disk, kib) = (self.backing.display(), self.size.load(Ordering::SeqCst) / 1024);
         let (resource_options, disk_options) = match self.version {
             Version::V8 => (String::new(), RESYNC_OPTIONS),
             Version::V9 => (format!("{node_id} --auto-promote=no --quorum=off"), ""),
@@ -226,6 +227,13 @@ impl Resource {
         })
     }
 
+    /// The new part is not copied, because the secondary could not take over meanwhile. It reads as zeros on both servers,
+    /// except for the old metadata. The device grows only as far as the peer has room, unless it is `alone`.
+    pub fn resize(&self, size: u64, alone: bool) -> Call {
+        let alone = if alone { "--assume-peer-has-space" } else { "" };
+        self.setup(format!("resize {} --size={}k --assume-clean {alone}", self.minor, size / 1024))
+    }
+
     pub fn resume(&self) -> Call {
         self.setup(format!("resume-io {}", self.minor))
     }
@@ -277,7 +285,15 @@ mod tests {
 
     fn resource(version: Version) -> Resource {
         let (name, backing) = ("farm-shop".into(), "/dev/loop0".into());
-        Resource { version, name, minor: 7700, backing, size: 64 << 20, node_id: 0, peer_id: 1 }
+        Resource {
+            version,
+            name,
+            minor: 7700,
+            backing,
+            size: AtomicU64::new(64 << 20),
+            node_id: 0,
+            peer_id: 1,
+        }
     }
 
     fn endpoints(role: Role) -> Endpoints {

@@ -114,6 +114,7 @@ impl Drbd {
             )));
         }
         kernel::disable_helper()?;
+        self.repeat_growth();
         if role == Role::Secondary {
             image::make_synchronous(&self.image)?;
         }
@@ -124,6 +125,16 @@ impl Drbd {
         calls.iter().try_for_each(Call::execute)?;
         *lock(&self.endpoints) = Some(endpoints);
         Ok(())
+    }
+
+    /// Two servers agree on the smaller of their sizes when they connect, and a peer whose device has grown since refuses that.
+    fn repeat_growth(&self) {
+        let size = self.resource.size.load(Ordering::SeqCst);
+        let sectors = fs::read_to_string(format!("/sys/block/drbd{}/size", self.resource.minor));
+        let is_smaller = sectors.is_ok_and(|text| text.trim().parse::<u64>().is_ok_and(|n| n * 512 < size));
+        if is_smaller && let Err(problem) = self.resource.resize(size, false).execute() {
+            tracing::warn!(%problem, resource = self.resource.name, "connecting with the old size");
+        }
     }
 
     /// Replays the activity log of metadata in the format `stored`, and converts it to the format of the kernel module.
@@ -274,6 +285,21 @@ impl Engine for Drbd {
         }
         self.events.set_verification(Verification::Requested);
         self.resource.verify().execute().inspect_err(|_| self.events.set_verification(Verification::Unknown))
+    }
+
+    fn grow(&self, size: u64) -> Result<()> {
+        self.resource.resize(size, false).execute()?;
+        self.require(self.has_grown()?, "resize", &self.status()?)?;
+        // A blank volume gets a file system of its whole size before it meets its peer.
+        if Superblock::read(&self.resource.backing)?.is_new() {
+            self.resource.resize(size, true).execute()?;
+        }
+        self.resource.size.store(size, Ordering::SeqCst);
+        Ok(())
+    }
+
+    fn has_grown(&self) -> Result<bool> {
+        Superblock::has_moved(&self.resource.backing)
     }
 
     fn needs_flushes(&self) -> bool {

@@ -13,16 +13,34 @@ use crate::error::{At, Result};
 /// The generation identifier of a volume that has never held data.
 const JUST_CREATED: u64 = 4;
 
+/// The activity log has this many blocks, directly before the superblock.
+const ACTIVITY_LOG_BLOCKS: i64 = 8;
+
 /// The last block of the volume, aligned for direct I/O. The fields that are read here are the same in DRBD 8.4 and 9.
 #[repr(align(4096))]
 pub(super) struct Superblock([u8; 4096]);
 
 impl Superblock {
     pub fn read(backing: &Path) -> Result<Self> {
+        Self::read_before(backing, 0)
+    }
+
+    /// Whether DRBD has moved its metadata to the end of a device that has grown. It holds back all writes until the activity
+    /// log is complete. If the bitmap is not, the superblock says so, and DRBD copies everything.
+    pub fn has_moved(backing: &Path) -> Result<bool> {
+        (0..=ACTIVITY_LOG_BLOCKS)
+            .try_fold(true, |moved, blocks| Ok(moved && !Self::read_before(backing, blocks)?.is_blank()))
+    }
+
+    /// The block that lies `blocks` before the last one.
+    fn read_before(backing: &Path, blocks: i64) -> Result<Self> {
         // DRBD writes past the page cache.
         let mut device = File::options().read(true).custom_flags(O_DIRECT).open(backing).at(backing)?;
         let mut block = Self([0; 4096]);
-        device.seek(SeekFrom::End(-4096)).and_then(|_| device.read_exact(&mut block.0)).at(backing)?;
+        device
+            .seek(SeekFrom::End(-4096 * (blocks + 1)))
+            .and_then(|_| device.read_exact(&mut block.0))
+            .at(backing)?;
         Ok(block)
     }
 

@@ -23,6 +23,16 @@ impl Bitmap {
         Self(chunks.filter(|chunk| bytes[usize::from(chunk / 8)] & (1 << (chunk % 8)) != 0).collect())
     }
 
+    /// The bits for a volume that has grown from `old` to `new` bytes, and may have larger chunks now.
+    pub fn encode_grown(&self, old: u64, new: u64) -> [u8; BYTES] {
+        let shift = chunk_size(new).ilog2() - chunk_size(old).ilog2();
+        let mut bytes = [0; BYTES];
+        for chunk in self.0.iter().map(|chunk| usize::from(*chunk) >> shift) {
+            bytes[chunk / 8] |= 1 << (chunk % 8);
+        }
+        bytes
+    }
+
     /// The marked bytes from `position` on, in a volume of `size` bytes.
     pub fn bytes_from(&self, position: u64, size: u64) -> u64 {
         let length = chunk_size(size);
@@ -48,6 +58,14 @@ mod tests {
         let bitmap = Bitmap::decode(&[0b1000_0001, 0xff], size);
         assert_eq!(bitmap.range_lists(), ["0-0 7-9"]);
         assert_eq!([0, 30 << 20, size].map(|position| bitmap.bytes_from(position, size) >> 20), [13, 7, 0]);
+    }
+
+    #[test]
+    fn a_grown_volume_keeps_every_marked_byte() {
+        let (marked, old) = (Bitmap(vec![0, 3, 4, 65535]), 256 << 30);
+        let grown = |new| Bitmap::decode(&marked.encode_grown(old, new), new).0;
+        assert_eq!(grown(old), marked.0);
+        assert_eq!(grown(1 << 40), [0, 1, 16383]);
     }
 
     #[test]

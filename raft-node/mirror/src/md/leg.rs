@@ -111,6 +111,14 @@ impl Leg {
         self.patch(self.layout.bitmap(), BITMAP_HEADER, &[0xff; bitmap::BYTES])
     }
 
+    /// Copies the ledger and the bitmap to their places in a volume of `size` bytes. The old ones stay valid.
+    pub fn copy_metadata(&self, size: u64) -> io::Result<()> {
+        let grown = Layout { data: size, ..self.layout };
+        let bits = self.bitmap()?.encode_grown(self.layout.data, size);
+        self.patch(grown.bitmap(), BITMAP_HEADER, &bits)?;
+        self.patch(grown.ledger(), 0, &self.ledger().encode()?)
+    }
+
     /// Writes `bytes` durably, `skip` bytes after the start of the block at `offset`.
     fn patch(&self, offset: u64, skip: usize, bytes: &[u8]) -> io::Result<()> {
         let mut buffer = Buffer::default();

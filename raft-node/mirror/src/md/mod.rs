@@ -255,6 +255,12 @@ impl Engine for Md {
         }
     }
 
+    fn grow(&self, size: u64) -> Result<()> {
+        self.ensure(!self.array.is_running() && self.parts().leg.is_none())?;
+        let backing = &self.config.backing;
+        Leg::open(backing, self.config.size).and_then(|leg| leg.copy_metadata(size)).at(backing)
+    }
+
     fn device(&self) -> PathBuf {
         self.array.device()
     }

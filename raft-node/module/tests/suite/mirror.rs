@@ -78,12 +78,23 @@ fn a_mirror_needs_the_scripts_of_a_primary() {
 }
 
 #[test]
-fn the_preferred_primary_can_change_but_the_volume_cannot() {
-    let [old, preferred, larger] =
-        [("", ""), ("= \"a\"", "= \"b\""), ("1TiB", "2TiB")].map(|(old, new)| with(old, new).unwrap());
+fn the_preferred_primary_can_change_and_the_volume_can_only_grow() {
+    let [old, preferred] = [("", ""), ("= \"a\"", "= \"b\"")].map(|(old, new)| with(old, new).unwrap());
     assert_eq!(diff(Some(&old), &preferred)[0].text.text, "[replicate] prefer: a → b");
-    assert!(preferred.ensure_can_replace(&old).is_ok());
-    assert!(larger.ensure_can_replace(&old).unwrap_err().fact.contains("size"));
+    for (before, after, level, refusal) in [
+        ("= \"a\"", "= \"b\"", 4, None),
+        ("1TiB", "2TiB", 5, None),
+        ("1TiB", "2TiB", 4, Some("growth_needs_level")),
+        ("1TiB", "1000GiB", 5, Some("mirror_only_grows")),
+        ("1TiB", "1025GiB", 5, Some("mirror_only_grows")),
+        ("\"/etc//shop\"", "\"/etc/shop\", \"/srv/shop\"", 5, None),
+        ("\"/etc//shop\"", "\"/etc/shop\", \"/srv/shop\"", 4, Some("growth_needs_level")),
+        ("/etc//shop", "/srv/shop", 5, Some("mirror_directory_stays")),
+        ("prefer = \"a\"", "engine = \"md\"", 5, Some("mirror_fixed")),
+    ] {
+        let replaced = with(before, after).unwrap().ensure_can_replace(&old, FeatureLevel(level));
+        assert_eq!(replaced.err().map(|problem| problem.observed().code).as_deref(), refusal, "{after}");
+    }
     assert_eq!([3, 4].map(|level| old.ensure_supported(FeatureLevel(level)).is_ok()), [false, true]);
 }
 

@@ -6,9 +6,10 @@ use farm_core::model::ModuleName;
 use farm_core::state::ClusterState;
 use farm_core::{Fact, Problem, fact};
 use farm_mirror::{Owner, check_owners};
-use farm_module::Definition;
+use farm_module::{Definition, Replicate};
 use farm_proto::v1;
 use farm_supervisor::{MirrorRoute, Modules, first_port};
+use farm_view::mirror::MirrorView;
 use farm_wire::{problem_from_wire, problem_to_wire};
 use tonic::Status;
 
@@ -37,9 +38,13 @@ pub(in crate::api) async fn check(
     let has_new_unit =
         known_units.is_some_and(|known| definition.units().iter().any(|unit| !known.contains(unit)));
     let known = before.as_ref().and_then(|before| before.replicate.as_ref());
-    let needs_more = known.is_some_and(|known| settings.encrypted && !known.encrypted);
+    let needs_more =
+        known.is_some_and(|known| settings.extends(known) || (settings.encrypted && !known.encrypted));
     if same_servers && !has_new_unit && !needs_more {
         return Ok(());
+    }
+    if known.is_some_and(|known| settings.size > known.size) {
+        ensure_grown(&handles.health.status().await, &definition.name)?;
     }
     let port = MirrorRoute::of(&later, mirror, later.modules[&definition.name].slot, settings)?.port;
     let shares_server =
@@ -71,18 +76,56 @@ pub(in crate::api) async fn check(
             ));
         }
     }
-    check_servers(handles, definition, &mirror.pair.servers).await
+    let filled = check_servers(handles, definition, &mirror.pair.servers).await?;
+    known.map_or(Ok(()), |known| ensure_primary_has_files(mirror, known, &filled))
+}
+
+/// The primary clears the engine's old metadata of one growth only.
+fn ensure_grown(status: &v1::StatusResponse, module: &ModuleName) -> Result<(), Problem> {
+    let Some(server) = MirrorView::named(status, &module.0).and_then(|mirror| mirror.growing()) else {
+        return Ok(());
+    };
+    let fact = fact!(
+        "mirror_still_growing",
+        "the volume of {module} on {node} has not reached its present size yet: start the module on both servers, and wait for that",
+        module,
+        node = server.name
+    );
+    Err(Problem::new("mirror_not_ready", fact, format!("farmctl module show {module}")))
+}
+
+/// An added directory gets the files of the primary. `filled` has the directories with files on each side.
+fn ensure_primary_has_files(
+    mirror: &Mirror,
+    known: &Replicate,
+    filled: &[Vec<String>; 2],
+) -> Result<(), Problem> {
+    let Some(side) = mirror.ledger.record.map(|record| record.primary) else { return Ok(()) };
+    let is_added = |path: &str| known.directories.iter().all(|old| old.as_os_str() != path);
+    let Some(path) = filled[side.peer()].iter().find(|path| is_added(path) && !filled[side].contains(path))
+    else {
+        return Ok(());
+    };
+    let fact = fact!(
+        "mirror_files_on_secondary",
+        "{path} would be empty, because only the secondary {node} has files there: copy them to {primary}, or swap first",
+        path,
+        node = mirror.pair.servers[side.peer()],
+        primary = mirror.pair.servers[side]
+    );
+    Err(Problem::new("mirror_directory_unsuitable", fact, "farmctl module swap --help"))
 }
 
 fn conflict(other: &ModuleName, fact: Fact) -> Problem {
     Problem::new("mirror_conflict", fact, format!("farmctl module show {other}"))
 }
 
+/// Returns the directories that are not replicated yet and have files, for each side.
 async fn check_servers(
     handles: &Handles,
     definition: &Definition,
     servers: &[String; 2],
-) -> Result<(), Problem> {
+) -> Result<[Vec<String>; 2], Problem> {
     let request = v1::PreflightRequest {
         module: definition.name.0.clone(),
         files: definition.files.pack().into(),
@@ -91,19 +134,21 @@ async fn check_servers(
     let (first, second) =
         tokio::join!(ask(handles, &servers[0], request.clone()), ask(handles, &servers[1], request.clone()));
     // Each server looks the owners up itself, because a directory service may not list its users.
-    for (side, owners) in Side::BOTH.into_iter().zip([first?, second?]) {
+    let answers = [first?, second?];
+    for side in Side::BOTH {
+        let owners = answers[side].owners.clone();
         let compare = v1::PreflightRequest { peer: servers[side].clone(), owners, ..request.clone() };
         ask(handles, &servers[side.peer()], compare).await?;
     }
-    Ok(())
+    Ok(answers.map(|answer| answer.filled))
 }
 
-/// Returns the owners of the files on `node`.
+/// Returns the answer of `node`, unless it refuses.
 async fn ask(
     handles: &Handles,
     node: &str,
     request: v1::PreflightRequest,
-) -> Result<Vec<v1::FileOwner>, Problem> {
+) -> Result<v1::PreflightResponse, Problem> {
     let unknown = || {
         Problem::new(
             "unknown_node",
@@ -112,11 +157,11 @@ async fn ask(
         )
     };
     let id = handles.cluster.snapshot().state.node_named(node).ok_or_else(unknown)?;
-    let (problems, owners) = match handles.peers.preflight(id, request).await {
-        Ok(answer) => (answer.refusals.into_iter().map(problem_from_wire).collect(), answer.owners),
-        Err(problem) => (vec![problem], Vec::new()),
+    let (problems, answer) = match handles.peers.preflight(id, request).await {
+        Ok(answer) => (answer.refusals.iter().cloned().map(problem_from_wire).collect(), answer),
+        Err(problem) => (vec![problem], v1::PreflightResponse::default()),
     };
-    let Some(Problem { code, cure, .. }) = problems.first().cloned() else { return Ok(owners) };
+    let Some(Problem { code, cure, .. }) = problems.first().cloned() else { return Ok(answer) };
     let why = Fact::sequence(problems.iter().take(LISTED_MAX).map(Problem::observed));
     Err(Problem::new(code, fact!("mirror_refused_on", "on {node}, {why}", node, why), cure))
 }
@@ -130,14 +175,15 @@ pub(in crate::api) async fn answer(
     if request.measure {
         return Ok(super::copies::answer(modules, draft, request.in_volume).await);
     }
-    let (problems, owners) = if request.peer.is_empty() {
+    let (problems, owners, filled) = if request.peer.is_empty() {
         let survey = modules.preflight(draft).await;
         let owners = survey.owners.into_iter().map(|Owner { is_group, name, id }| v1::FileOwner {
             name,
             is_group,
             id,
         });
-        (survey.problems, owners.collect())
+        let filled = survey.filled.iter().map(|path| path.display().to_string());
+        (survey.problems, owners.collect(), filled.collect())
     } else {
         let owners = request.owners.into_iter().map(|v1::FileOwner { name, is_group, id }| Owner {
             is_group,
@@ -145,8 +191,8 @@ pub(in crate::api) async fn answer(
             id,
         });
         let compared = tokio::task::spawn_blocking(move || check_owners(&request.peer, &owners.collect()));
-        (compared.await.map_err(|error| Status::internal(error.to_string()))?, Vec::new())
+        (compared.await.map_err(|error| Status::internal(error.to_string()))?, Vec::new(), Vec::new())
     };
     let refusals = problems.into_iter().map(problem_to_wire).collect();
-    Ok(v1::PreflightResponse { refusals, owners, content: Vec::new() })
+    Ok(v1::PreflightResponse { refusals, owners, filled, content: Vec::new() })
 }

@@ -196,6 +196,25 @@ fn the_encryption_is_switched_while_the_application_runs() {
 
 #[test]
 #[ignore = "slow"]
+fn a_volume_grows_without_a_failover_and_only_md_restarts_the_application() {
+    for (engine, calls) in [("drbd", "start_prim"), ("md", "start_prim stop_prim start_prim")] {
+        let grows = move || {
+            let mut trio = Trio::with(&format!("engine = '{engine}'"));
+            trio.control(None, ModuleAction::Start);
+            trio.until_redundant(A);
+            trio.apply(&format!("engine = '{engine}'\nsize = '128MiB'"));
+            let has_grown = |replica: v1::Replica| replica.size_bytes == 128 << 20 && !replica.growing;
+            trio.until(|trio| [A, B].iter().all(|node| trio.life(*node).replica.is_some_and(has_grown)));
+            trio.until_redundant(A);
+            assert_eq!((trio.calls(A), trio.life(A).loops), (calls.into(), 0));
+        };
+        // Each trio needs the namespaces of its own thread.
+        std::thread::spawn(grows).join().unwrap();
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn planned_stops_hand_over() {
     let mut trio = Trio::running();
     let request = v1::MaintenanceOnRequest { node: NAMES[A].into(), ..Default::default() };

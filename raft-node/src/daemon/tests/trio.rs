@@ -47,7 +47,6 @@ command = "tail"
 action = "restart"
 [replicate]
 directories = ["/srv/shop"]
-size = "64MiB"
 "#;
 
 struct Node {
@@ -86,6 +85,11 @@ fn isolate_thread() {
 impl Trio {
     /// The module is applied, and not started.
     pub fn new() -> Self {
+        Self::with("")
+    }
+
+    /// The same with more keys of `[replicate]`.
+    pub fn with(keys: &str) -> Self {
         isolate_thread();
         // An earlier test may have installed it.
         let _ = tracing_subscriber::fmt()
@@ -115,7 +119,7 @@ impl Trio {
             runtime.block_on(daemon.clone().join(join)).unwrap();
         }
         trio.until_all_vote();
-        trio.apply("");
+        trio.apply(keys);
         trio
     }
 
@@ -127,13 +131,14 @@ impl Trio {
         trio
     }
 
-    /// Applies the module with more keys of `[replicate]`.
+    /// Applies the module with more keys of `[replicate]`, or with another size.
     pub fn apply(&self, keys: &str) {
+        let size = if keys.contains("size") { "" } else { "size = '64MiB'\n" };
         let scripts = ["bin/start_prim", "bin/stop_prim", "bin/start_second", "bin/stop_second"];
         let texts = scripts
             .map(|path| (path, SCRIPT.to_owned()))
             .into_iter()
-            .chain([("module.toml", [SETTINGS, keys].concat())]);
+            .chain([("module.toml", [SETTINGS, size, keys].concat())]);
         let files = texts.map(|(path, text)| v1::ModuleFile {
             path: path.into(),
             content: text.into(),

@@ -21,6 +21,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use super::growth::Growth;
 use super::pace::Pace;
 use super::suspect::Suspicion;
 use super::verification::Verifier;
@@ -67,6 +68,7 @@ pub(crate) struct Driver {
     catching_up: JoinSet<()>,
     pace: Pace,
     verifier: Verifier,
+    growth: Growth,
     /// Set while the volume may be an old copy.
     suspicion: Option<Suspicion>,
     /// The step that keeps failing, and why.
@@ -101,6 +103,7 @@ impl Driver {
             executor: None,
             catching_up: JoinSet::new(),
             pace: Pace::default(),
+            growth: Growth::default(),
             failure: None,
             waiting_since: None,
             killed: false,
@@ -134,8 +137,14 @@ impl Driver {
         let poll = Instant::now() + POLL_INTERVAL;
         let asked_to_verify = self.requests.verify.load(Ordering::Acquire);
         let Some(observed) = self.observe().await else { return Some(poll) };
+        if self.grow(&observed).await {
+            return None;
+        }
         let seen = self.observation(state, &observed);
         let (seen, decision) = self.decide(seen);
+        let mut decision = if self.growth.detaches() { decision.detaching(&seen) } else { decision };
+        // The files of an added directory are copied only when the application has stopped.
+        decision.step.take_if(|step| *step == Step::Mount && seen.running);
         self.kill_if_decided(&decision);
         if let Some(bytes) = self.verifier.observe(&observed) {
             self.note_verified(bytes);
@@ -154,6 +163,21 @@ impl Driver {
             None => return Some(poll),
         }
         None
+    }
+
+    /// Follows a larger `size`. Returns whether `observed` is outdated now.
+    async fn grow(&mut self, observed: &Observed) -> bool {
+        let Some(executor) = self.executor.clone().filter(|_| observed.size.is_some()) else { return false };
+        let wanted = self.requests.replicate.borrow().clone();
+        let grown = self.growth.grow(executor.clone(), observed, &wanted).await;
+        // The mount of an added directory may be failing for lack of the new space.
+        let engine = observed.engine;
+        let is_mounted = engine.role == EngineRole::Primary && (engine.mounted || self.failure.is_some());
+        let extended = self.growth.extend(executor, is_mounted && !engine.frozen, &self.requests.wake);
+        for problem in [grown.as_ref().err(), extended.as_ref().err()].into_iter().flatten() {
+            self.note_problem(problem);
+        }
+        grown != Ok(false)
     }
 
     /// Returns the decision with the observation that it was made on.
@@ -185,7 +209,15 @@ impl Driver {
 
     /// An engine that cannot be read counts as one that cannot be attached, unless an application depends on it.
     async fn observe(&mut self) -> Option<Observed> {
-        match self.call(Executor::observe).await {
+        let Replicate { size, directories, .. } = self.requests.replicate.borrow().clone();
+        let observe = move |executor: &Executor| {
+            // The next mount or connection tries again, and shows the problem.
+            if let Err(problem) = executor.adapt(size, directories) {
+                tracing::warn!(%problem, "a directory of a mirror was not added yet");
+            }
+            executor.observe()
+        };
+        match self.call(observe).await {
             Ok(observed) => Some(observed),
             Err(problem) => {
                 self.failed(Step::Attach, problem);
@@ -248,6 +280,7 @@ impl Driver {
         let mut replica = view::replica(observed, slot, &self.requests.replicate.borrow());
         (replica.verify, replica.verified) =
             (observed.verification.map(view::progress), self.verifier.last());
+        replica.growing = self.growth.is_pending(observed);
         let view = View {
             duty,
             permit,
@@ -405,7 +438,13 @@ impl Driver {
         if self.failure.as_ref().is_none_or(|(_, before)| *before != problem) {
             self.note_problem(&problem);
         }
-        if self.pace.failed() >= ATTEMPTS && matches!(step, Step::Promote { .. } | Step::Mount) {
+        // The peer would add the directory with its own files instead.
+        let is_addition =
+            step == Step::Mount && ["mirror_directory_busy", "mirror_no_space"].contains(&&*problem.code);
+        if self.pace.failed() >= ATTEMPTS
+            && matches!(step, Step::Promote { .. } | Step::Mount)
+            && !is_addition
+        {
             self.view.send_modify(|view| view.failed_starts += 1);
         }
         self.failure = Some((step, problem));

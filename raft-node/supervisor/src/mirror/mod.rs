@@ -9,6 +9,7 @@
 //! ```
 
 mod driver;
+mod growth;
 mod pace;
 pub(crate) mod packages;
 mod route;

@@ -76,7 +76,7 @@ pub(super) fn replica(observed: &Observed, slot: u8, replicate: &Replicate) -> v
         frozen: engine.frozen,
         disk_failed: engine.data == Data::Failed,
         incomplete: engine.role != EngineRole::Down && engine.data == Data::Incomplete,
-        size_bytes: replicate.size,
+        size_bytes: observed.size.unwrap_or(replicate.size),
         free_bytes: observed.free,
         out_of_sync_bytes: observed.out_of_sync,
         resync: observed.resync.map(progress),

@@ -55,6 +55,15 @@ impl Layout {
         Self { slot, position: side as u8, directories, size, engine, removal: None }
     }
 
+    /// Whether the volume that was created for this layout serves `agreed`. The size and the directories may have been extended
+    /// since, and a restore may have brought back the definition from before.
+    fn continues_as(&self, agreed: &Self) -> bool {
+        let contains =
+            |all: &Self, some: &Self| some.directories.iter().all(|path| all.directories.contains(path));
+        let identity = |layout: &Self| (layout.slot, layout.position, layout.engine, layout.removal);
+        identity(self) == identity(agreed) && (contains(self, agreed) || contains(agreed, self))
+    }
+
     /// What the applied state asks of this server.
     fn agreed(context: &Context, name: &ModuleName) -> Result<Option<Self>, Problem> {
         let snapshot = context.cluster.snapshot();
@@ -157,7 +166,9 @@ impl Volumes {
     /// The stored layout, if it belongs to a module that the applied state does not have on this server.
     fn obsolete(&self, context: &Context, name: &ModuleName) -> Result<Option<Layout>, Problem> {
         let agreed = Layout::agreed(context, name)?;
-        Ok(self.load(name)?.filter(|stored| Some(stored) != agreed.as_ref()))
+        Ok(self
+            .load(name)?
+            .filter(|stored| !agreed.as_ref().is_some_and(|agreed| stored.continues_as(agreed))))
     }
 
     async fn move_out_if_removed(&self, context: &Context, name: &ModuleName) -> Result<(), Problem> {
@@ -246,6 +257,22 @@ fn undefined(name: &ModuleName) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_volume_is_kept_when_its_mirror_is_extended_or_restored() {
+        let layout = |directories: &[&str], size| Layout {
+            slot: 0,
+            position: 0,
+            directories: directories.iter().map(PathBuf::from).collect(),
+            size,
+            engine: EngineKind::Drbd,
+            removal: None,
+        };
+        let (first, extended) = (layout(&["/a"], 1), layout(&["/a", "/b"], 2));
+        assert!(first.continues_as(&extended) && extended.continues_as(&first));
+        assert!(!first.continues_as(&layout(&["/b"], 1)));
+        assert!(!Layout { removal: Some(Removal { fresh: true }), ..first }.continues_as(&extended));
+    }
 
     #[test]
     fn a_layout_of_the_first_version_opens() {

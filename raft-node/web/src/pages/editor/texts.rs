@@ -137,10 +137,10 @@ crate::language::texts! {
     unit_disabled(unit) = "{unit} is disabled.", "L’unité {unit} est désactivée.";
     replication = "Replicated data", "Données répliquées";
     directories = "Directories", "Répertoires";
-    directories_hint = "Separate them with commas. You cannot change them later.", "Séparez-les par des virgules. Ils ne pourront plus être modifiés.";
+    directories_hint = "Separate them with commas. You can add more later, but remove none.", "Séparez-les par des virgules. Vous pourrez en ajouter, mais pas en retirer.";
     size = "Size", "Taille";
-    size_hint = "For example 20GiB. Farm reserves it on both servers. You cannot change it later.",
-        "Par exemple 20GiB. Farm la réserve sur les deux serveurs. Elle ne pourra plus être modifiée.";
+    size_hint = "For example 20GiB. Farm reserves it on both servers. It can grow later, but not shrink.",
+        "Par exemple 20GiB. Farm la réserve sur les deux serveurs. Elle pourra être augmentée, mais pas réduite.";
     network = "Network between the servers", "Réseau entre les serveurs";
     not_private = "Any network: encrypt the replication", "Réseau quelconque : chiffrer la réplication";
     private = "Private network: do not encrypt", "Réseau privé : ne pas chiffrer";
