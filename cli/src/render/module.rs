@@ -68,6 +68,8 @@ pub fn controlled(module: &str, action: ModuleAction, answer: &v1::ModuleControl
         ModuleAction::CheckOn => ("enabled check", "enable check"),
         ModuleAction::Kill => ("killed", "kill"),
         ModuleAction::Verify => ("requested verification of", "verify"),
+        ModuleAction::Mount => ("accepted the mount of", "mount"),
+        ModuleAction::Unmount => ("stopped", "unmount"),
         ModuleAction::Unspecified => ("did not change", "change"),
     };
     let line = |node: &v1::ModuleControlled| match node.failed.as_str() {

@@ -123,6 +123,8 @@ pub enum LongAction {
     Roll,
     /// Makes a server the primary of a mirror, or the active server of a standby module.
     Primary,
+    /// Mounts the volume of a mirror without its application.
+    Mount,
     /// The mark is the time of the previous result.
     Verify,
     /// The mark is the run of the daemon before.
@@ -136,12 +138,13 @@ pub enum LongAction {
 }
 
 /// These words are part of the ids, which servers of different versions must understand.
-const WORDS: [(LongAction, &str); 10] = [
+const WORDS: [(LongAction, &str); 11] = [
     (LongAction::Start, "start"),
     (LongAction::Stop, "stop"),
     (LongAction::Restart, "restart"),
     (LongAction::Roll, "rolling-restart"),
     (LongAction::Primary, "promote"),
+    (LongAction::Mount, "mount"),
     (LongAction::Verify, "verify"),
     (LongAction::RestartDaemon, "restart-daemon"),
     (LongAction::Remove, "remove"),
@@ -188,7 +191,8 @@ impl Goal {
     pub fn control(action: v1::ModuleAction, module: &str, servers: &[v1::ModuleControlled]) -> Self {
         let action = match action {
             v1::ModuleAction::Start => LongAction::Start,
-            v1::ModuleAction::Stop => LongAction::Stop,
+            v1::ModuleAction::Stop | v1::ModuleAction::Unmount => LongAction::Stop,
+            v1::ModuleAction::Mount => LongAction::Mount,
             _ => LongAction::Restart,
         };
         let nodes =
@@ -328,6 +332,7 @@ impl Goal {
                 step => step,
             },
             (LongAction::Start | LongAction::Restart, Some(life)) => settled(life, ends_a_start(life)),
+            (LongAction::Mount, Some(life)) => self.mount(status, life),
             (LongAction::Stop, Some(life)) => settled(life, life.place() == v1::Place::Stop),
         }
     }
@@ -410,6 +415,16 @@ impl Goal {
             }
             Some(_) => running(Reason::TakingOver),
             None => running(Reason::NotReported),
+        }
+    }
+
+    fn mount<'a>(&self, status: &v1::StatusResponse, life: &'a v1::ModuleLife) -> Step<'a> {
+        if MirrorView::named(status, &self.module).is_some_and(|mirror| mirror.mounted_only().is_some()) {
+            done(Reason::Application(life))
+        } else if life.place() == v1::Place::Second {
+            running(Reason::NoPrimary)
+        } else {
+            settled(life, false)
         }
     }
 

@@ -148,6 +148,22 @@ impl<'a> MirrorView<'a> {
         self.replicas().find_map(|replica| Some((replica.free_bytes?, replica.size_bytes)))
     }
 
+    /// Whether the application may fail for lack of space.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.replicas().any(|replica| replica.full)
+    }
+
+    /// The server on which the volume is mounted without the application.
+    #[must_use]
+    pub fn mounted_only(&self) -> Option<MirrorServer<'a>> {
+        let is_mounted = |life: &v1::ModuleLife| {
+            let has_volume = life.replica.as_ref().is_some_and(|replica| replica.free_bytes.is_some());
+            is_mounted_only(life) && has_volume && life.place() == Place::Wait && !life.busy
+        };
+        self.servers.into_iter().find(|server| server.life.is_some_and(is_mounted))
+    }
+
     /// A server whose volume does not have the wanted size yet.
     #[must_use]
     pub fn growing(&self) -> Option<MirrorServer<'a>> {
@@ -194,6 +210,12 @@ impl<'a> MirrorServer<'a> {
 #[must_use]
 pub fn runs_application(life: &v1::ModuleLife) -> bool {
     matches!(life.place(), Place::Up | Place::Prim | Place::Alone)
+}
+
+/// Whether an operator has asked this server for the data of a mirror without its application.
+#[must_use]
+pub fn is_mounted_only(life: &v1::ModuleLife) -> bool {
+    life.replica.as_ref().is_some_and(|replica| replica.mounted_only)
 }
 
 /// Whether this is a state in which a start ends.

@@ -352,8 +352,11 @@ fn control(request: &v1::ModuleControlRequest) -> Action {
         )
     };
     match request.action() {
-        v1::ModuleAction::Start => of_module(Verb::Start),
-        v1::ModuleAction::Stop | v1::ModuleAction::Shutdown | v1::ModuleAction::Kill => of_module(Verb::Stop),
+        v1::ModuleAction::Start | v1::ModuleAction::Mount => of_module(Verb::Start),
+        v1::ModuleAction::Stop
+        | v1::ModuleAction::Shutdown
+        | v1::ModuleAction::Kill
+        | v1::ModuleAction::Unmount => of_module(Verb::Stop),
         v1::ModuleAction::Restart | v1::ModuleAction::Stopstart => of_module(Verb::Restart),
         v1::ModuleAction::CheckOff => of_check(Verb::Disable),
         v1::ModuleAction::CheckOn => of_check(Verb::Enable),

@@ -459,6 +459,7 @@ pub(super) async fn control(
         let fact = fact!("kill_outside_drill", "only a drill can kill an application");
         return Err(invalid("bad_request", fact, format!("farmctl drill app {name}")));
     }
+    mirrors::ensure_mountable(handles, &name, request.action()).await?;
     let snapshot = handles.cluster.snapshot();
     let nodes = controlled_nodes(handles, &name, &request.node, request.action())?;
     let control = v1::ControlRequest {

@@ -10,7 +10,7 @@ use farm_core::model::{Module, ModuleName};
 use farm_core::state::ClusterState;
 use farm_core::{Fact, fact};
 use farm_proto::v1::{self, LifeStatus, Place, ResourceState};
-use farm_view::mirror::{in_transition, runs_application};
+use farm_view::mirror::{in_transition, is_mounted_only, runs_application};
 use farm_wire::{coded, fact_from_wire};
 
 use super::status::{NodeReports, condition};
@@ -58,7 +58,8 @@ pub(super) fn explain(
         };
         let mut lives = lives(state, reports, name);
         // A deliberate stop blocks nothing, not even a drill.
-        found.chosen = !lives.is_empty() && lives.iter().all(|(_, life)| is_stopped(life));
+        found.chosen =
+            !lives.is_empty() && lives.iter().all(|(_, life)| is_stopped(life) || is_mounted_only(life));
         lives.retain(|(_, life)| !module.is_available(NodeId(life.node)));
         let wanted =
             lives.iter().filter(|(_, life)| life.wanted || life.failed).map(|(_, life)| NodeId(life.node));
@@ -147,6 +148,10 @@ fn on_node(life: &v1::ModuleLife, node: &str) -> Vec<v1::Condition> {
         let fact =
             fact!("application_stopped", "{module} is stopped on {node}: {cause}", module, node, cause);
         return vec![condition(ConditionCode::ApplicationStopped, module, *since_ms, fact, log())];
+    }
+    // `mirror_mounted` reports that.
+    if is_mounted_only(life) && life.replica.as_ref().is_some_and(|replica| replica.free_bytes.is_some()) {
+        return Vec::new();
     }
     if waits(life) {
         let why = waits_for(life).unwrap_or(cause);

@@ -7,7 +7,7 @@ use farm_core::time::Span;
 use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
-use farm_view::mirror::{DataState, MirrorServer, MirrorView, percent_done};
+use farm_view::mirror::{DataState, MirrorServer, MirrorView, is_mounted_only, percent_done};
 use farm_wire::condition;
 
 use super::status::NodeReports;
@@ -54,9 +54,15 @@ pub(super) fn reported(state: &ClusterState, reports: &NodeReports) -> Vec<v1::C
 /// `now_ms` is Unix time.
 pub(super) fn conditions(mirror: &MirrorView<'_>, now_ms: u64) -> Vec<v1::Condition> {
     let faults = mirror.servers.into_iter().filter_map(|server| fault(mirror.name, server));
-    let others =
-        [redundancy(mirror, now_ms), difference(mirror), space(mirror), growth(mirror), versions(mirror)];
-    faults.chain(others.into_iter().flatten()).collect()
+    let others = [
+        redundancy(mirror, now_ms),
+        difference(mirror),
+        space(mirror),
+        growth(mirror),
+        mounted(mirror),
+        versions(mirror),
+    ];
+    full(mirror).into_iter().chain(faults).chain(others.into_iter().flatten()).collect()
 }
 
 fn show(module: &str) -> String {
@@ -215,6 +221,33 @@ fn versions(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
         others = only(two, one)
     );
     Some(condition(ConditionCode::MirrorVersionsDiffer, module, cause, &show(module)))
+}
+
+fn full(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
+    let module = mirror.name;
+    mirror.is_full().then(|| {
+        let cause = fact!(
+            "mirror_full",
+            "the volume of {module} is full on both servers, so a failover would not help: increase size in module.toml, or delete files",
+            module
+        );
+        let runs = mirror.active().is_some_and(MirrorServer::is_ready) || mirror.mounted_only().is_some();
+        let next = if runs { show(module) } else { format!("farmctl module mount {module}") };
+        condition(ConditionCode::MirrorFull, module, cause, &next)
+    })
+}
+
+/// A secondary counts too, because it would not start the application in a failover.
+fn mounted(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
+    let asked = mirror.servers.into_iter().find(|server| server.life.is_some_and(is_mounted_only))?;
+    let (module, node) = (mirror.name, mirror.mounted_only().unwrap_or(asked).name);
+    let cause = fact!(
+        "mirror_mounted",
+        "{node} does not start the application of {module}, because an operator has mounted its volume",
+        node,
+        module
+    );
+    Some(condition(ConditionCode::MirrorMounted, module, cause, &format!("farmctl module start {module}")))
 }
 
 fn growth(mirror: &MirrorView<'_>) -> Option<v1::Condition> {

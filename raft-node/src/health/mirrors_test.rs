@@ -121,6 +121,13 @@ fn each_risk_has_one_condition() {
             ("mirror_versions_differ", yellow),
             "node1 has server 15.8, but node2 has server 15.9",
         ),
+        (
+            Reported::healthy().stopped(1).with(1, |r| r.full = true),
+            0,
+            ("mirror_full", red),
+            "module mount db",
+        ),
+        (Reported::healthy().with(2, |r| r.mounted_only = true), 0, ("mirror_mounted", yellow), "node2"),
         (Reported::healthy().with(2, |r| r.growing = true), 0, ("mirror_growing", yellow), "on node2"),
     ] {
         let [found] = conditions(&reported.view(), now_ms).try_into().expect(expected.0);

@@ -238,9 +238,10 @@ pub(crate) fn reported(state: &ClusterState, reports: &NodeReports, reach: &Reac
         restarts::conditions(state, reports).into_iter().partition(|c| !c.passing);
     failed
         .into_iter()
+        // The conditions of a volume explain those of its application.
+        .chain(mirrors::reported(state, reports))
         .chain(applications::conditions(state, reports))
         .chain(unfinished)
-        .chain(mirrors::reported(state, reports))
         .chain(hosts)
         .chain(services::conditions(state, reports, reach))
         .collect()

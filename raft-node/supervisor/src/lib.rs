@@ -82,6 +82,8 @@ pub enum Want {
     Kill,
     /// Compares the volumes of a mirror.
     Verify,
+    /// Mounts the volume of a mirror without its application, or unmounts it.
+    Mount(bool),
 }
 
 impl Want {
@@ -103,6 +105,8 @@ impl Want {
             Ok(v1::ModuleAction::CheckOn) => Self::On(resource()),
             Ok(v1::ModuleAction::Kill) => Self::Kill,
             Ok(v1::ModuleAction::Verify) => Self::Verify,
+            Ok(v1::ModuleAction::Mount) => Self::Mount(true),
+            Ok(v1::ModuleAction::Unmount) => Self::Mount(false),
             Ok(v1::ModuleAction::Unspecified) | Err(_) => {
                 let fact = fact!(
                     "unknown_module_action",

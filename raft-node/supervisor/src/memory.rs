@@ -28,6 +28,8 @@ pub struct Memory {
     pub busy: bool,
     /// The module was in WAIT, with no process running.
     pub waits: bool,
+    /// The volume of a mirror is mounted without its application.
+    pub mounted_only: bool,
     /// The place of a mirror or standby module whose scripts may have started processes: PRIM, ALONE or SECOND.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duty: Option<String>,

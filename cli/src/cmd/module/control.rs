@@ -1,4 +1,4 @@
-//! `farmctl module start | stop | restart | stopstart`.
+//! `farmctl module start | stop | restart | stopstart | mount | unmount`.
 
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use crate::output::Output;
 use crate::render;
 use crate::values::{module_name, name};
 use crate::view::goal::{Goal, Progress, Reason, cause};
+use crate::view::mirror::MirrorView;
 
 /// Timeout of `--wait`: twice that of a script.
 pub(super) const WAIT: Duration = Duration::from_secs(10 * 60);
@@ -55,13 +56,61 @@ impl From<Which> for Stopped {
     }
 }
 
+/// The mirror of `mount` and `unmount`, which always wait.
+#[derive(Debug, Args)]
+pub struct Volume {
+    /// The module
+    #[arg(value_parser = module_name)]
+    module: String,
+    /// Accepted as for the other commands
+    #[arg(long = "wait", hide = true)]
+    _wait: bool,
+}
+
+impl From<Volume> for Stopped {
+    fn from(Volume { module, .. }: Volume) -> Self {
+        Which { module, node: None, wait: true }.into()
+    }
+}
+
 pub(super) async fn run(
     stopped: Stopped,
     action: ModuleAction,
     global: &Global,
     out: &mut Output<'_>,
 ) -> Result<Exit, Error> {
-    let daemon = Daemon::connect(global).await?;
+    let (daemon, module) = (Daemon::connect(global).await?, stopped.which.module.clone());
+    let answer = control(&daemon, stopped, action, global).await?;
+    out.show(&answer, || render::controlled(&module, action, &answer))?;
+    Ok(exit_of(&answer))
+}
+
+pub(super) async fn mount(volume: Volume, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+    let (daemon, module) = (Daemon::connect(global).await?, volume.module.clone());
+    let answer = control(&daemon, volume.into(), ModuleAction::Mount, global).await?;
+    let status = status(&daemon).await?;
+    let mut said = render::controlled(&module, ModuleAction::Mount, &answer);
+    if let Some(server) = MirrorView::named(&status, &module).and_then(|mirror| mirror.mounted_only()) {
+        let node = server.name;
+        said += &format!(
+            "the data of {module} is in its directories on {node}\n  next: farmctl module start {module}\n"
+        );
+    }
+    out.show(&answer, || said)?;
+    Ok(exit_of(&answer))
+}
+
+fn exit_of(answer: &v1::ModuleControlResponse) -> Exit {
+    if answer.nodes.iter().any(|node| !node.failed.is_empty()) { Exit::Refused } else { Exit::Done }
+}
+
+/// Sends the request, and waits for its result if it should.
+async fn control(
+    daemon: &Daemon,
+    stopped: Stopped,
+    action: ModuleAction,
+    global: &Global,
+) -> Result<v1::ModuleControlResponse, Error> {
     let Stopped { which: Which { module, node, wait }, no_drain } = stopped;
     let request = v1::ModuleControlRequest {
         module: module.clone(),
@@ -71,7 +120,6 @@ pub(super) async fn run(
         ..v1::ModuleControlRequest::default()
     };
     let answer = daemon.call(ORDINARY, async |mut c| c.module_control(request).await).await?;
-    let failed = answer.nodes.iter().any(|node| !node.failed.is_empty());
     if wait {
         let goal = Goal::control(action, &module, &answer.nodes);
         let mut last = None;
@@ -89,7 +137,7 @@ pub(super) async fn run(
                 (Progress::Failed | Progress::Running, _) => Ok(None),
             }
         };
-        let waited = wait_for(&daemon, global.timeout.or(Some(WAIT)), arrived).await;
+        let waited = wait_for(daemon, global.timeout.or(Some(WAIT)), arrived).await;
         waited.map_err(|error| match (error, last) {
             (Error::Problem(problem), Some(last)) if problem.code == "timeout" => {
                 Problem { fact: format!("{}; {last}", problem.fact), ..problem }.into()
@@ -97,8 +145,7 @@ pub(super) async fn run(
             (error, _) => error,
         })?;
     }
-    out.show(&answer, || render::controlled(&module, action, &answer))?;
-    Ok(if failed { Exit::Refused } else { Exit::Done })
+    Ok(answer)
 }
 
 /// Follows the status until `outcome` returns a value or an error.

@@ -141,6 +141,12 @@ pub enum Module {
     ///
     /// With --wait, the exit code is 8 if they differ.
     Verify(mirror::MirrorArgs),
+    /// Mount the data of a mirror on its primary, without starting the application
+    ///
+    /// Changes are replicated as usual. `module start` starts the application, and `module unmount` stops the module.
+    Mount(control::Volume),
+    /// Unmount the data of a mirror after `module mount`; processes that still use it are killed
+    Unmount(control::Volume),
     /// Show the events of a module: states, checks, shares, messages of its scripts
     ///
     /// The oldest event comes first. With --json, each line is one object.
@@ -215,6 +221,8 @@ pub(crate) async fn run(command: Module, global: &Global, out: &mut Output<'_>) 
         Module::Swap(args) => mirror::swap(args, global, out).await,
         Module::Prim(args) => mirror::prim(args, global, out).await,
         Module::Verify(args) => mirror::verify(args, global, out).await,
+        Module::Mount(which) => control::mount(which, global, out).await,
+        Module::Unmount(which) => control::run(which.into(), ModuleAction::Unmount, global, out).await,
         Module::Log(which) => log::happened(which, global, out).await,
         Module::Applog(which) => log::written(which, global, out).await,
         Module::Weights(args) => set_weights(args, global, out).await,

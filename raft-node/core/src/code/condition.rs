@@ -112,8 +112,10 @@ codes! {
     MirrorDisconnected = "mirror_disconnected" => red("The replication of {name} is interrupted", "La réplication de {name} est interrompue");
     MirrorDiskFailed = "mirror_disk_failed" => red("A disk of {name} has failed", "Un disque de {name} est en panne");
     MirrorFrozen = "mirror_frozen" => red("{name} cannot write", "{name} ne peut pas écrire");
+    MirrorFull = "mirror_full" => red("The volume of {name} is full", "Le volume de {name} est plein").root();
     MirrorGrowing = "mirror_growing" => yellow("The volume of {name} is growing", "Le volume de {name} est en cours d’agrandissement");
     MirrorInDoubt = "mirror_in_doubt" => red("The copies of {name} must be compared", "Les copies de {name} doivent être comparées");
+    MirrorMounted = "mirror_mounted" => chosen("{name} is mounted without its application", "{name} est monté sans son application");
     MirrorResynchronizing = "mirror_resynchronizing" => yellow("{name} is being resynchronized", "{name} est en cours de resynchronisation");
     MirrorSpaceLow = "mirror_space_low" => yellow("The volume of {name} is nearly full", "Le volume de {name} est presque plein");
     MirrorVersionsDiffer = "mirror_versions_differ" => yellow("The servers of {name} have different versions", "Les serveurs de {name} ont des versions différentes");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use copies::Copies;
 use farm_core::command::Command;
-use farm_core::id::NodeId;
+use farm_core::id::{FeatureLevel, NodeId};
 use farm_core::mirror::{Mirror, MirrorGeneration, Side};
 use farm_core::model::{ModuleKind, ModuleName};
 use farm_core::state::ClusterState;
@@ -253,13 +253,44 @@ pub(super) async fn verify(
     Ok(v1::ModuleVerifyResponse { node: primary.into(), previous: replica.verified })
 }
 
+/// Refuses a mount or an unmount that would stop a running application. Other actions pass.
+pub(super) async fn ensure_mountable(
+    handles: &Handles,
+    name: &ModuleName,
+    action: ModuleAction,
+) -> Result<(), Status> {
+    if !matches!(action, ModuleAction::Mount | ModuleAction::Unmount) {
+        return Ok(());
+    }
+    let snapshot = handles.cluster.snapshot();
+    find(&snapshot.state, name)?;
+    if snapshot.state.level < FeatureLevel::VOLUMES {
+        let fact = fact!(
+            "standby_needs_level",
+            "{what} needs feature level {needed}, but the cluster uses {level}: finish the upgrade",
+            what = "farmctl module mount",
+            needed = FeatureLevel::VOLUMES,
+            level = snapshot.state.level
+        );
+        return Err(refused(&Problem::new("level_not_final", fact, "farmctl cluster finalize")));
+    }
+    let status = handles.health.status().await;
+    let active = MirrorView::named(&status, &name.0).and_then(|mirror| mirror.active());
+    // An application that keeps failing to start is the usual reason for a mount.
+    let Some(running) = active.filter(|server| server.is_ready() || action == ModuleAction::Unmount) else {
+        return Ok(());
+    };
+    let fact = fact!("module_runs", "{name} runs on {node}: stop it first", name, node = running.name);
+    Err(refused(&Problem::new("module_runs", fact, format!("farmctl module stop {name} --wait"))))
+}
+
 /// The servers that get `action` if the request names none. In this order, it causes no failover.
 pub(super) fn recipients(state: &ClusterState, mirror: &Mirror, action: ModuleAction) -> Vec<NodeId> {
     let servers = mirror.pair.servers.iter().filter_map(|server| state.node_named(server));
     let primary = mirror.primary().and_then(|primary| state.node_named(primary));
     let (primaries, others): (Vec<_>, Vec<_>) = servers.partition(|id| Some(*id) == primary);
     match action {
-        ModuleAction::Stop | ModuleAction::Shutdown => [others, primaries].concat(),
+        ModuleAction::Stop | ModuleAction::Shutdown | ModuleAction::Unmount => [others, primaries].concat(),
         ModuleAction::Restart | ModuleAction::Stopstart if primary.is_some() => primaries,
         _ => [primaries, others].concat(),
     }

@@ -1,10 +1,15 @@
 //! The life of a mirror module. Every wait also writes, and fails if an acknowledged write is lost.
 
+use std::time::{Duration, Instant};
+
 use farm_mirror::Disk;
 use farm_proto::v1::farm_server::Farm;
 use farm_proto::v1::{self, LifeStatus, ModuleAction, Place};
 
 use super::trio::{A, B, MODULE, NAMES, Trio, WITNESS, local};
+
+/// Longer than the grace period of the profile `standard`, so that a wrong handover shows.
+const BEYOND_GRACE: Duration = Duration::from_secs(2);
 
 #[track_caller]
 fn swap(trio: &Trio) {
@@ -211,6 +216,54 @@ fn a_volume_grows_without_a_failover_and_only_md_restarts_the_application() {
         // Each trio needs the namespaces of its own thread.
         std::thread::spawn(grows).join().unwrap();
     }
+}
+
+#[test]
+fn a_full_volume_causes_no_failover_and_can_be_mounted_without_the_application() {
+    let mut trio = Trio::running();
+    trio.disks.fill(true);
+    trio.set(A, "fail-start_prim", true);
+    trio.until(|trio| trio.life(A).replica.is_some_and(|replica| replica.full));
+    trio.control(Some(A), ModuleAction::Restart);
+    trio.until(|trio| trio.life(A).failed);
+    assert_eq!(trio.life(A).coded_cause.unwrap().code, "volume_is_full");
+    let failed_at = Instant::now();
+    trio.until(|trio| {
+        assert!(trio.disks.is_mounted(A));
+        failed_at.elapsed() > BEYOND_GRACE && trio.life(A).failed
+    });
+    trio.set(A, "fail-start_prim", false);
+    trio.disks.fill(false);
+    trio.until_redundant(A);
+    assert_eq!(trio.calls(B), "start_second");
+
+    trio.control(None, ModuleAction::Stop);
+    trio.until_in(A, Place::Stop);
+    let starts = trio.calls(A).matches("start_prim").count();
+    trio.control(None, ModuleAction::Mount);
+    trio.until_in(A, Place::Wait);
+    trio.until_in(B, Place::Second);
+    trio.until(|trio| trio.disks.is_mounted(A) && trio.disks.read(B) == trio.acknowledged);
+    assert_eq!(trio.calls(A).matches("start_prim").count(), starts);
+    trio.control(None, ModuleAction::Start);
+    trio.until_redundant(A);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_mount_outlasts_a_failover_and_a_reboot_until_the_unmount() {
+    let mut trio = Trio::new();
+    trio.control(None, ModuleAction::Mount);
+    trio.until_in(B, Place::Second);
+    trio.lose_power(A);
+    trio.until(|trio| trio.disks.is_mounted(B));
+    trio.start(A);
+    trio.until_in(A, Place::Second);
+    assert!(trio.life(A).replica.unwrap().mounted_only);
+    trio.control(None, ModuleAction::Unmount);
+    trio.until_in(B, Place::Stop);
+    assert!(!trio.disks.is_mounted(B));
+    assert!([A, B].iter().all(|node| !trio.calls(*node).contains("start_prim")));
 }
 
 #[test]

@@ -31,13 +31,17 @@ impl ActiveKeeper {
     fn on_request(&mut self, want: Want) -> Result<(), Problem> {
         match want {
             Want::Life(request, by) => {
-                (self.shut, self.asked) = (false, true);
-                self.handle(Input::Ask(request, by));
+                self.ask_by_hand(request, by);
+                Ok(())
+            }
+            Want::Mount(mounted) => {
+                self.mount(mounted);
                 Ok(())
             }
             Want::ShutDown => {
                 // A repeated request finds the module already stopping, and must not clear the flag.
                 self.shut |= self.life.is_wanted() || self.should_replicate();
+                self.holding.dismissed = true;
                 self.handle(Input::Ask(Request::Stop, By::Hand));
                 Ok(())
             }

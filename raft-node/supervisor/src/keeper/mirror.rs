@@ -72,9 +72,18 @@ impl ActiveKeeper {
     /// Gives the driver's latest view to the lifecycle.
     pub(super) fn follow_driver(&mut self) {
         let Some(mirror) = &mut self.mirror else { return };
-        let view = mirror.views.borrow_and_update().clone();
+        let mut view = mirror.views.borrow_and_update().clone();
         let failure = view.obstacle.clone().filter(|_| view.failed_starts != mirror.view.failed_starts);
-        let duty = view.duty.filter(|_| mirror.cycle.is_none());
+        let is_withheld = self.holding.mounted_only && view.duty.is_some_and(Duty::is_primary);
+        let duty = view.duty.filter(|_| mirror.cycle.is_none() && !is_withheld);
+        if is_withheld {
+            let module = &self.keeper.name;
+            view.obstacle = Some(fact!(
+                "life_mounted_only",
+                "its volume is mounted without the application (try: farmctl module start {module})",
+                module
+            ));
+        }
         mirror.permit = view.permit.clone().or(mirror.permit.take());
         mirror.view = view;
         self.handle(Input::Assign(duty));
@@ -113,6 +122,7 @@ impl ActiveKeeper {
         let can_yield = || can_hand_over(&self.keeper.context.cluster, &self.keeper.name);
         match mirror.cycle {
             _ if !self.life.is_wanted() => None,
+            _ if self.fails_for_space() => self.life.is_stopping().then_some(Cycle::Done),
             None => {
                 self.life.is_stopping().then(|| if can_yield() { Cycle::Yielding } else { Cycle::Detaching })
             }
@@ -125,9 +135,10 @@ impl ActiveKeeper {
     }
 
     fn wish(&self, is_blocked: bool) -> Wish {
-        match (self.life.is_wanted(), is_blocked) {
+        match (self.life.is_wanted(), is_blocked && !self.holding.mounted_only) {
             (true, false) => Wish::Run,
             (true, true) => Wish::Standby,
+            (false, _) if self.fails_for_space() => Wish::Run,
             // The data stays redundant after the restart limit.
             (false, _) if self.life.has_given_up() => Wish::Standby,
             (false, _) => Wish::Stop,
@@ -190,7 +201,12 @@ impl ActiveKeeper {
         // In this order, because the driver shows a verification before it clears the request.
         let asked = mirror.requests.verify.load(Ordering::Acquire).then(v1::ReplicaProgress::default);
         let replica = mirror.views.borrow().replica.clone();
-        Some(v1::Replica { verify: replica.verify.or(asked), packages: self.installed_packages(), ..replica })
+        Some(v1::Replica {
+            verify: replica.verify.or(asked),
+            packages: self.installed_packages(),
+            mounted_only: self.holding.mounted_only,
+            ..replica
+        })
     }
 
     pub(super) fn verify(&self) -> Result<(), Problem> {

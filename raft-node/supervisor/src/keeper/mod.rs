@@ -10,6 +10,7 @@ mod resume;
 mod shown;
 pub(crate) mod standby;
 mod upgrade;
+mod volume;
 mod work;
 
 use std::future::pending;
@@ -35,6 +36,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 use upgrade::Upgrade;
+use volume::Holding;
 
 use super::home::Home;
 use super::memory::Memory;
@@ -122,6 +124,7 @@ struct ActiveKeeper {
     mirror: Option<Mirroring>,
     /// `None` unless the module is a mirror.
     upgrade: Option<Upgrade>,
+    holding: Holding,
     /// `None` unless it is a standby module.
     standing: Option<Standing>,
 }
@@ -261,6 +264,7 @@ impl ActiveKeeper {
     fn settle(&mut self) -> Option<UnixTime> {
         self.follow_driver();
         self.update_upgrade();
+        self.follow_space();
         // No event reports that the peer has stopped responding.
         let peer_poll = self.is_yielding().then(|| UnixTime(now_ms() + PEER_POLL_MS));
         let due = [self.supervision.expire(UnixTime(now_ms())), self.retry(), peer_poll]
@@ -298,7 +302,7 @@ impl ActiveKeeper {
         let (now, before) = (UnixTime(now_ms()), self.retry_at.take());
         let pause = self.life.retries_after()?;
         // A scheduled retry runs even if another node recovered first, because the common cause of the failure is then gone.
-        if before.is_none() && !self.gate.is_alone() {
+        if before.is_none() && !self.gate.is_alone() && !self.fails_for_space() {
             return Some(UnixTime(now.0 + PEER_POLL_MS));
         }
         let due = before.unwrap_or(UnixTime(now.0 + pause.as_millis()));
@@ -342,7 +346,7 @@ impl ActiveKeeper {
             Err(_) if was == Some(Step::Kill) && self.is_frozen() => return,
             Err(why) => {
                 let why = self.with_disk_error(why);
-                self.keeper.note(EventCode::ScriptFailed, why.clone());
+                self.keeper.note(EventCode::ScriptFailed, self.with_full_volume(why.clone()));
                 self.log(&why);
                 self.why = why;
                 if self.excuse_start(was) { Ended::Well } else { Ended::Badly }
@@ -473,6 +477,7 @@ impl ActiveKeeper {
             duty: duty.map(|duty| duty.place().name().into()),
             token: self.lock_token(),
             asked: self.asked,
+            mounted_only: self.holding.mounted_only,
             up: self.life.is_open() || self.is_ready_to_take_over(),
             busy: !self.is_stopped(),
             waits: self.life.state().place == Place::Wait && self.life.step().is_none(),

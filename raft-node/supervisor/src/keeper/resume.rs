@@ -8,7 +8,7 @@ use farm_module::{Boot, Definition, On, Process, Scope, What};
 use farm_telemetry::journal::now_ms;
 use tokio::sync::{mpsc, watch};
 
-use super::{ActiveKeeper, Currency, Keeper, RateLimiter, Ready, first_readiness, limit};
+use super::{ActiveKeeper, Currency, Holding, Keeper, RateLimiter, Ready, first_readiness, limit};
 use crate::memory::Memory;
 use crate::readiness::Gate;
 use crate::supervision::{Observation, Supervision};
@@ -50,6 +50,7 @@ impl ActiveKeeper {
         // A start at boot counts as requested, because the definition asks for it.
         let asked = memory.asked || life.is_wanted();
         let why = first_reason(&memory, &life);
+        let holding = Holding { mounted_only: memory.mounted_only && life.is_wanted(), ..Holding::default() };
         let mut kept = Self {
             keeper,
             life,
@@ -79,6 +80,7 @@ impl ActiveKeeper {
             retry_at: None,
             mirror: None,
             upgrade: None,
+            holding,
             standing: None,
         };
         kept.standing = kept.start_standing(&kept.remembered);

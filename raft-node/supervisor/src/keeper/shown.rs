@@ -45,9 +45,15 @@ impl ActiveKeeper {
     }
 
     fn cause(&self) -> Fact {
-        if let Some(obstacle) = self.obstacle() {
-            return obstacle.clone();
+        match self.obstacle() {
+            Some(obstacle) => obstacle.clone(),
+            None if self.has_failed() && !self.life.is_open() => self.with_full_volume(self.last_cause()),
+            None => self.last_cause(),
         }
+    }
+
+    /// Why the lifecycle last changed its way.
+    fn last_cause(&self) -> Fact {
         let asked = |request: Request| match request {
             Request::Start => fact!("request_start", "start"),
             Request::Restart => fact!("request_restart", "restart"),

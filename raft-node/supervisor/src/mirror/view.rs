@@ -78,6 +78,7 @@ pub(super) fn replica(observed: &Observed, slot: u8, replicate: &Replicate) -> v
         incomplete: engine.role != EngineRole::Down && engine.data == Data::Incomplete,
         size_bytes: observed.size.unwrap_or(replicate.size),
         free_bytes: observed.free,
+        full: observed.full,
         out_of_sync_bytes: observed.out_of_sync,
         resync: observed.resync.map(progress),
         port: first_port(slot, replicate).into(),

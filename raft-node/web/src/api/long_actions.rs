@@ -11,13 +11,14 @@ use super::{farm, modules};
 use crate::client::rpc;
 use crate::problem::Result;
 
+/// Starts an application, or mounts or unmounts its data. None of these takes clients away.
 pub(super) async fn start(
     call: Call,
     request: v1::ModuleControlRequest,
 ) -> Result<Accepted<v1::ModuleControlResponse>> {
-    let module = request.module.clone();
+    let (action, module) = (request.action(), request.module.clone());
     let response = modules::control(&call.client, request).await?;
-    let goal = Goal::control(v1::ModuleAction::Start, &module, &response.nodes);
+    let goal = Goal::control(action, &module, &response.nodes);
     Ok(Accepted::new(&call, response, Some(goal)).await)
 }
 

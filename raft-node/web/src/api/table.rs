@@ -182,6 +182,12 @@ routes! {
         require(&["node"]);
     /// Starts to compare both copies of a mirror. The status of the module has the progress and the result.
     POST "/modules/{module}/verify" verify_mirror: module_verify => long_actions::verify;
+    /// Mounts the data of a mirror on its primary, without starting the application.
+    POST "/modules/{module}/mount" mount_mirror: module_control => long_actions::start,
+        fix("action", ModuleAction::Mount), without(CHECK_FIELDS), without(&["no_drain", "node"]);
+    /// Ends that, and stops the module.
+    POST "/modules/{module}/unmount" unmount_mirror: module_control => long_actions::start,
+        fix("action", ModuleAction::Unmount), without(CHECK_FIELDS), without(&["no_drain", "node"]);
     /// Disables or enables a health check.
     PATCH "/modules/{module}/checks/{check}" set_check: module_control => modules::set_check, require(&["off"]);
     /// Sets the weight of one server.

@@ -49,6 +49,7 @@ pub(super) fn section(visit: &Visit, status: &v1::ModuleStatus) -> Markup {
             div.pad.stack {
                 @if let Some((free, total)) = mirror.space() { p { (t.space(size(t, free), size(t, total))) } }
                 @if let Some(rate) = total(status, Measure::Written) { p { (t.write_rate(t.0.quantity(&Measure::Written.text(rate)))) } }
+                @if let Some(server) = mirror.mounted_only() { p { (t.mounted(server.name)) } }
                 (verification(t, &mirror))
                 @for (node, file) in mirror.kept() { p { (t.kept(node)) " " code { (file) } } }
                 (buttons(visit, &mirror))

@@ -15,6 +15,8 @@ texts! {
     remaining(speed, time) = "{speed}/s, about {time} left", "{speed}/s, encore {time} environ";
     space(free, total) = "Free space: {free} of {total}.", "Espace libre : {free} sur {total}.";
     write_rate(rate) = "Write rate: {rate}.", "Débit d’écriture : {rate}.";
+    mounted(node) = "The data is mounted on {node} without the application. Start the module when you have finished.",
+        "Les données sont montées sur {node} sans l’application. Démarrez le module lorsque vous avez terminé.";
     kept(node) = "An earlier copy is kept on {node} until you delete it:",
         "Une ancienne copie est conservée sur {node} tant que vous ne la supprimez pas :";
 
