@@ -108,11 +108,7 @@ mod tests {
     fn no_template_acts_on_a_few_slow_seconds() {
         for (names, seconds) in [(&TEMPLATES[..], 5), (&MIRROR_TEMPLATES[..], 10)] {
             for name in names {
-                let mut files = template(name).unwrap();
-                let settings = &mut files.0.get_mut(SETTINGS).unwrap().bytes;
-                let text = String::from_utf8_lossy(settings).replace("_network = false", "_network = true");
-                *settings = text.into_bytes();
-                for check in Definition::parse("shop", files).unwrap().checks {
+                for check in Definition::parse("shop", template(name).unwrap()).unwrap().checks {
                     assert!(check.timeout.as_secs() >= seconds, "{name}: {}", check.name);
                 }
             }
