@@ -5,7 +5,7 @@
 #   test-mirrors.sh                           the main faults and scenarios
 #   test-mirrors.sh all                       the engines in user-mode Linux, then every fault and scenario on Debian 12 and 13
 #   test-mirrors.sh campaign                  FAULTS (200) faults in a row for each engine, in the order of SEED (random)
-#   test-mirrors.sh bench                     failover, swap and throughput of PostgreSQL, for each engine
+#   test-mirrors.sh bench                     failover, swap and throughput of PostgreSQL, for each engine, with the timing PROFILE (standard)
 #   test-mirrors.sh bookworm|trixie STEP...   these steps; --help lists them, and --keep leaves the lab up
 #
 # While a lab is up, `farm-mirror-lab sh bookworm node1 SCRIPT` runs a script on a server, and
@@ -55,6 +55,8 @@ all() {
             lab $release $engine interrupted-swap interrupted-failover
             lab $release $engine postgresql kill-primary freeze-primary blackout-secondary-first swap remove mariadb kill-primary swap remove share virtual-machine
             lab $release $engine old-data busy-resync upgrade-postgresql upgrade-mariadb upgrade-samba
+            lab $release $engine full-volume grow interrupted-growth encryption
+            lab $release $engine two-mirrors farm-client replace-secondary
             lab $release $engine router tie-break ledger kill-primary cut-from-peer isolate-primary blackout-outdated-first verify remove
         done
     done
@@ -67,7 +69,11 @@ campaign() {
     lab trixie "${options[@]}" md ledger campaign verify remove
 }
 
-bench() { lab bookworm drbd bench md bench; }
+# The test runs the same daemons natively, without storage. The rest of Farm's own time is the engine's, or emulation.
+bench() {
+    cargo test --quiet --locked --workspace --lib -- --ignored --nocapture own_time_of_a_takeover | grep 'without emulation' || failed=1
+    lab bookworm --profile "${PROFILE:-standard}" drbd bench md bench
+}
 
 case ${1:-main} in
 main | all | campaign | bench) run=("${1:-main}") ;;

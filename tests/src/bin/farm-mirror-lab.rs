@@ -37,6 +37,9 @@ struct Run {
     /// Where the logs go after a failure
     #[arg(long)]
     logs: PathBuf,
+    /// The timing profile of the cluster
+    #[arg(long, default_value = "virtual")]
+    profile: String,
     /// The number of faults in a campaign; by default, each fault once
     #[arg(long, default_value_t = Fault::value_variants().len())]
     faults: usize,
@@ -154,8 +157,9 @@ impl<'a> Runner<'a> {
 fn run(options: &Run) -> Result<()> {
     let servers = Servers::build(options.name.clone(), &options.image)?;
     let mut runner = Runner { options, servers: &servers, engine: Engine::Drbd, mirror: None };
-    let mut result =
-        runner.report("boot", |_| servers.start()).and_then(|()| runner.run(&options.steps.join(" ")));
+    let mut result = runner
+        .report("boot", |_| servers.start(&options.profile))
+        .and_then(|()| runner.run(&options.steps.join(" ")));
     if !options.keep {
         return result;
     }

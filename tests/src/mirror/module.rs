@@ -82,6 +82,29 @@ impl<'a> Module<'a> {
         Ok(std::fs::write(&path, change(&std::fs::read_to_string(&path)?))?)
     }
 
+    /// Makes `lines` the first commands of a script of the template.
+    pub(super) fn begin_script(&self, script: &str, lines: &str) -> Result<()> {
+        const FIRST: &str = "\nset -eu\n";
+        let path = self.servers.definitions()?.join(&self.name).join("bin").join(script);
+        let text = std::fs::read_to_string(&path)?;
+        ensure!(text.contains(FIRST), "{script} has no place for further commands");
+        Ok(std::fs::write(path, text.replacen(FIRST, &format!("{FIRST}{lines}\n"), 1))?)
+    }
+
+    /// Switches the encryption of the running module, and waits until both servers use the new link.
+    pub(super) fn encrypt(&self, encrypted: bool) -> Result<()> {
+        self.set("private_network", &(!encrypted).to_string())?;
+        self.command(&self.servers.guests[0], "apply")?;
+        self.servers.on_both(|guest| {
+            eventually("the link is switched", || {
+                let life = self.life(guest)?;
+                ensure!(life["replica"]["encrypted"].as_bool().unwrap_or(false) == encrypted, "{life}");
+                Ok(())
+            })
+        })?;
+        self.await_redundancy().map(drop)
+    }
+
     /// Replaces the first value of `key` in `module.toml`.
     pub(super) fn set(&self, key: &str, value: &str) -> Result<()> {
         self.edit(|text| text.replacen(&format!("\n{key} = "), &format!("\n{key} = {value} # "), 1))

@@ -33,25 +33,39 @@ impl Servers {
         Ok(Self { lab, guests, image })
     }
 
-    /// Boots the guests, installs Farm, and creates the cluster.
+    /// Boots the guests, installs Farm, and creates the cluster with the timing `profile`.
     ///
     /// # Errors
     /// The first step that failed.
-    pub fn start(&self) -> Result<()> {
+    pub fn start(&self, profile: &str) -> Result<()> {
         self.on_both(|guest| {
             guest.power_on()?;
             guest.configure()
         })?;
         self.install()?;
         self.lab.start_farmd(WITNESS)?;
-        let first = Place::Node(1);
-        self.farmctl(first, "cluster init --profile virtual")?;
-        for (node, role) in [(Place::Node(2), "server"), (WITNESS, "witness")] {
-            self.await_rest()?;
-            let invitation = self.farmctl(first, &format!("node invite --role {role}"))?;
-            self.farmctl(node, invitation.trim_start_matches("farmctl"))?;
-        }
+        self.farmctl(Place::Node(1), &format!("cluster init --profile {profile}"))?;
+        self.join(Place::Node(2), "server")?;
+        self.join(WITNESS, "witness")
+    }
+
+    /// Invites `node` on `node1`, and waits until it votes.
+    pub(super) fn join(&self, node: Place, role: &str) -> Result<()> {
+        self.await_rest()?;
+        let invitation = self.farmctl(Place::Node(1), &format!("node invite --role {role}"))?;
+        self.farmctl(node, invitation.trim_start_matches("farmctl"))?;
         self.await_rest()
+    }
+
+    /// Removes the node `name` from a cluster of three.
+    pub(super) fn remove(&self, name: &str) -> Result<()> {
+        let first = Place::Node(1);
+        self.farmctl(first, &format!("node leave {name}"))?;
+        eventually(&format!("{name} has left"), || {
+            let status: Status = self.lab.farmctl_json(first, &["cluster", "status"])?;
+            ensure!(status.nodes.len() == 2, "{status:?}");
+            Ok(())
+        })
     }
 
     /// Installs the current programs and units on both guests, and starts or replaces their daemons.
@@ -76,12 +90,7 @@ impl Servers {
     /// The cluster refused, or the self-test fails.
     pub fn replace_witness_by_router(&self) -> Result<()> {
         let (first, router) = (Place::Node(1), Place::Router.address());
-        self.farmctl(first, &format!("node leave {WITNESS}"))?;
-        eventually("the witness has left", || {
-            let status: Status = self.lab.farmctl_json(first, &["cluster", "status"])?;
-            ensure!(status.nodes.len() == self.guests.len(), "{status:?}");
-            Ok(())
-        })?;
+        self.remove(&WITNESS.to_string())?;
         self.lab.kill_farmd(WITNESS)?;
         self.farmctl(first, &format!("cluster tie-break exclusive --address 10.77.0.99 {router}"))?;
         self.await_tolerance()

@@ -266,6 +266,36 @@ fn a_mount_outlasts_a_failover_and_a_reboot_until_the_unmount() {
     assert!([A, B].iter().all(|node| !trio.calls(*node).contains("start_prim")));
 }
 
+/// For `make mirror-bench`. The scripts and the storage take almost no time here.
+#[test]
+#[ignore = "slow"]
+fn own_time_of_a_takeover() {
+    let (mut trio, mut primary) = (Trio::running(), A);
+    for (name, is_swap) in [("failover", false), ("swap", true)] {
+        let mut times = Vec::new();
+        for _ in 0..3 {
+            let (began, secondary) = (Instant::now(), 1 - primary);
+            if is_swap {
+                swap(&trio);
+            } else {
+                trio.lose_power(primary);
+            }
+            trio.until(|trio| {
+                let life = trio.life(secondary);
+                matches!(life.place(), Place::Prim | Place::Alone) && life.status() == LifeStatus::Ready
+            });
+            times.push(began.elapsed());
+            if !is_swap {
+                trio.start(primary);
+            }
+            trio.until_redundant(secondary);
+            primary = secondary;
+        }
+        times.sort();
+        println!("{name} without emulation and storage, profile standard: Farm {:.2?}", times[1]);
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn planned_stops_hand_over() {

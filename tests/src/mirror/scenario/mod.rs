@@ -3,13 +3,16 @@
 mod bench;
 mod daemon;
 mod data;
+mod encryption;
 mod first_start;
+mod neighbours;
 mod operate;
 mod outdated;
 mod planted;
 mod refusals;
 mod templates;
 mod upgrade;
+mod volume;
 
 use anyhow::{Result, bail, ensure};
 
@@ -50,6 +53,20 @@ pub enum Scenario {
     OldData,
     /// A busy PostgreSQL is not restarted during the first resynchronization
     BusyResync,
+    /// A full volume causes no failover, and can be mounted without the application
+    FullVolume,
+    /// The volume grows and gets another directory
+    Grow,
+    /// Either server loses power at each step of a growth
+    InterruptedGrowth,
+    /// A planted string is on the wire only without encryption, and an encrypted mirror survives faults
+    Encryption,
+    /// Two mirrors run with opposite primaries
+    TwoMirrors,
+    /// A farm module uses the database from both servers
+    FarmClient,
+    /// The secondary is replaced by a new server, twice
+    ReplaceSecondary,
     /// Measures failover, swap and throughput of PostgreSQL
     Bench,
 }
@@ -77,6 +94,13 @@ impl Scenario {
             Self::UpgradeSamba => upgrade::samba(servers, engine),
             Self::OldData => first_start::old_data(servers, engine),
             Self::BusyResync => first_start::busy_resync(servers, engine),
+            Self::FullVolume => volume::full(servers, engine),
+            Self::Grow => volume::grow(servers, engine),
+            Self::InterruptedGrowth => volume::interrupt_growth(servers, engine),
+            Self::Encryption => encryption::run(servers, engine),
+            Self::TwoMirrors => neighbours::two_mirrors(servers, engine),
+            Self::FarmClient => neighbours::farm_client(servers, engine),
+            Self::ReplaceSecondary => neighbours::replace_secondary(servers, engine),
             Self::Bench => bench::run(servers, engine),
         }
     }
