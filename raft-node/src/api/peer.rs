@@ -169,7 +169,7 @@ impl PeerHandler for PeerApi {
         let mut modules: Vec<String> =
             self.snapshot().state.modules.keys().map(|name| name.0.clone()).collect();
         modules.retain(|name| request.module.is_empty() || *name == request.module);
-        Ok(self.report.traffic.read(modules, request.period()).await)
+        Ok(self.report.traffic.read(modules, request).await)
     }
 
     async fn try_service(

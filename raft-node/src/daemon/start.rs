@@ -269,6 +269,7 @@ impl Member {
         self.tasks.spawn(farm_traffic::watch_host(alarm));
         self.tasks.spawn(check.run(alarms));
         self.tasks.spawn(h.traffic.clone().record(h.cluster.clone(), h.host.clone(), h.modules.clone()));
+        self.tasks.spawn(h.traffic.clone().copy(h.cluster.clone(), h.peers.clone()));
         let prober = ProberContext {
             cluster: h.cluster.clone(),
             lease: h.lease.clone(),

@@ -5,8 +5,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use farm_consensus::Cluster;
+use farm_consensus::{Cluster, Peers};
+use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Node, Role};
+use farm_core::state::ClusterState;
 use farm_proto::v1::{self, HistoryPeriod};
 use farm_store::Gauge;
 use farm_supervisor::Modules;
@@ -25,6 +27,8 @@ const MEASURE_EVERY: Duration = Duration::from_secs(2);
 const RECENT: usize = 3;
 /// A page is drawn without a server that takes longer, also if that is due to other calls in the queue.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time after the end of a step by which a server has written it.
+const WRITTEN_AFTER_MS: u64 = 3_000;
 
 /// The traffic of this server.
 pub struct TrafficHistory {
@@ -89,12 +93,21 @@ impl TrafficHistory {
     }
 
     /// Answers the peer call `History` for these modules.
-    pub async fn read(&self, modules: Vec<String>, period: HistoryPeriod) -> v1::PeerHistoryResponse {
-        let (files, now_ms) = (self.files.clone(), now_ms());
+    pub async fn read(
+        &self,
+        modules: Vec<String>,
+        request: v1::PeerHistoryRequest,
+    ) -> v1::PeerHistoryResponse {
+        let files = match request.copy_of {
+            0 => self.files.clone(),
+            node => self.files.copy_of(NodeId(node)),
+        };
+        let (period, from_ms, now_ms) = (request.period(), request.from_ms, now_ms());
         let series = move |module: String| {
             let since_ms = files.since(&module)?;
             let wants_samples = period != HistoryPeriod::Unspecified;
-            let samples = if wants_samples { files.samples(&module, period, now_ms) } else { Vec::new() };
+            let mut samples = if wants_samples { files.samples(&module, period, now_ms) } else { Vec::new() };
+            samples.retain(|sample| sample.at_ms >= from_ms);
             Some(v1::TrafficSeries { module, node: String::new(), since_ms, samples })
         };
         let all = spawn_blocking(move || modules.into_iter().filter_map(series).collect::<Vec<_>>());
@@ -144,6 +157,44 @@ impl TrafficHistory {
         }
     }
 
+    /// Copies the new steps of one other server until it is cancelled, so that its line stays in the charts when it fails.
+    pub async fn copy(self: Arc<Self>, cluster: Cluster, peers: Peers) {
+        let step = step_ms(HistoryPeriod::Hour);
+        let mut newest: Option<(NodeId, u64)> = None;
+        loop {
+            sleep(Duration::from_millis(step - now_ms().saturating_sub(WRITTEN_AFTER_MS) % step)).await;
+            let all = servers(&cluster.snapshot().state);
+            let Some(node) = all.keys().copied().find(|node| copier(&all, *node) == Some(cluster.me()))
+            else {
+                continue;
+            };
+            let from_ms = newest.filter(|(of, _)| *of == node).map_or(0, |(_, at_ms)| at_ms);
+            let request =
+                v1::PeerHistoryRequest { period: HistoryPeriod::Hour.into(), from_ms, ..Default::default() };
+            let Ok(mut answer) = peers.history(node, request).await else { continue };
+            newest =
+                answer.series.iter().filter_map(|series| Some((node, series.samples.last()?.at_ms))).max();
+            // Only the names of known modules reach the file system.
+            answer
+                .series
+                .retain(|series| cluster.snapshot().state.modules.keys().any(|name| name.0 == series.module));
+            let now = now_ms();
+            for series in &mut answer.series {
+                align(&mut series.samples, HistoryPeriod::Hour, answer.now_ms, now);
+            }
+            let history = self.clone();
+            let write = move || {
+                if history.disk.has_room()
+                    && let Err(error) = history.files.update_copy(node, &answer.series)
+                {
+                    tracing::debug!(%error, "cannot write the copy of a history");
+                }
+            };
+            // A panic has already been reported.
+            let _ = spawn_blocking(write).await;
+        }
+    }
+
     /// A step that cannot be written is a gap in the charts. The conditions of the disk tell the operator why.
     async fn write(self: Arc<Self>, steps: Vec<(String, v1::Traffic)>) {
         let write = move || {
@@ -172,31 +223,66 @@ fn increase(module: &Module, before: &Counts, current: &Counts) -> v1::Traffic {
     traffic
 }
 
-/// The name and the answer of the server `node`, or of all servers if that is empty.
-async fn fetch(
+/// The names of the servers that have a history.
+fn servers(state: &ClusterState) -> BTreeMap<NodeId, String> {
+    let has_history = |node: &&Node| node.role == Role::Server && !state.has_returned(node);
+    state.nodes.values().filter(has_history).map(|node| (node.id, node.name.clone())).collect()
+}
+
+/// The server that copies the history of `node`: the next one, in a circle.
+fn copier(servers: &BTreeMap<NodeId, String>, node: NodeId) -> Option<NodeId> {
+    let later = servers.keys().filter(|id| **id > node);
+    later.chain(servers.keys()).copied().find(|id| *id != node)
+}
+
+/// The history of one server.
+struct Fetched {
+    node: String,
+    /// It did not answer, so `answer` is from its copy, or is empty.
+    is_missing: bool,
+    answer: v1::PeerHistoryResponse,
+}
+
+async fn ask(
     health: &Health,
-    node: &str,
-    request: &v1::PeerHistoryRequest,
-) -> Vec<(String, Option<v1::PeerHistoryResponse>)> {
-    let snapshot = health.cluster.snapshot();
-    let is_asked = |server: &&Node| {
-        server.role == Role::Server
-            && !snapshot.state.has_returned(server)
-            && (node.is_empty() || server.name.eq_ignore_ascii_case(node))
-    };
-    let servers: Vec<_> =
-        snapshot.state.nodes.values().filter(is_asked).map(|n| (n.id, n.name.clone())).collect();
-    let asked = servers.into_iter().map(|(id, name)| async move {
-        let answer = timeout(FETCH_TIMEOUT, health.peers.history(id, request.clone())).await;
-        (name, answer.ok().and_then(Result::ok))
-    });
+    node: NodeId,
+    request: v1::PeerHistoryRequest,
+) -> Option<v1::PeerHistoryResponse> {
+    timeout(FETCH_TIMEOUT, health.peers.history(node, request)).await.ok()?.ok()
+}
+
+/// Asks the server `node`, or all servers if that is empty.
+async fn fetch(health: &Health, node: &str, request: &v1::PeerHistoryRequest) -> Vec<Fetched> {
+    let all = servers(&health.cluster.snapshot().state);
+    let mut asked = Vec::new();
+    for (&id, name) in &all {
+        if !node.is_empty() && !name.eq_ignore_ascii_case(node) {
+            continue;
+        }
+        let (node, other) = (name.clone(), copier(&all, id));
+        asked.push(async move {
+            let own = ask(health, id, request.clone()).await;
+            let is_missing = own.is_none();
+            let answer = match other.filter(|_| is_missing) {
+                Some(other) => {
+                    ask(health, other, v1::PeerHistoryRequest { copy_of: id.0, ..request.clone() }).await
+                }
+                None => own,
+            };
+            Fetched { node, is_missing, answer: answer.unwrap_or_default() }
+        });
+    }
     join_all(asked).await
 }
 
 /// The history of the servers, on the clock of this node.
 pub(super) async fn of_servers(health: &Health, request: &v1::HistoryRequest) -> v1::HistoryResponse {
     let period = request.period().max(HistoryPeriod::Hour);
-    let asked = v1::PeerHistoryRequest { module: request.module.clone(), period: period.into() };
+    let asked = v1::PeerHistoryRequest {
+        module: request.module.clone(),
+        period: period.into(),
+        ..Default::default()
+    };
     let answers = fetch(health, &request.node, &asked).await;
     let now = now_ms();
     let mut history = v1::HistoryResponse {
@@ -205,11 +291,8 @@ pub(super) async fn of_servers(health: &Health, request: &v1::HistoryRequest) ->
         steps: STEPS,
         ..v1::HistoryResponse::default()
     };
-    for (node, answer) in answers {
-        let Some(answer) = answer else {
-            history.missing.push(node);
-            continue;
-        };
+    for Fetched { node, is_missing, answer } in answers {
+        history.missing.extend(is_missing.then(|| node.clone()));
         for mut series in answer.series {
             align(&mut series.samples, period, answer.now_ms, now);
             history.series.push(v1::TrafficSeries { node: node.clone(), ..series });
@@ -235,7 +318,7 @@ fn align(samples: &mut Vec<v1::Traffic>, period: HistoryPeriod, theirs: u64, our
 pub(super) async fn served_since(health: &Health) -> BTreeMap<String, u64> {
     let answers = fetch(health, "", &v1::PeerHistoryRequest::default()).await;
     let mut first = BTreeMap::new();
-    for series in answers.into_iter().filter_map(|(_, answer)| answer).flat_map(|answer| answer.series) {
+    for series in answers.into_iter().flat_map(|fetched| fetched.answer.series) {
         let since = first.entry(series.module).or_insert(series.since_ms);
         *since = series.since_ms.min(*since);
     }
@@ -275,6 +358,16 @@ mod tests {
             meter.recent.back().unwrap().written_bytes
         });
         assert_eq!(written, [None, Some(50), None, None, None, Some(5)]);
+    }
+
+    #[test]
+    fn each_server_is_copied_by_the_next_one() {
+        let of = |ids: &[u64], node: u64| {
+            let all: BTreeMap<_, _> = ids.iter().map(|id| (NodeId(*id), String::new())).collect();
+            copier(&all, NodeId(node)).map(|id| id.0)
+        };
+        assert_eq!([1, 4, 9].map(|node| of(&[1, 4, 9], node)), [Some(4), Some(9), Some(1)]);
+        assert_eq!(of(&[1], 1), None);
     }
 
     #[test]

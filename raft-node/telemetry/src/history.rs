@@ -9,8 +9,9 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use farm_core::id::NodeId;
 use farm_core::limits;
-use farm_proto::v1::{HistoryPeriod, Traffic};
+use farm_proto::v1::{HistoryPeriod, Traffic, TrafficSeries};
 
 /// Steps of each period: about one for two pixels of a chart.
 pub const STEPS: u64 = 360;
@@ -21,8 +22,11 @@ const MAGIC: u64 = u64::from_le_bytes(*b"farmhst1");
 const RECORD_BYTES: usize = 64;
 /// The files of removed modules stay until there are this many, because a daemon that starts does not know its modules yet.
 const FILES_MAX: usize = 2 * limits::MODULES;
+/// The directory beside that of the own files, with the copy of one other server.
+const COPIES: &str = "history-copy";
 
-const _: () = assert!(FILES_MAX * (1 + 3 * STEPS as usize) * RECORD_BYTES <= 10 << 20, "the promised limit");
+const _: () =
+    assert!(2 * FILES_MAX * (1 + 3 * STEPS as usize) * RECORD_BYTES <= 10 << 20, "the promised limit");
 
 /// A record without its checksum.
 type Numbers = [u64; 7];
@@ -76,6 +80,34 @@ impl HistoryFiles {
     #[must_use]
     pub fn new(data_dir: &Path) -> Self {
         Self { directory: data_dir.join("history") }
+    }
+
+    /// The copy that this server has of the files of `node`.
+    #[must_use]
+    pub fn copy_of(&self, node: NodeId) -> Self {
+        Self { directory: self.directory.with_file_name(COPIES).join(node.0.to_string()) }
+    }
+
+    /// Adds the steps of an hour that the copy of `node` lacks, and deletes the copy of any other server.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub fn update_copy(&self, node: NodeId, all: &[TrafficSeries]) -> io::Result<()> {
+        let (copies, copy) = (self.directory.with_file_name(COPIES), self.copy_of(node));
+        farm_files::ensure_directory(&copies, farm_files::PRIVATE_DIRECTORY)?;
+        for entry in fs::read_dir(&copies)? {
+            let path = entry?.path();
+            if path != copy.directory {
+                fs::remove_dir_all(path)?;
+            }
+        }
+        for TrafficSeries { module, samples, .. } in all {
+            let Some(last) = samples.last() else { continue };
+            let known = copy.samples(module, HistoryPeriod::Hour, last.at_ms);
+            let mut new = samples.iter().filter(|step| known.iter().all(|old| old.at_ms != step.at_ms));
+            new.try_for_each(|step| copy.add(module, *step))?;
+        }
+        Ok(())
     }
 
     /// Adds a measurement to its step of each period. It is not flushed, because the replicated log waits for the same disk.
@@ -232,6 +264,24 @@ mod tests {
         }
         assert_eq!(files.samples("web", Hour, NOON + HOUR + 10_000), [at(NOON + HOUR + 10_000, 7)]);
         assert_eq!(files.samples("web", Hour, NOON + 20_000), [at(NOON, 5)]);
+    }
+
+    #[test]
+    fn a_copy_counts_each_step_once_and_replaces_that_of_another_server() {
+        let (_directory, files) = files();
+        let update = |node: u64, samples: &[Traffic]| {
+            let series =
+                TrafficSeries { module: "web".into(), samples: samples.to_vec(), ..Default::default() };
+            files.update_copy(NodeId(node), &[series]).unwrap();
+        };
+        let steps = [at(NOON, 5), at(NOON + 10_000, 6)];
+        update(2, &steps[..1]);
+        update(2, &steps);
+        let copy = files.copy_of(NodeId(2));
+        assert_eq!(copy.samples("web", Hour, NOON + 20_000), steps);
+        assert_eq!(copy.samples("web", Month, NOON + 20_000)[0].connections, 11);
+        update(3, &steps);
+        assert_eq!([&files, &copy].map(|files| files.since("web")), [None, None]);
     }
 
     #[test]

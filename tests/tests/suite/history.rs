@@ -67,7 +67,7 @@ fn the_rates_are_those_of_the_client_and_a_failure_is_listed() -> Result<()> {
     ensure!(days.len() == 30 && days.iter().any(|day| number(&day["incidents"]) > 0), "{list}");
     ensure!(days[..28].iter().all(|day| day["observed_ms"] == 0), "{list}");
     let history = caller.get("/history?period=month")?;
-    ensure!(history["missing"][0] == "node2" && steps(&history, TWO).is_empty(), "{history}");
+    ensure!(history["missing"][0] == "node2", "{history}");
     caller.api("GET", "/history?module=../node.key", &Value::Null)?.problem(404, "unknown_module")
 }
 
@@ -77,8 +77,10 @@ fn the_history_outlasts_a_power_cut_which_is_a_gap_in_it() -> Result<()> {
     let farm = Farm::up("hist-gap", Mode::Directed)?;
     let (load, caller) = (clients(&farm)?, monitor(&farm)?);
     let has_clients = |step: &Value| number(&step["connections"]) > 0;
-    let before =
-        await_answer(&caller, "/history", "node2 has traffic", |h| steps(h, TWO).iter().any(has_clients))?;
+    // A step is copied before the next one ends.
+    let before = await_answer(&caller, "/history", "node2 has traffic in two steps", |history| {
+        steps(history, TWO).iter().filter(|step| has_clients(step)).count() > 1
+    })?;
     farm.power_off(TWO)?;
     let is_half = |step: &Value| {
         let (connections, ms) = (number(&step["connections"]), number(&step["measured_ms"]));
@@ -88,6 +90,12 @@ fn the_history_outlasts_a_power_cut_which_is_a_gap_in_it() -> Result<()> {
     let count = steps(&caller.get("/history")?, ONE).len();
     let during = await_answer(&caller, "/history", "a step passes", |h| steps(h, ONE).len() > count)?;
     let gap = number(&steps(&during, ONE).last().context("a step")?["at_ms"]);
+    let copied = steps(&during, TWO);
+    ensure!(
+        during["missing"][0] == "node2" && copied.iter().any(has_clients),
+        "its line is missing: {during}"
+    );
+    ensure!(copied.iter().all(|step| number(&step["at_ms"]) < gap), "its line has no gap: {during}");
 
     farm.power_on(TWO)?;
     let after = await_answer(&caller, "/history", "node2 has traffic again", |history| {

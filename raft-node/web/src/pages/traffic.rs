@@ -31,7 +31,8 @@ texts! {
     marks[count] = "One incident or change" | "{count} incidents and changes", "Un incident ou une modification" | "{count} incidents et modifications";
     nothing = "Nothing has been measured in this period. The charts begin a few seconds after the first start of a module.",
         "Rien n’a été mesuré pendant cette période. Les graphiques commencent quelques secondes après le premier démarrage d’un module.";
-    missing(nodes) = "The history of {nodes} cannot be read now.", "L’historique de {nodes} est inaccessible pour le moment.";
+    missing(nodes) = "The history of {nodes} cannot be read now. The charts have what another server has copied of it.",
+        "L’historique de {nodes} est inaccessible pour le moment. Les graphiques montrent ce qu’un autre serveur en a copié.";
     log_in = "Log in to see the charts", "Connectez-vous pour voir les graphiques";
     availability = "Incidents and availability", "Incidents et disponibilité";
 }

@@ -40,6 +40,8 @@ fn a_failover_shows_in_the_charts_in_the_incidents_and_in_the_header() -> Result
     await_element(&browser, "#colour .failed")?;
     await_element(&browser, ".plot .incident")?;
     browser.await_text("The history of node2 cannot be read now")?;
+    await_element(&browser, ".plot .line1[d*=M]")?;
+    browser.screenshot("charts-server-down")?;
     browser.click("Incidents")?;
     browser.await_text("Ongoing")?;
     browser.click("Timeline")?;
