@@ -39,6 +39,8 @@ texts! {
 
 /// The newest incidents that are marked, and the newest changes. More would hide the lines.
 const MARKS_MAX: usize = 30;
+/// The steps that are shown of an hour while the whole history fits into them.
+const YOUNG_STEPS: u64 = 60;
 
 /// Whose traffic is shown.
 #[derive(Clone, Copy)]
@@ -87,7 +89,10 @@ impl Past {
         let (module, node) = subject.names();
         let request =
             v1::HistoryRequest { module: module.into(), node: node.into(), period: period(visit).into() };
-        let history = rpc!(client, history, request)?;
+        let mut history = rpc!(client, history, request)?;
+        if period(visit) == v1::HistoryPeriod::Hour {
+            shorten_if_young(&mut history);
+        }
         let request = v1::IncidentsRequest { module: module.into(), since_ms: history.from_ms, brief: true };
         Ok(Self { incidents: rpc!(client, incidents, request)?, history })
     }
@@ -137,6 +142,14 @@ impl Past {
         let mut marks: Vec<Mark> = incidents.chain(changes).collect();
         marks.sort_by_key(|mark| std::cmp::Reverse(mark.time.start));
         marks
+    }
+}
+
+/// The first minutes of a farm would be a few pixels at the edge of an hour.
+fn shorten_if_young(history: &mut v1::HistoryResponse) {
+    let from_ms = history.from_ms + history.steps.saturating_sub(YOUNG_STEPS) * history.step_ms;
+    if history.series.iter().all(|series| series.since_ms >= from_ms) {
+        (history.from_ms, history.steps) = (from_ms, history.steps.min(YOUNG_STEPS));
     }
 }
 
@@ -331,6 +344,16 @@ mod tests {
             ["1,5 Kio/s", "3 Gio", "L’historique de node2"].iter().all(|part| html.contains(part)),
             "{html}"
         );
+    }
+
+    #[test]
+    fn only_a_young_history_gets_a_shorter_axis() {
+        for (since_ms, expected) in [(300_000, (300_000, 60)), (299_000, (0, 360))] {
+            let mut history = v1::HistoryResponse { steps: 360, ..past(&[("node1", [None; 4])]).history };
+            history.series[0].since_ms = since_ms;
+            shorten_if_young(&mut history);
+            assert_eq!((history.from_ms, history.steps), expected);
+        }
     }
 
     #[test]
