@@ -77,7 +77,7 @@ fn bring_up(up: Up) -> Result<()> {
     print(&format!("  farmctl lab {exec} client -- curl -s http://{}/\n", farm_lab::FIRST_VIP))?;
     if let Some(visit::Entrance { url, password }) = entrance {
         print(&format!("\nOpen the console in your browser: {url}\n"))?;
-        print(&format!("For charts and changes, log in as {} with the password {password}\n", visit::USER))?;
+        print(&format!("The link logs you in as {}, with the password {password}\n", visit::USER))?;
     }
     // The guardian takes an owned lab down when this process is ended.
     while owned.is_some() {

@@ -13,7 +13,7 @@ use crate::lab::Lab;
 use crate::names::{FIRST_VIP, Place};
 use crate::node::{WEB_PORT, tail};
 use crate::record::Role;
-use crate::{binaries, shell};
+use crate::{WEB_MODULE, binaries, shell};
 
 /// The administrator of the lab's farm.
 pub const USER: &str = "admin";
@@ -26,18 +26,20 @@ const CLIENTS: usize = 12;
 const HOLD: Duration = Duration::from_millis(400);
 /// Timeout for a node that may be dead.
 const TIMEOUT: Duration = Duration::from_millis(500);
+/// The target of the printed link, before the password. Only [`forward`] knows it; the console has no such login.
+const LINK: &str = "/?login=";
 
 /// How to open the console of a lab.
 #[derive(Clone, Debug)]
 pub struct Entrance {
-    /// The address on the host.
+    /// A link on the host that logs in, and leads to the charts of the web service.
     pub url: String,
     /// The password of [`USER`].
     pub password: String,
 }
 
 impl Lab {
-    /// Opens the farm for reading, adds an administrator, and starts the process that runs [`serve`].
+    /// Adds an administrator, and starts the process that runs [`serve`].
     ///
     /// # Errors
     /// The farm refused, or the process did not start.
@@ -47,7 +49,6 @@ impl Lab {
         File::open("/dev/urandom")?.read_exact(&mut random)?;
         let password = format!("{:016x}", u64::from_ne_bytes(random));
         self.add_user(Place::Node(1), USER, "admin", &password)?;
-        self.open_access()?;
 
         let bind = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
         let at = bind(HOST_PORT).or_else(|_| bind(0))?.local_addr()?;
@@ -59,7 +60,7 @@ impl Lab {
             ensure!(process.alive(), "its process ended: {}", tail(&log));
             Ok(TcpStream::connect(at).ok().map(drop))
         })?;
-        Ok(Entrance { url: format!("http://{at}/"), password })
+        Ok(Entrance { url: format!("http://{at}{LINK}{password}"), password })
     }
 }
 
@@ -106,14 +107,34 @@ fn forward(lab: &Lab, browser: &TcpStream) -> Result<()> {
     let plugged_in = lab.servers().filter(|node| connect(Place::Client, node.address()).is_some());
     let console = plugged_in.chain(lab.servers()).find_map(|node| connect(node, Ipv4Addr::LOCALHOST));
     let console = console.context("no daemon is running")?;
-    let pump = |mut from: &TcpStream, mut to: &TcpStream| {
-        // Either side may end the connection in any way.
-        let _ = to.set_nodelay(true).and_then(|()| io::copy(&mut from, &mut to));
-        let _ = to.shutdown(Shutdown::Both);
-    };
     thread::scope(|scope| {
-        scope.spawn(|| pump(browser, &console));
-        pump(&console, browser);
+        scope.spawn(|| pump(browser, &console, as_login));
+        pump(&console, browser, |_| None);
     });
     Ok(())
+}
+
+/// Copies until either side ends the connection, in any way. `replace` may give other bytes for those of one read.
+fn pump(mut from: &TcpStream, mut to: &TcpStream, replace: fn(&[u8]) -> Option<String>) {
+    let mut buffer = vec![0; 64 << 10];
+    let _ = to.set_nodelay(true);
+    while let Ok(length @ 1..) = from.read(&mut buffer) {
+        let other = replace(&buffer[..length]);
+        if to.write_all(other.as_ref().map_or(&buffer[..length], String::as_bytes)).is_err() {
+            break;
+        }
+    }
+    let _ = to.shutdown(Shutdown::Both);
+}
+
+/// Turns a request for the printed link into the login form. A browser sends such a request in one piece.
+fn as_login(request: &[u8]) -> Option<String> {
+    let request = std::str::from_utf8(request).ok()?.strip_prefix("GET ")?.strip_prefix(LINK)?;
+    let (password, _) = request.strip_suffix("\r\n\r\n")?.split_once(' ')?;
+    let form = format!("name={USER}&password={password}");
+    Some(format!(
+        "POST /login?next=/modules/{WEB_MODULE} HTTP/1.1\r\nHost: 127.0.0.1\r\n\
+         Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
+        form.len()
+    ))
 }

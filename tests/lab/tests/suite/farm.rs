@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::process::Process;
-use farm_lab::{FIRST_VIP, Lab, LabName, Place, guardian, record, shell, visit};
+use farm_lab::{FIRST_VIP, Lab, LabName, Place, guardian, record, shell};
 use nix::sys::signal::Signal;
 
 /// Every new lab also cleans up after crashed ones, so a test of that cleanup must run alone.
@@ -117,15 +117,19 @@ fn the_printed_link_opens_the_console_with_traffic_and_outlasts_a_server() -> Re
     let farm = Kept(LabName::unique("visit")?);
     let printed =
         String::from_utf8(farm.farm_lab(&["up", "--profile", "standard", "--console"], &[])?.stdout)?;
-    let url = printed
+    let link = printed
         .split_whitespace()
         .find(|word| word.starts_with("http://127.0.0.1:"))
         .context(printed.clone())?;
-    let password = printed.split_whitespace().last().context("a password")?;
+    let (url, _) = link.split_once('?').context("a query")?;
+    let cookies = tempfile::NamedTempFile::new()?;
+    let jar = cookies.path().to_str().context("UTF-8")?;
     let curl = |path: &str, more: &[&str]| {
         let mut curl = Command::new("curl");
         shell::run(
-            curl.args(["-sS", "--fail", "--noproxy", "*", "-m", "10"]).args(more).arg(format!("{url}{path}")),
+            curl.args(["-sS", "--fail", "--noproxy", "*", "-m", "10", "-b", jar])
+                .args(more)
+                .arg(format!("{url}{path}")),
         )
     };
     let await_traffic_on = |servers: usize| {
@@ -136,10 +140,11 @@ fn the_printed_link_opens_the_console_with_traffic_and_outlasts_a_server() -> Re
             Ok((busy.count() == servers).then_some(()))
         })
     };
+    ensure!(curl("api/v1/farm", &[]).is_err() && curl("?login=wrong", &[]).is_err(), "the farm is open");
+    shell::await_value("the link leads to the charts", shell::LIMIT, || {
+        Ok(curl(&link[url.len()..], &["-L", "-c", jar])?.contains("<figure").then_some(()))
+    })?;
     await_traffic_on(3)?;
-    ensure!(curl("", &[])?.contains("id=\"summary\""), "the link does not lead to the overview");
-    let login = serde_json::json!({ "name": visit::USER, "password": password }).to_string();
-    curl("api/v1/login", &["-H", "Content-Type: application/json", "-d", &login])?;
 
     Lab::attach(&farm.0)?.cut(Place::Node(1))?;
     await_traffic_on(2)?;
