@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 const POLL: Duration = Duration::from_millis(200);
 /// How long an application must stay up before the next server is restarted, so that a crash right after the start counts.
 const STAYS_UP: Duration = Duration::from_secs(2);
-/// How long the leader waits for a server that does not respond. It outlasts an election of the slowest profile.
+/// How long a server may not respond before it counts as lost. It outlasts an election of the slowest profile.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
 /// This node's part in all rolling restarts.
@@ -48,7 +48,7 @@ struct Attempt {
     is_requested: bool,
     /// The application has begun that restart.
     has_begun: bool,
-    /// Since when the application has been up or, for another server, since when that has been lost.
+    /// Since when this server has been the only one or its application has been up, or since when another server has been lost.
     since: Option<Instant>,
 }
 
@@ -103,7 +103,7 @@ impl RollingRestarts {
         };
         let has_failed = one.turn == Turn::Failed;
         if !attempt.is_requested && !has_failed {
-            attempt.is_requested = self.restart(state, one, &life).await;
+            attempt.is_requested = self.restart(state, one, &life, attempt).await;
             return;
         }
         attempt.has_begun |= has_code(life.coded_cause.as_ref(), "life_requested");
@@ -123,18 +123,27 @@ impl RollingRestarts {
     }
 
     /// Returns whether the restart was requested. An entry comes first, because the state of this node may be outdated.
-    async fn restart(&self, state: &ClusterState, one: &Awaited<'_>, life: &v1::ModuleLife) -> bool {
+    async fn restart(
+        &self,
+        state: &ClusterState,
+        one: &Awaited<'_>,
+        life: &v1::ModuleLife,
+        attempt: &mut Attempt,
+    ) -> bool {
         let responds = |node: NodeId| self.cluster.absence_in(state, node).is_none();
         let is_only_server = state
             .modules
             .get(one.module)
             .is_some_and(|module| state.is_only_server(module, self.cluster.me(), responds));
-        let is_blocked = life.place() == Place::Wait && life.status() == LifeStatus::NotReady;
+        // After an election, or a start of this daemon, the others seem to be gone for a moment.
+        let stays_alone = attempt.has_lasted(is_only_server, LOST_AFTER);
         let (turn, why) = if has_code(life.coded_doing.as_ref(), "step_script") {
             // The result of that script would be taken for the result of the restart.
             return false;
-        } else if outcome(life) == Outcome::Stopped || (is_blocked && one.turn == Turn::Waiting) {
+        } else if outcome(life) == Outcome::Stopped || (is_resting(life) && one.turn == Turn::Waiting) {
             (Turn::Skipped, Fact::default())
+        } else if is_only_server && !stays_alone {
+            return false;
         } else if is_only_server {
             let why = fact!(
                 "rolling_only_server",
@@ -210,6 +219,11 @@ fn cause(life: &v1::ModuleLife) -> Fact {
     fact_from_wire(&life.cause, life.coded_cause.as_ref())
 }
 
+/// Whether a check blocks the start, or the application was stopped for a shutdown of the machine, which a restart would undo.
+fn is_resting(life: &v1::ModuleLife) -> bool {
+    life.status() == LifeStatus::NotReady && !life.failed && !life.busy
+}
+
 /// Whether Farm has had to act again since the requested restart. A module without a restart limit does not count that.
 fn has_relapsed(life: &v1::ModuleLife, has_begun: bool) -> bool {
     let is_planned =
@@ -277,6 +291,19 @@ mod tests {
         assert_eq!(outcome(&v1::ModuleLife { wanted: false, ..router.clone() }), Outcome::Stopped);
         let blocked = v1::ModuleLife { status: LifeStatus::NotReady.into(), ..router };
         assert_eq!(outcome(&blocked), Outcome::Down("ping.router is down: refused".into()));
+    }
+
+    #[test]
+    fn a_machine_that_shuts_down_is_left_alone_but_a_failed_application_is_not() {
+        let stopped = v1::ModuleLife {
+            place: Place::Stop.into(),
+            status: LifeStatus::NotReady.into(),
+            wanted: true,
+            ..Default::default()
+        };
+        assert!(is_resting(&stopped));
+        assert!(!is_resting(&v1::ModuleLife { failed: true, ..stopped }));
+        assert!(!is_resting(&up("http.page", ResourceState::Up)));
     }
 
     #[test]
