@@ -70,7 +70,13 @@ impl Command {
         if output.status.success() {
             return Ok(());
         }
-        let stderr = excerpt(String::from_utf8_lossy(&output.stderr).trim(), STDERR_BYTES_MAX);
+        // The status shows this to every reader, and the URL of a webhook is its key.
+        let urls = self.0.iter().flat_map(|word| word.split([' ', '\'', '"'])).filter_map(|word| {
+            word.split_once("://")?.1.split_once('/').map(|(_, path)| path).filter(|path| !path.is_empty())
+        });
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        let stderr =
+            excerpt(urls.fold(stderr, |text, path| text.replace(path, "…")).trim(), STDERR_BYTES_MAX);
         Err(format!("{}: {stderr}", output.status).into())
     }
 }
@@ -93,5 +99,12 @@ mod tests {
         let failed = shell("echo no paper >&2; exit 3").run("s", "b").await.unwrap_err();
         assert!(failed.contains("exit status: 3") && failed.contains("no paper"), "{failed}");
         assert!(Command(vec!["/no/such".into()]).run("s", "b").await.unwrap_err().contains("cannot be run"));
+    }
+
+    #[tokio::test]
+    async fn a_failure_does_not_repeat_the_path_of_a_webhook() {
+        let failed =
+            shell("echo 404 from 'https://chat.example/in/abc' >&2; exit 1").run("s", "b").await.unwrap_err();
+        assert!(failed.contains("chat.example") && !failed.contains("abc"), "{failed}");
     }
 }
