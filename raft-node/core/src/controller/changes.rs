@@ -6,6 +6,7 @@ use super::view::View;
 use crate::assignment::{Group, batch_losers};
 use crate::command::{Body, Evidence, ModuleBuckets, Transfer};
 use crate::id::{Epoch, NodeId};
+use crate::lease::timing;
 use crate::model::{BucketSet, Membership, Module, ModuleName, Node, Phase, Readiness, Role, Weight};
 use crate::planner::{Claim, plan};
 use crate::time::{BootTime, Span};
@@ -307,19 +308,26 @@ impl View<'_> {
     }
 
     /// When the connections of `module` on `node` are given up; `None` unless it has failed. A node that has missed
-    /// renewals still serves its connections until its lease has expired.
+    /// renewals still serves its connections until its lease has expired, and one that an isolated leader does not hear may
+    /// not have failed at all.
     fn end_of_hold(&self, module: &Module, node: NodeId) -> Option<BootTime> {
-        let presence = &self.controller.presence;
-        let failed_at = if self.is_silent(node) {
+        let (presence, deaf_until) = (&self.controller.presence, self.controller.deaf_until);
+        let failed_at = if !self.hears_majority() {
+            None
+        } else if self.is_silent(node) {
             self.has_lapsed(node).then(|| presence.missed_at(node, self.state, self.observed, self.timing))
         } else if self.is_cut_off(module, node) {
             presence.reachability_since(node)
         } else {
-            presence.idle_since(node)
-        };
+            presence.idle_since(node).filter(|_| self.observed.heard.get(&node).is_none_or(|h| !h.leased))
+        }?;
         // The application of a mirror runs on another server by now.
         let hold = module.mirror.as_ref().map(|_| Span::ZERO).or(module.hold);
-        Some(failed_at? + hold.unwrap_or(self.controller.patience.hold))
+        let hold = hold.unwrap_or(self.controller.patience.hold);
+        // After an outage of the whole network the nodes return one by one, so a hold that ended during it begins again.
+        let resumed = presence.started().max(deaf_until);
+        let from = if failed_at + hold > resumed { failed_at } else { resumed };
+        Some((from + hold).max(deaf_until + timing::wait(self.timing.lease)))
     }
 
     /// The next time at which the connections of a failed node are given up.

@@ -283,6 +283,8 @@ pub struct Controller {
     voters_in_flight: bool,
     /// Since when no majority of the electors responds.
     deaf_since: Option<BootTime>,
+    /// The last time at which that was so.
+    deaf_until: BootTime,
     /// The node that was last offered the leadership.
     offered: Option<NodeId>,
     next: BootTime,
@@ -317,6 +319,7 @@ impl Controller {
             raft_asked: None,
             voters_in_flight: false,
             deaf_since: None,
+            deaf_until: BootTime(0),
             offered: None,
             next: now,
         }
@@ -367,6 +370,9 @@ impl Controller {
         self.follow_restarts(now, state, observed);
         let deaf = !View::new(self, now, state, observed, &timing).hears_majority();
         self.deaf_since = deaf.then(|| self.deaf_since.unwrap_or(now));
+        if deaf {
+            self.deaf_until = now;
+        }
         self.mirrors = View::new(self, now, state, observed, &timing).mirror_needs();
         self.standbys = View::new(self, now, state, observed, &timing).standby_timers();
         let mut effects: Vec<Effect> = notices.into_iter().map(Effect::Notice).collect();

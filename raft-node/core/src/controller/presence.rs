@@ -164,6 +164,11 @@ impl Presence {
         observed.heard.get(&id).map_or(self.awake_since, |h| h.at.max(self.awake_since))
     }
 
+    /// When this leadership began.
+    pub(super) fn started(&self) -> BootTime {
+        self.started
+    }
+
     pub(super) fn is_silent(&self, id: NodeId) -> bool {
         self.nodes.get(&id).is_none_or(|s| s.silent_since.is_some())
     }

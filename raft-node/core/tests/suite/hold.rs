@@ -1,21 +1,37 @@
 //! The hold time: when the connections of a failed server are given up.
 
-use farm_core::id::NodeId;
+use farm_core::apply::LEVEL;
+use farm_core::command::Body;
+use farm_core::controller::{Controller, Effect, Input, Observed};
+use farm_core::id::{Incarnation, Leadership, NodeId};
+use farm_core::lease::{Heard, Timing};
 use farm_core::model::{Phase, Readiness};
-use farm_core::time::Span;
+use farm_core::state::ClusterState;
+use farm_core::time::{BootTime, Span};
 
 use crate::world::{Server, World};
 
+const LEADER: NodeId = NodeId(1);
 const VICTIM: NodeId = NodeId(3);
 
 /// Three servers share a module. The connections of the victim never end.
 fn serving(hold: Option<u64>) -> World {
     let mut world = World::new(3, 12);
+    world.propose(Body::FinalizeLevel(LEVEL));
     world.module_apply_with(hold.map(Span::millis));
     (1..=3).for_each(|node| world.readiness(NodeId(node), Readiness::Open));
     world.run(2_000);
     assert_eq!(world.accepting().get(&VICTIM), Some(&4), "{}", world.tail());
     victim(&mut world).busy = true;
+    world
+}
+
+/// The same, and the victim has lost its buckets by a planned change.
+fn draining(hold: Option<u64>) -> World {
+    let mut world = serving(hold);
+    world.weight(VICTIM, 0);
+    world.run(5_000);
+    assert!(is_held(&world), "{}", world.tail());
     world
 }
 
@@ -28,6 +44,53 @@ fn is_held(world: &World) -> bool {
     let state = world.state();
     let mut buckets = state.modules.values().flat_map(|module| &module.assignment);
     buckets.any(|bucket| bucket.previous == Some(VICTIM) && bucket.phase == Phase::Activate)
+}
+
+/// After how many ms a new leader proposes Settle. It heard the victim last `unheard` ms before it began. `hears` says in
+/// which ms it hears the third node, and `runs` in which it takes a step.
+fn settles_after(
+    state: &ClusterState,
+    unheard: u64,
+    hears: impl Fn(u64) -> bool,
+    runs: impl Fn(u64) -> bool,
+) -> Option<u64> {
+    let start = BootTime(0) + Span::seconds(100);
+    let (applied, lease) = (state.epoch, Timing::of(state.profile).lease);
+    let heard = |at: BootTime| Heard { at, applied, incarnation: Incarnation([1; 16]), leased: true, lease };
+    let voters = state.nodes.keys().copied().collect();
+    let mut observed = Observed { voters, ..Observed::default() };
+    observed.heard.extend(state.nodes.keys().map(|id| (*id, heard(start - Span::millis(unheard)))));
+    let leadership = Leadership { term: 2, leader: LEADER };
+    let mut controller = Controller::new(LEADER, leadership, start).having_listened_since(BootTime(0));
+    (0..8_000_u64).filter(|ms| runs(*ms)).find(|ms| {
+        let now = start + Span::millis(*ms);
+        observed.heard.insert(LEADER, heard(now));
+        observed.heard.extend(hears(*ms).then(|| (NodeId(2), heard(now))));
+        let effects = controller.step(now, state, &observed, Input::Tick);
+        effects.iter().any(|effect| matches!(effect, Effect::Propose(c) if matches!(c.body, Body::Settle(_))))
+    })
+}
+
+#[test]
+fn a_new_leader_continues_the_hold() {
+    assert_eq!(settles_after(&draining(None).state(), 1_025, |_| true, |_| true), Some(2_000));
+}
+
+#[test]
+fn a_hold_that_ended_without_a_quorum_begins_again() {
+    let state = draining(None).state();
+    assert_eq!(settles_after(&state, 10_000, |_| true, |_| true), Some(3_000));
+    assert_eq!(settles_after(&state, 1_025, |ms| ms > 4_000, |_| true), Some(7_000));
+}
+
+#[test]
+fn a_drain_survives_a_short_isolation_of_the_leader() {
+    let mut world = draining(Some(0));
+    world.servers.get_mut(&LEADER).unwrap().cut = true;
+    world.run(150);
+    world.servers.get_mut(&LEADER).unwrap().cut = false;
+    world.run(1_000);
+    assert!(is_held(&world), "{}", world.tail());
 }
 
 #[test]
@@ -53,10 +116,7 @@ fn a_hold_of_zero_ends_with_the_takeover() {
 
 #[test]
 fn a_drain_survives_a_hold_of_zero() {
-    let mut world = serving(Some(0));
-    world.weight(VICTIM, 0);
-    world.run(5_000);
-    assert!(is_held(&world), "{}", world.tail());
+    let mut world = draining(Some(0));
     victim(&mut world).cut = true;
     world.run(250);
     assert!(!is_held(&world), "a failure ends it\n{}", world.tail());

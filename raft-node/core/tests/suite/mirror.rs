@@ -145,6 +145,20 @@ fn running() -> ClusterState {
 }
 
 #[test]
+fn the_connections_of_a_lost_primary_are_given_up_with_the_takeover() {
+    let mut farm = Farm::running(None);
+    farm.server(A).busy = true;
+    farm.server(A).cut = true;
+    assert_eq!(farm.handover_after(1_000), Some(Reason::Lost));
+    farm.enter(B, alone(B));
+    farm.commit(Body::ModuleReadiness { module: web(), node: farm.id(B), readiness: Readiness::Open });
+    farm.0.run(200);
+    let (state, primary) = (farm.0.state(), Some(farm.id(B)));
+    let mut buckets = state.modules[&web()].assignment.iter();
+    assert!(buckets.all(|b| (b.current, b.previous) == (primary, None)), "{}", farm.0.tail());
+}
+
+#[test]
 fn a_mirror_waits_for_the_end_of_a_rolling_upgrade() {
     let mut state = World::new(3, 4).state();
     let body = define(outline(&state, ["node2", "node3"], None));
