@@ -36,6 +36,11 @@ pub(super) struct Presence {
     started: BootTime,
     /// The start of continuous observation. Before it, this node did not lead or this process was paused.
     awake_since: BootTime,
+    /// The same for nodes that are silent already. It ignores the short pauses that only the profile `instant` notices, because
+    /// each of them would restart the timeouts of a dead node.
+    running_since: BootTime,
+    /// The failure timeout at the last update.
+    timeout: Span,
     last: BootTime,
     /// Whether `update` has run before.
     looked: bool,
@@ -71,6 +76,8 @@ impl Presence {
         Self {
             started: now,
             awake_since: now,
+            running_since: now,
+            timeout: Span::ZERO,
             last: now,
             looked: false,
             nodes: BTreeMap::new(),
@@ -81,6 +88,7 @@ impl Presence {
     /// Counts what was heard since `since`, before this leadership.
     pub(super) fn listened_since(&mut self, since: BootTime) {
         self.awake_since = self.awake_since.min(since);
+        self.running_since = self.awake_since;
     }
 
     /// Processes the latest renewals. Missed renewals count only for the time in which this leader was running.
@@ -91,10 +99,7 @@ impl Presence {
         observed: &Observed,
         timing: &Timing,
     ) -> Vec<Notice> {
-        if now.since(self.last) >= timing.silence() {
-            self.awake_since = now;
-        }
-        self.last = now;
+        self.follow_clock(now, timing);
         self.nodes.retain(|id, _| state.nodes.contains_key(id));
         let served: BTreeMap<NodeId, bool> = self.nodes.iter().map(|(id, s)| (*id, s.is_there())).collect();
         let mut notices = Vec::new();
@@ -134,6 +139,21 @@ impl Presence {
         notices
     }
 
+    fn follow_clock(&mut self, now: BootTime, timing: &Timing) {
+        let pause = now.since(std::mem::replace(&mut self.last, now));
+        if pause >= timing.silence() {
+            self.awake_since = self.awake_since.max(now);
+        }
+        if pause >= Span(timing.beat().0 * timing::SILENT_RENEWALS) {
+            self.running_since = now;
+        }
+        // The nodes renew at the interval of the slower profile until they have applied the faster one.
+        let before = std::mem::replace(&mut self.timeout, timing.silence());
+        if before > self.timeout {
+            self.awake_since = self.awake_since.max(now + before);
+        }
+    }
+
     fn damping(&self, timing: &Timing) -> Damping {
         Damping { started: self.started, span: Span(timing.beat().0 * DAMPING_RENEWALS) }
     }
@@ -146,7 +166,9 @@ impl Presence {
         observed: &Observed,
         timing: &Timing,
     ) -> Option<Notice> {
-        let missed = now.since(self.last_heard(id, observed)) >= silence(state, id, timing);
+        let was_silent = self.nodes.get(&id).is_some_and(|s| s.silent_since.is_some());
+        let since = if was_silent { self.quiet_since(id, observed) } else { self.last_heard(id, observed) };
+        let missed = now.since(since) >= silence(state, id, timing);
         let heard = observed.heard.get(&id);
         let damping = self.damping(timing);
         // A node that appears after the first update has just joined.
@@ -162,6 +184,11 @@ impl Presence {
     /// When `id` was last heard; at the earliest when this leader began to listen.
     pub(super) fn last_heard(&self, id: NodeId, observed: &Observed) -> BootTime {
         observed.heard.get(&id).map_or(self.awake_since, |h| h.at.max(self.awake_since))
+    }
+
+    /// The same for a node that is silent.
+    fn quiet_since(&self, id: NodeId, observed: &Observed) -> BootTime {
+        observed.heard.get(&id).map_or(self.running_since, |h| h.at.max(self.running_since))
     }
 
     /// When this leadership began.
@@ -221,7 +248,7 @@ impl Presence {
         observed: &Observed,
         timing: &Timing,
     ) -> BootTime {
-        self.last_heard(id, observed) + silence(state, id, timing) + timing.renewal - timing.silence()
+        self.quiet_since(id, observed) + silence(state, id, timing) + timing.renewal - timing.silence()
     }
 
     /// Since when `id` has had no lease, if that counts as a failure by now.

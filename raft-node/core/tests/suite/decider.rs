@@ -8,7 +8,7 @@ use farm_core::model::Profile;
 use farm_core::tiebreak::decide::{Act, Decider, Kind, Loss, Phase, Rules};
 use farm_core::time::{BootTime, Span};
 
-const PROFILES: [Profile; 3] = [Profile::Fast, Profile::Standard, Profile::Virtual];
+const PROFILES: [Profile; 4] = [Profile::Instant, Profile::Fast, Profile::Standard, Profile::Virtual];
 
 fn ms(ms: u64) -> BootTime {
     BootTime(0) + Span::millis(ms)
@@ -63,7 +63,8 @@ fn the_lengths_are_the_documented_ones_and_let_only_one_win() {
         assert!(quiet + ping < back, "who waits still begins in time");
         [quiet, back, gap, hold, ping].map(Span::as_millis)
     });
-    assert_eq!(lengths, [[75, 125, 40, 132, 13], [300, 500, 160, 512, 13], [750, 1_250, 400, 1_272, 13]]);
+    let fast = [75, 125, 40, 132, 13];
+    assert_eq!(lengths, [fast, fast, [300, 500, 160, 512, 13], [750, 1_250, 400, 1_272, 13]]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use farm_core::command::Body;
 use farm_core::controller::{Controller, Effect, Input, Observed};
 use farm_core::id::{Incarnation, Leadership, NodeId};
 use farm_core::lease::{Heard, Timing};
-use farm_core::model::{Phase, Readiness};
+use farm_core::model::{Phase, Profile, Readiness};
 use farm_core::state::ClusterState;
 use farm_core::time::{BootTime, Span};
 
@@ -74,6 +74,24 @@ fn settles_after(
 #[test]
 fn a_new_leader_continues_the_hold() {
     assert_eq!(settles_after(&draining(None).state(), 1_025, |_| true, |_| true), Some(2_000));
+}
+
+#[test]
+fn short_pauses_of_the_leader_do_not_prolong_the_hold_with_the_profile_instant() {
+    let state = ClusterState { profile: Profile::Instant, ..draining(None).state() };
+    assert_eq!(settles_after(&state, 1_005, |_| true, |ms| !(100..120).contains(&(ms % 500))), Some(2_000));
+}
+
+#[test]
+fn a_faster_profile_is_no_failure_of_the_nodes_that_have_not_applied_it_yet() {
+    let mut world = serving(Some(0));
+    world.journal.clear();
+    for profile in [Profile::Instant, Profile::Fast] {
+        // The nodes of this world keep the renewals of the profile `fast`.
+        world.propose(Body::ProfileSet(profile));
+        world.run(60);
+    }
+    assert_eq!(world.journal.len(), 2, "{}", world.tail());
 }
 
 #[test]
