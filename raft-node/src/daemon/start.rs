@@ -170,8 +170,8 @@ impl Member {
         member.start_failover(observations, (feedback, inputs), announce);
         if setup.config.role == Role::Server {
             member.start_host_tasks();
-            member.start_prober(probes);
-            member.start_resets(lists);
+            member.start_prober(probes.clone());
+            member.start_resets(lists, probes);
         }
         member.start_tie_break();
         member.start_membership(&setup, last_at_start);
@@ -280,14 +280,13 @@ impl Member {
         self.tasks.spawn_urgent(prober.run());
     }
 
-    fn start_resets(&self, lists: Lists) {
+    fn start_resets(&self, lists: Lists, probes: Arc<ProbeResults>) {
         let Handles { cluster, peers, journal, lease, host, .. } = &*self.handles;
         let (list, listed) = watch::channel(Arc::default());
         self.tasks.spawn(list_connections(cluster.clone(), host.clone(), journal.clone(), list));
         self.tasks.spawn(share_connections(cluster.clone(), peers.clone(), listed));
-        self.tasks.spawn(
-            Resets { cluster: cluster.clone(), lease: lease.clone(), journal: journal.clone(), lists }.run(),
-        );
+        let (cluster, lease, journal) = (cluster.clone(), lease.clone(), journal.clone());
+        self.tasks.spawn(Resets { cluster, lease, journal, lists, probes }.run());
     }
 
     /// Starts what applications expect of a virtual IP beyond the filter.

@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 pub use self::listing::list_connections;
 pub use self::sharing::share_connections;
+use super::prober::ProbeResults;
 
 /// When each client gets an ACK, in ms. They are repeated, because packets get lost. Linux answers one in 500 ms.
 const ROUNDS: [u64; 5] = [0, 100, 650, 1_500, 3_500];
@@ -79,6 +80,8 @@ pub struct Resets {
     pub journal: Journal,
     /// The connections of the other servers.
     pub lists: Lists,
+    /// Which of them this server reaches as a client would.
+    pub probes: Arc<ProbeResults>,
 }
 
 impl Resets {
@@ -100,7 +103,7 @@ impl Resets {
 
     async fn reset(self, holder: NodeId, epoch: Epoch) {
         let name = self.cluster.snapshot().state.name_of(holder);
-        if self.has_lease(holder) {
+        if self.serves(holder) {
             sleep(REPORTED_WITHIN).await;
         }
         // With an older table, the filter would forward the answers to the previous owner.
@@ -136,12 +139,12 @@ impl Resets {
         }
     }
 
-    /// Whether `node` is known to hold a lease. Only an elector knows that.
-    fn has_lease(&self, node: NodeId) -> bool {
+    /// Whether `node` answers probes, and is known to hold a lease. Only an elector knows the latter.
+    fn serves(&self, node: NodeId) -> bool {
         let silence = Timing::of(self.cluster.snapshot().state.profile).silence();
-        self.cluster
-            .heard(node)
-            .is_some_and(|heard| heard.leased && farm_lease::now().since(heard.at) < silence)
+        let heard = self.cluster.heard(node).filter(|heard| farm_lease::now().since(heard.at) < silence);
+        heard.is_some_and(|heard| heard.leased)
+            && self.probes.get().unreached.iter().all(|u| u.node != node.0)
     }
 
     async fn published(&self, epoch: Epoch) {
