@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use super::figure::Figure;
 use super::report::{RATIO, Report, runs, shown, verdict};
@@ -35,8 +35,6 @@ const HEADLINES: [(&str, usize, &str); 7] = [
     ("the daemon freezes: gap for new connections", 0, "daemon-frozen/gap"),
     ("the daemon freezes: servers that accept the same client", 0, "daemon-frozen/holders-frozen"),
 ];
-/// Stands for a figure that a partial run has left out.
-const MISSING: &str = "not measured";
 const FAILOVERS: &[Row] = &[
     ("a server is stopped on purpose", "failover/directed/graceful-leave/client/gap"),
     APPLICATION,
@@ -117,31 +115,32 @@ const TICK_MS: f64 = 50.0;
 
 impl Report {
     /// The table of the README: Farm beside keepalived.
-    #[must_use]
-    pub fn headlines(&self) -> String {
+    ///
+    /// # Errors
+    /// One of its figures was not measured.
+    pub fn headlines(&self) -> Result<String> {
         let titles = RIVALS.map(|(title, _)| title).join(" | ");
         let mut table = format!("| median (runs) | {titles} |\n|---|---|---|---|---|\n");
         for (what, group, name) in HEADLINES {
-            let cells = RIVALS.map(|(_, groups)| {
-                self.figure(&format!("{}/{}/{name}", vrrp::NAME, groups[group]))
-                    .map_or(MISSING.to_owned(), median)
-            });
-            let _ = writeln!(table, "| {what} | {} |", cells.join(" | "));
+            let cells = RIVALS.iter().map(|(_, groups)| median(self.figure(&headline(groups[group], name))?));
+            let _ = writeln!(table, "| {what} | {} |", cells.collect::<Result<Vec<_>>>()?.join(" | "));
         }
-        table
+        Ok(table)
     }
 
     /// The blocks of `docs/figures.md`, by name. The block `missed` names the missed budgets that no table shows.
-    #[must_use]
-    pub fn excerpts(&self) -> Vec<(&'static str, String)> {
+    ///
+    /// # Errors
+    /// One of their figures was not measured.
+    pub fn excerpts(&self) -> Result<Vec<(&'static str, String)>> {
         let is_shown = |name: &str| TABLES.iter().flat_map(|table| table.2).any(|row| row.1 == name);
         let missed =
             self.figures.iter().filter(|figure| figure.met == Some(false) && !is_shown(&figure.name));
         let missed: Vec<String> = missed.map(|figure| format!("`{}`", figure.name)).collect();
         let missed = if missed.is_empty() { "none".to_owned() } else { missed.join(", ") };
         let missed = ("missed", format!("Other figures that miss their budget: {missed}.\n"));
-        let tables = TABLES.iter().map(|(block, title, rows)| (*block, self.excerpt(title, rows)));
-        tables.chain([missed]).collect()
+        let tables = TABLES.iter().map(|(block, title, rows)| Ok((*block, self.excerpt(title, rows)?)));
+        tables.chain([Ok(missed)]).collect()
     }
 
     /// The failover times as SVG: a bar up to the mean, and a line up to the highest value.
@@ -189,14 +188,11 @@ impl Report {
             .with_context(|| format!("{name} was not measured"))
     }
 
-    fn excerpt(&self, title: &str, rows: &[Row]) -> String {
+    fn excerpt(&self, title: &str, rows: &[Row]) -> Result<String> {
         let mut table =
             format!("| {title} | runs | mean | median | highest | budget |\n|---|---|---|---|---|---|\n");
         for (what, name) in rows {
-            let Ok(figure) = self.figure(name) else {
-                let _ = writeln!(table, "| {what} | {MISSING} | - | - | - |  |");
-                continue;
-            };
+            let figure = self.figure(name)?;
             let values =
                 figure.value.map(|value| [value.mean, value.p50, value.max].map(|n| amount(n, figure)));
             let values = values.map_or("- | - | -".to_owned(), |values| values.join(" | "));
@@ -204,17 +200,21 @@ impl Report {
             let _ =
                 writeln!(table, "| {what} | {} | {values} | {} |", runs(figure), budget.unwrap_or_default());
         }
-        table
+        Ok(table)
     }
 }
 
+fn headline(rival: &str, figure: &str) -> String {
+    format!("{}/{rival}/{figure}", vrrp::NAME)
+}
+
 /// The median, and the number of runs. A figure without any value stands for something that did not happen.
-fn median(figure: &Figure) -> String {
-    match figure.value {
-        Some(value) => format!("{} ({})", amount(value.p50, figure), runs(figure)),
-        None if figure.complaints.is_empty() => format!("never ({})", figure.without_value),
-        None => MISSING.to_owned(),
+fn median(figure: &Figure) -> Result<String> {
+    if let Some(value) = figure.value {
+        return Ok(format!("{} ({})", amount(value.p50, figure), runs(figure)));
     }
+    ensure!(figure.complaints.is_empty() && figure.without_value > 0, "{} was not measured", figure.name);
+    Ok(format!("never ({})", figure.without_value))
 }
 
 /// Times are whole numbers, because the runs differ by more than a fraction.
@@ -240,15 +240,19 @@ mod tests {
 
     /// A report in which every figure of the documents has these samples.
     fn report(samples: &[Option<f64>]) -> Result<Report> {
-        let figures = TABLES.iter().flat_map(|table| table.2).map(|row| figure(row.1, samples)).collect();
+        let rows = TABLES.iter().flat_map(|table| table.2).map(|row| row.1.to_owned());
+        let cells = HEADLINES
+            .into_iter()
+            .flat_map(|(_, group, name)| RIVALS.map(|(_, groups)| headline(groups[group], name)));
+        let figures = rows.chain(cells).map(|name| figure(&name, samples)).collect();
         Ok(Report { figures, ..Report::begin()? })
     }
 
     #[test]
     fn a_row_has_its_runs_and_its_verdict() -> Result<()> {
-        let met = report(&[Some(100.0), Some(120.0)])?.excerpt(GAP, FAILOVERS);
+        let met = report(&[Some(100.0), Some(120.0)])?.excerpt(GAP, FAILOVERS)?;
         assert!(met.contains("dies | 2 | 110 ms | 100 ms | 120 ms | p99 <= 200: met |"), "{met}");
-        let missed = report(&[None])?.excerpt(GAP, FAILOVERS);
+        let missed = report(&[None])?.excerpt(GAP, FAILOVERS)?;
         assert!(
             missed.contains("dies | 0 + 1 without value | - | - | - | p99 <= 200: **missed** |"),
             "{missed}"
@@ -258,30 +262,30 @@ mod tests {
 
     #[test]
     fn the_headlines_show_farm_beside_keepalived() -> Result<()> {
-        let reset = |rival: &str, samples: &[Option<f64>]| {
-            figure(&format!("against-keepalived/{rival}/node-cut/reset"), samples)
-        };
-        let figures = vec![reset("farm-follower", &[Some(3_010.0)]), reset("vrrp-10ms", &[None, None])];
-        let table = Report { figures, ..Report::begin()? }.headlines();
+        let mut report = report(&[Some(3_010.0)])?;
+        report.figures.insert(0, figure("against-keepalived/vrrp-10ms/node-cut/reset", &[None, None]));
+        let table = report.headlines()?;
         assert!(
-            table.contains("reset after | not measured | 3010 ms (1) | never (2) | not measured |"),
+            table.contains("reset after | 3010 ms (1) | 3010 ms (1) | never (2) | 3010 ms (1) |"),
             "{table}"
         );
         Ok(())
     }
 
     #[test]
-    fn a_figure_that_was_not_measured_is_shown_as_such() -> Result<()> {
+    fn a_figure_that_was_not_measured_is_an_error() -> Result<()> {
         let empty = Report::begin()?;
-        assert!(empty.excerpt(GAP, &[SERVER]).contains("dies | not measured |") && empty.plot().is_err());
+        assert!(empty.headlines().is_err() && empty.excerpts().is_err() && empty.plot().is_err());
+        assert!(report(&[])?.headlines().is_err(), "no run is not the same as never");
         Ok(())
     }
 
     #[test]
     fn a_missed_budget_outside_the_tables_is_named() -> Result<()> {
-        let mut report = report(&[Some(300.0)])?;
+        let mut report = report(&[Some(100.0)])?;
+        report.figures.insert(0, figure(SERVER.1, &[Some(300.0)]));
         report.figures.extend([figure("quick", &[Some(1.0)]), figure("slow", &[Some(300.0)])]);
-        let (_, missed) = report.excerpts().pop().context("a block")?;
+        let (_, missed) = report.excerpts()?.pop().context("a block")?;
         assert_eq!(missed, "Other figures that miss their budget: `slow`.\n");
         Ok(())
     }
