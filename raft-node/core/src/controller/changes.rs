@@ -315,7 +315,7 @@ impl View<'_> {
         let failed_at = if !self.hears_majority() {
             None
         } else if self.is_silent(node) {
-            self.has_lapsed(node).then(|| presence.missed_at(node, self.state, self.observed, self.timing))
+            self.has_lapsed(node).then(|| presence.missed_at(node, self.observed, self.timing))
         } else if self.is_cut_off(module, node) {
             presence.reachability_since(node)
         } else {

@@ -240,15 +240,12 @@ impl Presence {
         self.nodes.get(&id).and_then(|s| s.silent_since).map_or(Span::ZERO, |since| now.since(since))
     }
 
-    /// When the first renewal was due that a silent node has missed. It cannot have failed later.
-    pub(super) fn missed_at(
-        &self,
-        id: NodeId,
-        state: &ClusterState,
-        observed: &Observed,
-        timing: &Timing,
-    ) -> BootTime {
-        self.quiet_since(id, observed) + silence(state, id, timing) + timing.renewal - timing.silence()
+    /// When a silent node has failed at the latest: when its next renewal was due, or at the end of the longer lease of a
+    /// planned restart, on which its filter has kept serving.
+    pub(super) fn missed_at(&self, id: NodeId, observed: &Observed, timing: &Timing) -> BootTime {
+        let due = self.quiet_since(id, observed) + timing.renewal;
+        let longer = observed.heard.get(&id).filter(|h| h.lease > timing.lease);
+        longer.map_or(due, |h| due.max(h.at + h.lease))
     }
 
     /// Since when `id` has had no lease, if that counts as a failure by now.

@@ -6,6 +6,7 @@ use farm_core::controller::{Controller, Effect, Input, Observed};
 use farm_core::id::{Incarnation, Leadership, NodeId};
 use farm_core::lease::{Heard, Timing};
 use farm_core::model::{Phase, Profile, Readiness};
+use farm_core::restart::RESTART_LEASE;
 use farm_core::state::ClusterState;
 use farm_core::time::{BootTime, Span};
 
@@ -121,6 +122,18 @@ fn the_hold_counts_from_the_failure() {
         world.run(70);
         assert!(!is_held(&world), "{hold:?}\n{}", world.tail());
     }
+}
+
+#[test]
+fn the_hold_of_a_late_restart_counts_from_the_end_of_its_lease() {
+    let mut world = serving(None);
+    world.begin_restart(VICTIM);
+    world.run(500);
+    victim(&mut world).runs = false;
+    world.run(RESTART_LEASE.as_millis() + 2_900);
+    assert!(is_held(&world), "{}", world.tail());
+    world.run(200);
+    assert!(!is_held(&world), "{}", world.tail());
 }
 
 #[test]
