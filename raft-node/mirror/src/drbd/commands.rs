@@ -53,6 +53,18 @@ impl Role {
     }
 }
 
+/// How a device grows. Unless it is blank, it grows only as far as the peer is known to have room.
+#[derive(Clone, Copy)]
+pub(super) enum Resize {
+    /// The new part is not copied, because the secondary could not take over meanwhile. It reads as zeros on both servers,
+    /// except for the old metadata.
+    Connected,
+    /// The next resynchronization copies the new part. DRBD 8.4 refuses to skip it before it has agreed on a protocol version.
+    Disconnected,
+    /// A volume without data gets a file system of its whole size before it meets its peer.
+    Blank,
+}
+
 /// The local address and the peer's as two arguments. They identify a connection in DRBD 8.4.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Endpoints(String);
@@ -227,11 +239,14 @@ impl Resource {
         })
     }
 
-    /// The new part is not copied, because the secondary could not take over meanwhile. It reads as zeros on both servers,
-    /// except for the old metadata. The device grows only as far as the peer has room, unless it is `alone`.
-    pub fn resize(&self, size: u64, alone: bool) -> Call {
-        let alone = if alone { "--assume-peer-has-space" } else { "" };
-        self.setup(format!("resize {} --size={}k --assume-clean {alone}", self.minor, size / 1024))
+    /// Moves the metadata to the end of the backing device.
+    pub fn resize(&self, size: u64, how: Resize) -> Call {
+        let option = match how {
+            Resize::Connected => "--assume-clean",
+            Resize::Disconnected => "",
+            Resize::Blank => "--assume-peer-has-space",
+        };
+        self.setup(format!("resize {} --size={}k {option}", self.minor, size / 1024))
     }
 
     pub fn resume(&self) -> Call {

@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use farm_core::{Problem, fact};
 use socket2::{Domain, Socket, Type};
 
-use self::commands::{Call, Endpoints, Resource, Role};
+use self::commands::{Call, Endpoints, Resize, Resource, Role};
 use self::events::{Events, Verification};
 pub(crate) use self::image::check_file_system;
 use self::kernel::Version;
@@ -132,7 +132,7 @@ impl Drbd {
         let size = self.resource.size.load(Ordering::SeqCst);
         let sectors = fs::read_to_string(format!("/sys/block/drbd{}/size", self.resource.minor));
         let is_smaller = sectors.is_ok_and(|text| text.trim().parse::<u64>().is_ok_and(|n| n * 512 < size));
-        if is_smaller && let Err(problem) = self.resource.resize(size, false).execute() {
+        if is_smaller && let Err(problem) = self.resource.resize(size, Resize::Disconnected).execute() {
             tracing::warn!(%problem, resource = self.resource.name, "connecting with the old size");
         }
     }
@@ -288,11 +288,13 @@ impl Engine for Drbd {
     }
 
     fn grow(&self, size: u64) -> Result<()> {
-        self.resource.resize(size, false).execute()?;
+        let is_connected =
+            !matches!(self.status()?.state().connection, LinkState::Isolated | LinkState::Waiting);
+        let how = if is_connected { Resize::Connected } else { Resize::Disconnected };
+        self.resource.resize(size, how).execute()?;
         self.require(self.has_grown()?, "resize", &self.status()?)?;
-        // A blank volume gets a file system of its whole size before it meets its peer.
         if Superblock::read(&self.resource.backing)?.is_new() {
-            self.resource.resize(size, true).execute()?;
+            self.resource.resize(size, Resize::Blank).execute()?;
         }
         self.resource.size.store(size, Ordering::SeqCst);
         Ok(())

@@ -25,8 +25,9 @@ impl Superblock {
         Self::read_before(backing, 0)
     }
 
-    /// Whether DRBD has moved its metadata to the end of a device that has grown. It holds back all writes until the activity
-    /// log is complete. If the bitmap is not, the superblock says so, and DRBD copies everything.
+    /// Whether DRBD has moved its metadata to the end of a device that has grown. It holds back all writes, and writes the
+    /// superblock, the activity log and the bitmap in this order (`drbd_determine_dev_size`). If the bitmap is incomplete, the
+    /// superblock says so, and DRBD copies everything.
     pub fn has_moved(backing: &Path) -> Result<bool> {
         (0..=ACTIVITY_LOG_BLOCKS)
             .try_fold(true, |moved, blocks| Ok(moved && !Self::read_before(backing, blocks)?.is_blank()))
