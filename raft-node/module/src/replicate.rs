@@ -18,8 +18,10 @@ use crate::units::size_text;
 const DIRECTORIES: usize = 16;
 /// From room for a journal and the engine's metadata, to what a file on ext4 can hold.
 const SIZE: RangeInclusive<u64> = (64 << 20)..=(15 << 40);
-/// A volume grows by at least this part of its size, so that the engine's new metadata does not overwrite the old one.
-const SMALLEST_GROWTH: u64 = 100;
+/// A volume grows by at least this part of its size, and by [`GROWTH_BYTES_MIN`], which is more than the room for the engine's
+/// metadata. Otherwise DRBD would fit the new size into the image of a peer that has not grown, and cut it off at its next start.
+const GROWTH_PART_MIN: u64 = 100;
+const GROWTH_BYTES_MIN: u64 = 8 << 20;
 /// A mirror also uses the next port.
 const PORTS: RangeInclusive<u32> = 1024..=65534;
 /// A verification reads both volumes completely, so it is rare.
@@ -170,11 +172,12 @@ impl Replicate {
             );
             return refuse(fact, "show");
         }
-        let smallest = (old.size + old.size / SMALLEST_GROWTH).next_multiple_of(1 << 20);
+        let smallest =
+            (old.size + GROWTH_BYTES_MIN.max(old.size / GROWTH_PART_MIN)).next_multiple_of(1 << 20);
         if self.size != old.size && self.size < smallest {
             let fact = fact!(
                 "mirror_only_grows",
-                "the volume of {module} cannot shrink, and grows by at least 1%; keep size at {size}, or set it to {smallest} or more",
+                "the volume of {module} cannot shrink, and grows by at least 1% and 8 MiB; keep size at {size}, or set it to {smallest} or more",
                 module,
                 size = size_text(old.size),
                 smallest = size_text(smallest)

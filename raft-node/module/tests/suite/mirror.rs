@@ -99,6 +99,13 @@ fn the_preferred_primary_can_change_and_the_volume_can_only_grow() {
 }
 
 #[test]
+fn a_small_volume_grows_by_more_than_the_room_for_its_metadata() {
+    let old = with("1TiB", "64MiB").unwrap();
+    let grows = |size| with("1TiB", size).unwrap().ensure_can_replace(&old, FeatureLevel::VOLUMES).is_ok();
+    assert_eq!(["68MiB", "72MiB"].map(grows), [false, true]);
+}
+
+#[test]
 fn a_mirror_is_encrypted_unless_its_network_is_private() {
     let private = with("", "").unwrap();
     assert!(!private.replicate.as_ref().unwrap().encrypted);
