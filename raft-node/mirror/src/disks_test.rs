@@ -450,6 +450,14 @@ fn unsuitable_directories_and_sizes_are_refused() {
     assert_eq!(refusals(&second), ["directory_cannot_seal"]);
 }
 
+/// It needs `CAP_SYS_RESOURCE`, which many containers lack. The scenario `grow` of the mirror lab always has it.
+fn may_resize_online() -> bool {
+    const CAP_SYS_RESOURCE: u64 = 1 << 24;
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let capabilities = status.lines().find_map(|line| line.strip_prefix("CapEff:")).unwrap();
+    u64::from_str_radix(capabilities.trim(), 16).unwrap() & CAP_SYS_RESOURCE != 0
+}
+
 #[test]
 fn a_mounted_volume_grows_and_an_interrupted_growth_is_taken_back() {
     let server = Server::new();
@@ -467,8 +475,18 @@ fn a_mounted_volume_grows_and_an_interrupted_growth_is_taken_back() {
     assert!(!copy.is_full() && allocate(80 * MIB).is_err() && copy.is_full());
     copy.set_plan(larger);
     copy.grow().unwrap();
-    assert!(copy.extend_file_system().unwrap());
-    assert!(!copy.is_full() && allocate(80 * MIB).is_ok());
+    let (device, old_metadata) = (File::options().write(true).open(copy.backing.path()).unwrap(), 68 * MIB);
+    device.write_all_at(&[1; 4096], old_metadata).and_then(|()| device.sync_all()).unwrap();
+    let extended = copy.extend_file_system();
+    let mut block = [1; 4096];
+    File::open(copy.volume.image()).unwrap().read_exact_at(&mut block, old_metadata).unwrap();
+    assert!(block == [0; 4096], "{extended:?}");
+    if may_resize_online() {
+        assert_eq!(extended, Ok(true));
+        assert!(!copy.is_full() && allocate(80 * MIB).is_ok());
+    } else {
+        assert!(extended.unwrap_err().fact.contains("resize2fs"));
+    }
     let table = server.data.join("base/table");
     assert_eq!(server.content()[&table], before[&table]);
 }
