@@ -158,7 +158,6 @@ answers! {
     module_probe(ModuleProbeRequest) -> ModuleProbeResponse;
     module_history(ModuleHistoryRequest) -> ModuleHistoryResponse;
     module_import(ModuleImportRequest) -> ModuleImportResponse;
-    module_prim(ModulePrimRequest) -> PrimaryChange;
     preview(PreviewRequest) -> Consequences;
     tie_break_suggest(TieBreakSuggestRequest) -> TieBreakSuggestion;
     firewall_check(FirewallCheckRequest) -> FirewallCheckResponse;
@@ -217,6 +216,7 @@ answers! {
     module_control(ModuleControlRequest) -> ModuleControlResponse = controlled();
     module_rolling_restart(ModuleRollingRestartRequest) -> ModuleRollingRestartResponse;
     module_swap(ModuleSwapRequest) -> PrimaryChange = mirror::change("");
+    module_prim(ModulePrimRequest) -> PrimaryChange = mirror::installed_earlier();
     module_force(ModuleForceRequest) -> PrimaryChange = mirror::change("node2 is outdated");
     module_verify(ModuleVerifyRequest) -> ModuleVerifyResponse = v1::ModuleVerifyResponse { node: "node1".into(), previous: None };
     script(ScriptRequest) -> ScriptResponse = v1::ScriptResponse { limit_reached: true, loops: 3, life: None };

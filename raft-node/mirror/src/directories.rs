@@ -34,6 +34,8 @@ pub(crate) struct Directory {
 }
 
 const MANIFEST: &str = "directories.json";
+/// The last manifest, if its directories got their original content back.
+const RESTORED: &str = "restored.json";
 
 fn manifest(plan: &Plan) -> PathBuf {
     plan.home.join(MANIFEST)
@@ -45,11 +47,23 @@ pub(crate) fn recorded(plan: &Plan) -> Result<Vec<Directory>> {
 }
 
 pub(crate) fn recorded_in(home: &Path) -> Result<Vec<Directory>> {
-    let path = home.join(MANIFEST);
-    match fs::read(&path) {
+    load(&home.join(MANIFEST))
+}
+
+fn load(path: &Path) -> Result<Vec<Directory>> {
+    match fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        read => serde_json::from_slice(&read.at(&path)?).at(&path),
+        read => serde_json::from_slice(&read.at(path)?).at(path),
     }
+}
+
+/// Whether the removal of a mirror, which may have had another name, has given a directory of `plan` its original content back.
+pub(crate) fn were_restored(plan: &Plan) -> bool {
+    let homes = fs::read_dir(plan.home.with_file_name("")).into_iter().flatten().flatten();
+    let mut restored = homes.flat_map(|home| load(&home.path().join(RESTORED)).unwrap_or_default());
+    restored.any(|old| {
+        plan.directories.iter().any(|path| path.starts_with(&old.path) || old.path.starts_with(path))
+    })
 }
 
 /// The directories of `plan` that have never been sealed.
@@ -74,8 +88,22 @@ pub(crate) fn seal(plan: &Plan) -> Result<Vec<Directory>> {
     Ok(directories)
 }
 
-/// Renames the `content` of each directory back to its path, and deletes the manifest.
-pub(crate) fn release(plan: &Plan, content: impl Fn(&Directory) -> &PathBuf) -> Result<()> {
+/// Gives each directory its content from before the mirror. The manifest remains as the record of that.
+pub(crate) fn restore(plan: &Plan) -> Result<()> {
+    unseal(plan, |directory| &directory.original)?;
+    let path = manifest(plan);
+    if path.exists() { rename(&path, &plan.home.join(RESTORED)).at(&path) } else { Ok(()) }
+}
+
+/// Gives each directory the content that was moved out of the volume.
+pub(crate) fn release(plan: &Plan) -> Result<()> {
+    unseal(plan, |directory| &directory.outgoing)?;
+    let paths = [plan.home.join(RESTORED), manifest(plan)];
+    paths.iter().filter(|path| path.exists()).try_for_each(|path| farm_files::remove(path).at(path))
+}
+
+/// Renames the `content` of each directory back to its path.
+fn unseal(plan: &Plan, content: impl Fn(&Directory) -> &PathBuf) -> Result<()> {
     Scratch::of(&plan.home).close()?;
     for directory in recorded(plan)? {
         let (content, path) = (content(&directory), &directory.path);
@@ -86,8 +114,7 @@ pub(crate) fn release(plan: &Plan, content: impl Fn(&Directory) -> &PathBuf) -> 
             rename(content, path).at(path)?;
         }
     }
-    let path = manifest(plan);
-    if path.exists() { farm_files::remove(&path).at(&path) } else { Ok(()) }
+    Ok(())
 }
 
 /// Whether the directories had any content before they were sealed.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use farm_core::fact;
-use farm_core::mirror::{Content, VolumeId};
+use farm_core::mirror::{Measured, VolumeId};
 use farm_files::{PRIVATE_DIRECTORY, PUBLIC_DIRECTORY};
 use farm_module::EngineKind;
 use nix::errno::Errno;
@@ -46,17 +46,18 @@ impl Storage for Disks {
         Volume::exists(&plan.home)
     }
 
-    fn content(&self, plan: &Plan, in_volume: bool) -> Result<Vec<Content>> {
-        if in_volume {
-            Ok(vec![content::of_image(&Volume::image_in(&plan.home))?])
+    fn content(&self, plan: &Plan, in_volume: bool) -> Result<Measured> {
+        let parts = if in_volume {
+            vec![content::of_image(&Volume::image_in(&plan.home))?]
         } else {
-            content::of_directories(plan)
-        }
+            content::of_directories(plan)?
+        };
+        Ok(Measured { parts, is_restored: !in_volume && directories::were_restored(plan) })
     }
 
     fn restore_directories(&self, plan: &Plan) -> Result<()> {
         tunnel::remove(plan.slot)?;
-        directories::release(plan, |directory| &directory.original)
+        directories::restore(plan)
     }
 
     fn open(&self, plan: &Plan, changed: Arc<Notify>) -> Result<Arc<dyn LocalCopy>> {
@@ -425,7 +426,7 @@ impl LocalCopy for DiskCopy {
         if self.is_staged() || (fresh && disk == Disk::Complete) {
             tunnel::remove(self.plan().slot)?;
             self.stage_outgoing()?;
-            directories::release(&self.plan(), |directory| &directory.outgoing)?;
+            directories::release(&self.plan())?;
         } else {
             Disks.restore_directories(&self.plan())?;
             if disk != Disk::Empty {

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use farm_core::mirror::Content;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 use rustix::fs::{XattrFlags, lgetxattr, lsetxattr};
@@ -265,7 +266,7 @@ fn what_a_package_writes_on_a_secondary_never_reaches_the_volume() {
 #[test]
 fn the_files_of_a_copy_are_measured_without_mounting_it() {
     let server = Server::new();
-    let measure = |in_volume| Content::total(&Disks.content(&server.plan, in_volume).unwrap());
+    let measure = |in_volume| Content::total(&Disks.content(&server.plan, in_volume).unwrap().parts);
     let original = measure(false);
     assert!(original.bytes > 0 && original.changed_s > 0);
     server.open();
@@ -369,6 +370,20 @@ fn a_volume_that_is_not_fresh_is_kept_as_a_plain_image() {
     let new = server.open();
     assert_ne!(new.id(), old.id());
     assert_eq!(new.kept(), [kept]);
+}
+
+#[test]
+fn files_from_before_a_mirror_are_known_as_such_until_data_is_moved_out() {
+    let server = Server::new();
+    let renamed = Plan { home: server.disk.join("renamed"), ..server.plan.clone() };
+    let is_restored = |plan: &Plan| Disks.content(plan, false).unwrap().is_restored;
+    assert!(!is_restored(&server.plan));
+    let kept = server.start().move_out(false).unwrap().unwrap();
+    fs::remove_file(kept).unwrap();
+    assert!(is_restored(&server.plan) && is_restored(&renamed));
+    assert!(!is_restored(&Plan { directories: vec![server.disk.join("other")], ..renamed }));
+    server.start().move_out(true).unwrap();
+    assert!(!is_restored(&server.plan));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use farm_core::Fact;
-use farm_core::mirror::{Content, VolumeId};
+use farm_core::mirror::{Content, Measured, VolumeId};
 use farm_module::EngineKind;
 use tokio::sync::Notify;
 
@@ -293,10 +293,10 @@ impl Storage for Side {
         self.pair.world().servers[self.index].id.is_some()
     }
 
-    fn content(&self, _: &Plan, in_volume: bool) -> Result<Vec<Content>> {
+    fn content(&self, _: &Plan, in_volume: bool) -> Result<Measured> {
         let server = &self.pair.world().servers[self.index];
         let bytes = if in_volume { server.writes.len() as u64 } else { u64::from(server.has_files) };
-        Ok(vec![Content { bytes, changed_s: server.changed_s }])
+        Ok(Measured { parts: vec![Content { bytes, changed_s: server.changed_s }], is_restored: false })
     }
 
     fn restore_directories(&self, _: &Plan) -> Result<()> {

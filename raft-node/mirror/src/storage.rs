@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use farm_core::Problem;
-use farm_core::mirror::{Content, VolumeId};
+use farm_core::mirror::{Measured, VolumeId};
 use farm_module::EngineKind;
 use tokio::sync::Notify;
 
@@ -49,7 +49,7 @@ pub trait Storage: Send + Sync {
     ///
     /// # Errors
     /// Those of the file system, or the volume has none that can be read.
-    fn content(&self, plan: &Plan, in_volume: bool) -> Result<Vec<Content>>;
+    fn content(&self, plan: &Plan, in_volume: bool) -> Result<Measured>;
 
     /// Gives the directories their content from before Farm, for a mirror that has no volume any more.
     ///

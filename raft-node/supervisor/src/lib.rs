@@ -27,7 +27,7 @@ pub use draft::installation;
 use farm_consensus::Cluster;
 use farm_core::code::EventCode;
 use farm_core::life::{By, Request};
-use farm_core::mirror::Content;
+use farm_core::mirror::Measured;
 use farm_core::model::{Membership, ModuleKind, ModuleName, Node, Readiness, Role};
 use farm_core::state::ClusterState;
 use farm_core::time::UnixTime;
@@ -226,7 +226,7 @@ impl Modules {
     ///
     /// # Errors
     /// They cannot be read.
-    pub async fn content(&self, definition: &Definition, in_volume: bool) -> Result<Vec<Content>, Problem> {
+    pub async fn content(&self, definition: &Definition, in_volume: bool) -> Result<Measured, Problem> {
         self.volumes.content(definition, in_volume).await
     }
 

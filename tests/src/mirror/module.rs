@@ -125,7 +125,7 @@ impl<'a> Module<'a> {
     /// It does not become redundant.
     pub fn start(&self) -> Result<Roles<'a>> {
         let first = &self.servers.guests[0];
-        // The files of node2 may be newer, because both servers were prepared at the same time.
+        // An earlier scenario may have left node1 with the files from before its mirror.
         for words in ["apply", "prim node1 --force --yes --wait", "start --wait"] {
             self.command(first, words)?;
         }

@@ -1,5 +1,7 @@
 //! `farmctl module swap | prim | verify`.
 
+use std::io::{IsTerminal, stdin};
+
 use clap::Args;
 use farm_proto::v1;
 
@@ -55,16 +57,39 @@ pub(super) async fn swap(args: MirrorArgs, global: &Global, out: &mut Output<'_>
 
 pub(super) async fn prim(prim: Prim, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let (daemon, args) = (Daemon::connect(global).await?, &prim.mirror);
-    let change = if prim.force {
-        force(&daemon, &prim, out).await?
-    } else {
-        let request =
-            v1::ModulePrimRequest { module: args.module.clone(), node: prim.node, dry_run: args.dry_run };
-        let change = daemon.call(LONG, async |mut c| c.module_prim(request).await).await?;
-        show_copies(&change, out)?;
-        change
-    };
+    let change =
+        if prim.force { force(&daemon, &prim, out).await? } else { choose(&daemon, &prim, out).await? };
     report(&daemon, args, &change, global, out).await
+}
+
+async fn choose(daemon: &Daemon, prim: &Prim, out: &mut Output<'_>) -> Result<v1::PrimaryChange, Error> {
+    let Prim { mirror: MirrorArgs { module, dry_run, .. }, node, .. } = prim;
+    let request = |dry_run| v1::ModulePrimRequest { module: module.clone(), node: node.clone(), dry_run };
+    let mut was_shown = false;
+    if !*dry_run && has_person(out) {
+        let asked = request(true);
+        let plan = daemon.call(LONG, async |mut c| c.module_prim(asked).await).await?;
+        show_copies(&plan, out)?;
+        if plan.peer_may_be_newer && !confirm() {
+            return Err(not_confirmed(format!("farmctl module prim {module} NODE")));
+        }
+        was_shown = true;
+    }
+    let chosen = request(*dry_run);
+    let change = daemon.call(LONG, async |mut c| c.module_prim(chosen).await).await?;
+    if !was_shown {
+        show_copies(&change, out)?;
+    }
+    Ok(change)
+}
+
+/// A script is not stopped by files that were merely installed later on the peer.
+fn has_person(out: &Output<'_>) -> bool {
+    out.terminal && !out.json && stdin().is_terminal()
+}
+
+fn not_confirmed(cure: String) -> Error {
+    Problem::new(Exit::Refused, "not_confirmed", "not confirmed: nothing was changed", cure).into()
 }
 
 fn show_copies(change: &v1::PrimaryChange, out: &mut Output<'_>) -> Result<(), Error> {
@@ -92,11 +117,9 @@ async fn force(daemon: &Daemon, prim: &Prim, out: &mut Output<'_>) -> Result<v1:
         return Ok(plan);
     }
     // With --json the loss has not been shown, so there is nothing that an answer could refer to.
-    if !(plan.loss.is_empty() || *yes || (!out.json && confirm())) {
-        let cure = format!("farmctl module prim {module} {node} --force --yes");
-        return Err(
-            Problem::new(Exit::Refused, "not_confirmed", "not confirmed: nothing was changed", cure).into()
-        );
+    let is_safe = plan.loss.is_empty() && !(plan.peer_may_be_newer && has_person(out));
+    if !(is_safe || *yes || (!out.json && confirm())) {
+        return Err(not_confirmed(format!("farmctl module prim {module} {node} --force --yes")));
     }
     let confirmed = request(false, plan.generation);
     daemon.call(LONG, async |mut c| c.module_force(confirmed).await).await

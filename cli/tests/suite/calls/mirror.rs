@@ -11,6 +11,10 @@ pub(super) fn change(loss: &str) -> v1::PrimaryChange {
     v1::PrimaryChange { from, to, generation, loss: loss.into(), ..Default::default() }
 }
 
+pub(super) fn installed_earlier() -> v1::PrimaryChange {
+    v1::PrimaryChange { copies: "node2 has older files".into(), peer_may_be_newer: true, ..change("") }
+}
+
 /// `web` is a mirror with these states on node1 and node2.
 fn mirror(primary: u64, states: [(Place, v1::LifeStatus); 2]) -> v1::StatusResponse {
     let mut status = green();
@@ -150,6 +154,21 @@ async fn force_shows_the_loss_and_then_asks() {
         assert_eq!(farmctl.child.wait().unwrap().success(), forced, "{typed:?}");
         assert_eq!(daemon.asked().contains("dry_run: false"), forced, "{typed:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_that_are_a_little_older_stop_a_person_but_not_a_script() {
+    for (typed, chosen) in [("\n", false), ("yes\n", true)] {
+        let daemon = Daemon::start(Answers::Good);
+        let (mut farmctl, _) = OnTerminal::start(&daemon.socket(), "module prim web node2");
+        farmctl.until("node2 has older files");
+        farmctl.until("Type yes to continue: ");
+        farmctl.terminal.write_all(typed.as_bytes()).unwrap();
+        assert_eq!(farmctl.child.wait().unwrap().success(), chosen, "{typed:?}");
+        assert_eq!(daemon.asked().contains("dry_run: false"), chosen, "{typed:?}");
+    }
+    let (exit, text) = Daemon::start(Answers::Good).run("module prim web node2").await;
+    assert!(exit.is_ok() && text.contains("node2 has older files"), "{text}");
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ mod upgrade;
 use core::fmt;
 use core::ops::{Index, IndexMut};
 
-pub use content::Content;
+pub use content::{Content, Measured, Objection};
 pub use decide::{Application, Decision, Observation, Replica, Step, Wait, Wish};
 pub use engine::{Connection, Data, EngineRole, EngineState};
 pub use event::MirrorEvent;

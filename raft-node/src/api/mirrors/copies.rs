@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use farm_core::mirror::{Content, Data, Mirror, Side};
+use farm_core::mirror::{Content, Data, Measured, Mirror, Objection, Side};
 use farm_core::model::ModuleName;
 use farm_core::state::ClusterState;
 use farm_core::time::UnixTime;
@@ -20,16 +20,18 @@ use crate::operations::mirrors::newest;
 /// Together with the creation of the first volume, it fits into the timeouts of the clients.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// What a server has, or why that is not known. It is empty for an earlier version of Farm.
-type Measured = Result<Vec<Content>, Fact>;
+/// What a server has, or why that is not known. It has no parts for an earlier version of Farm.
+type Answer = Result<Measured, Fact>;
 
-/// What the person is told. Both are empty if there is no choice.
+/// What the person is told. It is empty if there is no choice.
 #[derive(Default)]
 pub(super) struct Copies {
     /// The size and the newest change of each.
     pub shown: Fact,
-    /// Why the first start needs a confirmation. Afterwards the record knows which copy is newer.
+    /// Why the first start needs force. Afterwards the record knows which copy is newer.
     pub warning: Option<Fact>,
+    /// It needs no force, but `shown` ends with a reason to ask a person.
+    pub peer_may_be_newer: bool,
 }
 
 /// Asks both servers, if making `side` the primary gives up the copy of its peer.
@@ -56,24 +58,31 @@ pub(super) async fn compare(
     };
     let (own, other) = tokio::join!(ask(side), ask(side.peer()));
     let (node, peer) = (&mirror.pair.servers[side], &mirror.pair.servers[side.peer()]);
-    let warning = match (&own, &other) {
-        _ if !mirror.ledger.is_unused() => None,
-        (Ok(own), Ok(other)) if own.is_empty() || !Content::is_older(own, other) => None,
-        (Ok(_), Ok(_)) => Some(fact!(
+    let known = [&own, &other].map(|answer| answer.as_ref().ok().filter(|copy| !copy.parts.is_empty()));
+    let objection = Objection::to(known[0], known[1]).filter(|_| mirror.ledger.is_unused());
+    let reason = if known.contains(&None) {
+        fact!(
+            "copies_unknown",
+            "the files on {node} cannot be compared with those on {peer}, which may be newer",
+            node,
+            peer
+        )
+    } else {
+        fact!(
             "copies_older",
             "{node} has older files than {peer}: {module} would start without the changes that only {peer} has",
             node,
             peer,
             module
-        )),
-        _ => Some(fact!(
-            "copies_unknown",
-            "the files on {node} cannot be compared with those on {peer}, which may be newer",
-            node,
-            peer
-        )),
+        )
     };
-    Copies { shown: Fact::sequence([describe(node, own), describe(peer, other)]), warning }
+    let peer_may_be_newer = objection == Some(Objection::Question);
+    let described = [describe(node, own), describe(peer, other)];
+    Copies {
+        shown: Fact::sequence(described.into_iter().chain(peer_may_be_newer.then(|| reason.clone()))),
+        warning: (objection == Some(Objection::Refusal)).then_some(reason),
+        peer_may_be_newer,
+    }
 }
 
 async fn measure(
@@ -81,7 +90,7 @@ async fn measure(
     state: &ClusterState,
     name: &str,
     request: v1::PreflightRequest,
-) -> Measured {
+) -> Answer {
     let id = state.node_named(name).ok_or_else(|| fact!("unknown_node", "there is no node {name}", name))?;
     let seconds = MEASURE_TIMEOUT.as_secs();
     let answer = timeout(MEASURE_TIMEOUT, handles.peers.preflight(id, request))
@@ -91,17 +100,14 @@ async fn measure(
     if let Some(refusal) = answer.refusals.into_iter().next() {
         return Err(problem_from_wire(refusal).observed());
     }
-    Ok(answer
-        .content
-        .into_iter()
-        .map(|v1::MirrorContent { bytes, changed_s }| Content { bytes, changed_s })
-        .collect())
+    let from_wire = |v1::MirrorContent { bytes, changed_s }| Content { bytes, changed_s };
+    Ok(Measured { parts: answer.content.into_iter().map(from_wire).collect(), is_restored: answer.restored })
 }
 
-fn describe(node: &str, measured: Measured) -> Fact {
-    let Content { bytes, changed_s } = match measured {
-        Ok(parts) if parts.is_empty() => return Fact::default(),
-        Ok(parts) => Content::total(&parts),
+fn describe(node: &str, answer: Answer) -> Fact {
+    let Content { bytes, changed_s } = match answer {
+        Ok(copy) if copy.parts.is_empty() => return Fact::default(),
+        Ok(copy) => Content::total(&copy.parts),
         Err(why) => return fact!("copy_unknown", "the files on {node} are not known ({why})", node, why),
     };
     if bytes == 0 && changed_s == 0 {
@@ -119,9 +125,11 @@ pub(super) async fn answer(
 ) -> v1::PreflightResponse {
     let to_wire = |Content { bytes, changed_s }| v1::MirrorContent { bytes, changed_s };
     match modules.content(definition, in_volume).await {
-        Ok(parts) => {
-            v1::PreflightResponse { content: parts.into_iter().map(to_wire).collect(), ..Default::default() }
-        }
+        Ok(Measured { parts, is_restored }) => v1::PreflightResponse {
+            content: parts.into_iter().map(to_wire).collect(),
+            restored: is_restored,
+            ..Default::default()
+        },
         Err(problem) => {
             v1::PreflightResponse { refusals: vec![problem_to_wire(problem)], ..Default::default() }
         }

@@ -94,7 +94,8 @@ async fn plan(
     let (node, peer) = (&mirror.pair.servers[side], &mirror.pair.servers[side.peer()]);
     let (reached, peer_responds) = tokio::join!(ensure_responds(handles, node), responds(handles, peer));
     reached?;
-    let Copies { shown, warning } = copies::compare(handles, &snapshot.state, module, mirror, side).await;
+    let Copies { shown, warning, peer_may_be_newer } =
+        copies::compare(handles, &snapshot.state, module, mirror, side).await;
     let refuse = |problem: Problem| {
         if problem.code != "mirror_data_loss" {
             return refused(&problem);
@@ -115,6 +116,7 @@ async fn plan(
     let with_copies = |change: v1::PrimaryChange| v1::PrimaryChange {
         coded_copies: coded(&shown),
         copies: shown.text.clone(),
+        peer_may_be_newer,
         ..change
     };
     if mirror.ledger.record.is_none() && !is_willing(mirror, side) {

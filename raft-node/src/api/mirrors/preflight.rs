@@ -194,5 +194,5 @@ pub(in crate::api) async fn answer(
         (compared.await.map_err(|error| Status::internal(error.to_string()))?, Vec::new(), Vec::new())
     };
     let refusals = problems.into_iter().map(problem_to_wire).collect();
-    Ok(v1::PreflightResponse { refusals, owners, filled, content: Vec::new() })
+    Ok(v1::PreflightResponse { refusals, owners, filled, ..Default::default() })
 }

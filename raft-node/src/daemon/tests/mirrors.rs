@@ -449,14 +449,21 @@ fn an_upgrade_excuses_a_failed_start_and_does_not_delay_a_swap() {
 fn older_files_become_the_data_only_after_a_confirmation() {
     let mut trio = Trio::new();
     trio.disks.put_files_of(A, 86_400);
-    trio.disks.put_files_of(B, 2 * 86_400);
+    trio.disks.put_files_of(B, 86_460);
     let prim = |node: usize, dry_run| {
         let request = v1::ModulePrimRequest { module: MODULE.into(), node: NAMES[node].into(), dry_run };
         trio.call(A, async |api| Ok(tonic::Response::new(api.module_prim(local(request)).await)))
     };
+    let installed_earlier = prim(A, true).unwrap().into_inner();
+    assert!(
+        installed_earlier.peer_may_be_newer && installed_earlier.loss.is_empty(),
+        "{installed_earlier:?}"
+    );
+
+    trio.disks.put_files_of(B, 3 * 86_400);
     let newer = prim(B, true).unwrap().into_inner();
-    assert!(newer.loss.is_empty(), "{newer:?}");
-    assert!(["1970-01-02", "1970-01-03"].iter().all(|day| newer.copies.contains(day)), "{newer:?}");
+    assert!(newer.loss.is_empty() && !newer.peer_may_be_newer, "{newer:?}");
+    assert!(["1970-01-02", "1970-01-04"].iter().all(|day| newer.copies.contains(day)), "{newer:?}");
     let refusal = prim(A, false).unwrap_err();
     assert_eq!(refusal.metadata().get("farm-code").unwrap(), "mirror_data_loss");
     assert!(!trio.life(A).wanted);

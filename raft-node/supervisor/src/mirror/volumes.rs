@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use farm_core::code::EventCode;
-use farm_core::mirror::{Content, Side};
+use farm_core::mirror::{Measured, Side};
 use farm_core::model::ModuleName;
 use farm_core::{Fact, Problem, fact};
 use farm_host::file::{self, PRIVATE_DIRECTORY};
@@ -112,7 +112,7 @@ impl Volumes {
         &self,
         definition: &Definition,
         in_volume: bool,
-    ) -> Result<Vec<Content>, Problem> {
+    ) -> Result<Measured, Problem> {
         let name = &definition.name;
         let replicate = definition.replicate.as_ref().ok_or_else(|| undefined(name))?;
         // Until the data of an earlier module is moved out, the directories do not have what a start would use.
