@@ -223,16 +223,17 @@ fn versions(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
     Some(condition(ConditionCode::MirrorVersionsDiffer, module, cause, &show(module)))
 }
 
+/// While the application runs, [`space`] warns instead.
 fn full(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
-    let module = mirror.name;
-    mirror.is_full().then(|| {
+    let (module, runs) = (mirror.name, mirror.active().is_some_and(MirrorServer::is_ready));
+    (mirror.is_full() && !runs).then(|| {
         let cause = fact!(
             "mirror_full",
             "the volume of {module} is full on both servers, so a failover would not help: increase size in module.toml, or delete files",
             module
         );
-        let runs = mirror.active().is_some_and(MirrorServer::is_ready) || mirror.mounted_only().is_some();
-        let next = if runs { show(module) } else { format!("farmctl module mount {module}") };
+        let is_mounted = mirror.mounted_only().is_some();
+        let next = if is_mounted { show(module) } else { format!("farmctl module mount {module}") };
         condition(ConditionCode::MirrorFull, module, cause, &next)
     })
 }

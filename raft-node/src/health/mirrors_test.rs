@@ -91,6 +91,7 @@ fn a_mirror_that_is_synchronized_or_stopped_has_no_condition() {
         Reported::healthy().silent(2),
         Reported::alone().stopped(1).stopped(2),
         repaired,
+        Reported::healthy().with(1, |r| r.full = true),
         Reported::healthy().with(1, has("15.8")),
         Reported::healthy().with(1, has("15.8")).with(2, has("15.8")),
     ] {
