@@ -89,7 +89,7 @@ const SILENT: &[&str] = &["node_silent", "no_leader", "quorum_lost", "obstacle_u
 const NO_LEASE: &[&str] = &["node_idle", "no_lease", "lease_lost"];
 const UNREACHED: &[&str] = &["node_unreached", "service_network_down", "link_changed"];
 const NO_LISTENER: &[&str] = &["no_listener"];
-const CLIENTS_FAIL: &[&str] = &["connections_failing", "port_blocked"];
+const CLIENTS_FAIL: &[&str] = &["connections_failing", "connections_retried", "port_blocked"];
 
 const ANY: &[Scope] = &[One, Others, Each];
 const SOME: &[Scope] = &[One, Others];

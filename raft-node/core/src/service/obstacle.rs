@@ -137,6 +137,19 @@ impl Site<'_> {
         );
         (ConditionCode::ApplicationStarting, cause, format!("farmctl module applog {module} --node {node}"))
     }
+
+    /// The same for a server that gets clients again after their connections failed.
+    #[must_use]
+    pub fn describe_retry(&self) -> (ConditionCode, Fact, String) {
+        let (node, module, service) = (self.node, self.module, self.label());
+        let cause = fact!(
+            "connections_retried",
+            "connections to {service} failed on {node}; it gets clients again, and no connection has completed yet",
+            service,
+            node
+        );
+        (ConditionCode::ConnectionsRetried, cause, format!("farmctl firewall check --module {module}"))
+    }
 }
 
 impl Obstacle {

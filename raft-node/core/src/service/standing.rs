@@ -16,6 +16,9 @@ const FORGIVEN: Span = Span::seconds(600);
 /// recover within that time too.
 const RECOVERY: Span = Span::seconds(3);
 
+/// A retry that has neither failed nor completed a connection ends after this time, because no client is calling.
+const RETRY_MAX: Span = Span::seconds(15);
+
 /// What a server says about its modules with each renewal. Each bit stands for the module with that slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Standings {
@@ -56,6 +59,8 @@ pub struct Standing {
     /// The service that fails, why, and since when.
     failure: Option<(ServiceKey, Fault, BootTime)>,
     retry_at: BootTime,
+    /// The service that is tried again, and since when.
+    retried: Option<(ServiceKey, BootTime)>,
     failures: u32,
     /// When it last had a failure.
     last: BootTime,
@@ -76,7 +81,12 @@ impl Standing {
         let is_obstructed =
             |key: &ServiceKey| services.get(key).is_some_and(|watch| watch.obstacle(now).is_some());
         let pauses = !owns && now < self.retry_at;
+        let unanswered = self.failure.filter(|(_, fault, _)| *fault == Fault::Unanswered);
         self.failure = found.or(self.failure.filter(|(key, ..)| pauses || is_obstructed(key)));
+        self.retried = unanswered.map(|(key, ..)| (key, now)).or(self.retried).filter(|(key, since)| {
+            let is_unproven = services.get(key).is_some_and(|watch| watch.completed_at < *since);
+            self.failure.is_none() && is_unproven && now.since(*since) < RETRY_MAX
+        });
         if self.failure.is_some() {
             self.last = now;
         }
@@ -86,6 +96,12 @@ impl Standing {
     #[must_use]
     pub fn has_recovered(&self, now: BootTime) -> bool {
         self.failures == 0 || now.since(self.last) >= RECOVERY
+    }
+
+    /// The service that gets clients again after a failure, although nothing shows yet that it works, and since when.
+    #[must_use]
+    pub fn retried(&self) -> Option<(ServiceKey, BootTime)> {
+        self.retried
     }
 
     /// Why this server offers to give up its clients, and since when.

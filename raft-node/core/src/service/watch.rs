@@ -104,6 +104,8 @@ pub struct ServiceWatch {
     /// Peers end their attempts with a reset, which the next sample counts as a completion.
     resets: u64,
     full: bool,
+    /// When a client's connection has last completed.
+    pub(super) completed_at: BootTime,
 }
 
 impl ServiceWatch {
@@ -118,6 +120,9 @@ impl ServiceWatch {
             *self = Self { obstacle: obstacle.map(|obstacle| (obstacle, now)), ..Self::default() };
         }
         self.full = full;
+        if has_completed {
+            self.completed_at = now;
+        }
         self.stall.extend(now, counts.attempts.saturating_add(counts.repeats));
         if has_completed || self.stall.count == 0 {
             self.forget_attempts();

@@ -181,3 +181,22 @@ fn an_attempt_that_proves_nothing_does_not_make_a_server_sound() {
         assert!(server.watch.wants_probe(server.now) && !server.watch.is_sound(server.now));
     }
 }
+
+#[test]
+fn a_retry_is_reported_until_clients_decide_it() {
+    for (counts, seconds) in [(SERVED, 1), (FAILING, 6), (IDLE, 15)] {
+        let mut server = Server { answers: Some(false), ..Server::default() };
+        let mut standing = Standing::default();
+        let mut second = |standing: &mut Standing, counts| {
+            let owns = standing.failure().is_none();
+            server.run(1, if owns { counts } else { IDLE });
+            if !owns {
+                server.watch.forget_attempts();
+            }
+            standing.update(server.now, &BTreeMap::from([(service(80).key(), &server.watch)]), owns);
+            standing.retried().is_some()
+        };
+        assert_eq!((1..=30).find(|_| second(&mut standing, FAILING)), Some(16));
+        assert_eq!((1..=30).find(|_| !second(&mut standing, counts)), Some(seconds));
+    }
+}

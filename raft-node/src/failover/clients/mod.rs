@@ -228,7 +228,13 @@ impl Checker {
             let since_ms = now.since(since).as_millis();
             Some(v1::Condition { since_ms, ..farm_wire::condition(code, &name.0, cause, &next) })
         };
-        self.services.iter().filter_map(condition).collect()
+        let retry = |(name, standing): (&ModuleName, &Standing)| {
+            let (service, since) = standing.retried()?;
+            let (code, cause, next) = Site { node: &own.name, module: name, service }.describe_retry();
+            let since_ms = now.since(since).as_millis();
+            Some(v1::Condition { since_ms, ..farm_wire::condition(code, &name.0, cause, &next) })
+        };
+        self.services.iter().filter_map(condition).chain(self.standings.iter().filter_map(retry)).collect()
     }
 }
 
