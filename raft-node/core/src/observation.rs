@@ -163,11 +163,11 @@ impl Recorder {
     pub fn observe(&mut self, now: UnixTime, found: Option<Vec<Entry>>) -> Vec<Entry> {
         let (mut before, observes) = (std::mem::take(&mut self.open), found.is_some());
         let last = std::mem::replace(&mut self.last, observes.then_some(now));
-        let mut entries = Vec::new();
+        let (found, mut entries) = (found.unwrap_or_default(), Vec::new());
+        let is_isolated = found.iter().any(|entry| entry.isolated);
         // An isolated node knows only its own conditions.
         let is_known = |e: &Entry| !e.isolated || e.resource == e.node || e.unserved_permille() > 0;
-        for entry in found.into_iter().flatten().filter(|e| matches!(e.part(), Part::Fault(_)) && is_known(e))
-        {
+        for entry in found.into_iter().filter(|e| matches!(e.part(), Part::Fault(_)) && is_known(e)) {
             let (kind, resource) = (entry.kind.clone(), entry.resource.clone());
             let key = (kind, resource, entry.place().to_owned(), entry.unserved_permille(), entry.isolated);
             if self.open.contains_key(&key) {
@@ -187,7 +187,9 @@ impl Recorder {
             self.open.insert(key, (entry, seen));
         }
         let recorded = before.values().filter(|(_, seen)| seen.is_none());
-        entries.extend(recorded.map(|(entry, _)| end(entry, last.unwrap_or(now), !observes)));
+        // A node that stops observing for the farm does not see the end.
+        let is_unseen = |entry: &Entry| !observes || (is_isolated && !entry.isolated);
+        entries.extend(recorded.map(|(entry, _)| end(entry, last.unwrap_or(now), is_unseen(entry))));
         entries
     }
 }

@@ -301,3 +301,15 @@ fn a_share_that_has_changed_is_an_upper_bound() {
         assert_eq!(answer.contains("Clients: up to 67%"), at == 5_000, "{answer}");
     }
 }
+
+#[test]
+fn a_leader_that_loses_its_lease_records_no_exact_end() {
+    let mut journals = Journals { has_buckets: true, ..Journals::default() };
+    journals.observe(0);
+    journals.open(500, ["not_served", "web", "-"], "no node serves web", "");
+    [500, 1_000].into_iter().for_each(|now| journals.observe(now));
+    journals.answer(&["isolated"]);
+    journals.observe(1_500);
+    let ends = journals.told.iter().filter(|entry| entry.observation.as_ref().is_some_and(|o| o.ended));
+    assert_eq!(ends.map(|end| end.inexact).collect::<Vec<_>>(), [true, true]);
+}
