@@ -138,6 +138,11 @@ fn share(
 /// What makes two observations the same: kind, resource, place, share, and whether the node was isolated.
 type Key = (String, String, String, u32, bool);
 
+fn key(entry: &Entry) -> Key {
+    let (kind, resource) = (entry.kind.clone(), entry.resource.clone());
+    (kind, resource, entry.place().to_owned(), entry.unserved_permille(), entry.isolated)
+}
+
 /// Compares each observation with the previous one.
 #[derive(Debug, Default)]
 pub struct Recorder {
@@ -165,17 +170,23 @@ impl Recorder {
         let last = std::mem::replace(&mut self.last, observes.then_some(now));
         let (found, mut entries) = (found.unwrap_or_default(), Vec::new());
         let is_isolated = found.iter().any(|entry| entry.isolated);
+        let is_old = |e: &Entry| before.get(&key(e)).is_some_and(|(known, _)| known.names == e.names);
+        let new_causes: Vec<UnixTime> =
+            found.iter().filter(|e| e.unserved_permille() == 0 && !is_old(e)).map(|e| e.at).collect();
         // An isolated node knows only its own conditions.
         let is_known = |e: &Entry| !e.isolated || e.resource == e.node || e.unserved_permille() > 0;
         for entry in found.into_iter().filter(|e| matches!(e.part(), Part::Fault(_)) && is_known(e)) {
-            let (kind, resource) = (entry.kind.clone(), entry.resource.clone());
-            let key = (kind, resource, entry.place().to_owned(), entry.unserved_permille(), entry.isolated);
+            let key = key(&entry);
             if self.open.contains_key(&key) {
                 continue;
             }
             let (entry, mut seen) = before.remove(&key).unwrap_or_else(|| {
                 let id = format!("{}-{:x}-{}", entry.node, now.0, self.open.len());
-                (Entry { id, inexact: last.is_none(), ..entry }, Some(now))
+                // Buckets that came to a server with an old fault were served until they moved.
+                let at = last
+                    .filter(|_| !new_causes.contains(&entry.at))
+                    .map_or(entry.at, |last| last.max(entry.at));
+                (Entry { at, id, inexact: last.is_none(), ..entry }, Some(now))
             });
             let lasting = if entry.isolated { LASTING_ISOLATED } else { LASTING };
             if seen

@@ -313,3 +313,15 @@ fn a_leader_that_loses_its_lease_records_no_exact_end() {
     let ends = journals.told.iter().filter(|entry| entry.observation.as_ref().is_some_and(|o| o.ended));
     assert_eq!(ends.map(|end| end.inexact).collect::<Vec<_>>(), [true, true]);
 }
+
+#[test]
+fn a_share_begins_when_its_buckets_come_to_a_failing_server() {
+    let mut journals = Journals { has_buckets: true, is_moving: true, ..Journals::default() };
+    journals.observe(0);
+    journals.open(500, ["no_listener", "web", "node1"], "it fails on node1", "");
+    [500, 1_000, 9_000].into_iter().for_each(|now| journals.observe(now));
+    journals.is_moving = false;
+    [9_500, 10_000].into_iter().for_each(|now| journals.observe(now));
+    let share = journals.told.last().expect("the share");
+    assert_eq!((share.kind.as_str(), share.at.0 - START), ("clients_unserved", 9_000));
+}
