@@ -152,7 +152,8 @@ fn choose<'i, 'r>(all: &'i [Incident<'r>], question: &Question) -> Option<&'i In
     let open = asked.iter().copied().filter(|i| is_current(i));
     let urgent = open.max_by_key(|i| {
         let is_felt = is_felt(i);
-        (is_felt, is_felt && i.cause.kind == QuorumLost, names(&i.resources), i.cause.at)
+        let is_view = i.cause.isolated && i.cause.unserved_permille() > 0;
+        (is_felt, is_felt && i.cause.kind == QuorumLost, names(&i.resources), !is_view, i.cause.at)
     });
     let last = asked.iter().copied().max_by_key(|i| i.cause.at)?;
     let explains = |i: &Incident<'_>| {
