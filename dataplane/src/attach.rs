@@ -195,6 +195,12 @@ pub fn remove(pin_dir: &Path) -> Result<(), AttachError> {
     clear(pins).map_err(|error| AttachError::Pin { pin, error })
 }
 
+/// Whether a link to the interface `ifindex` is pinned in `pin_dir`.
+#[must_use]
+pub fn is_pinned(pin_dir: &Path, ifindex: u32) -> bool {
+    pin_dir.join(link::pin_name(ifindex)).exists()
+}
+
 /// Links before maps.
 fn clear(pins: PinDir) -> io::Result<()> {
     let (links, maps): (Vec<_>, Vec<_>) =
@@ -249,6 +255,22 @@ impl Filter {
         };
         filter.refuse_findings()?;
         Ok((filter, taken))
+    }
+
+    /// Changes the links to those of `options`, with the program that is loaded. Links that stay keep their proofs, and lose
+    /// no frame.
+    ///
+    /// # Errors
+    /// [`AttachError`]. The links that stay are still in force.
+    pub fn set_ports(&mut self, options: &Options) -> Result<(), AttachError> {
+        let netlink = self.netlink.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let mut interfaces = find_all(netlink, &options.ports)?;
+        interfaces.retain(|interface| !interface.programs.contains(&self.object.program_id()));
+        let places = link::survey(&self.pins, &interfaces)?;
+        let ports = pins::write_ports(&mut self.object, &options.ports)?;
+        link::put_all(&self.pins, &mut self.object, places, options.mode)?;
+        self.ports = ports;
+        pins::drop_stale_links(&self.pins, &options.ports)
     }
 
     fn refuse_findings(&self) -> Result<(), AttachError> {

@@ -5,6 +5,7 @@
 //! | [`attach`] | load, pin, attach, take up again, verify |
 //! | [`guard`] | the nftables table that keeps a lost filter from opening the virtual IP |
 //! | [`answers`] | the nftables table that gives UDP answers their virtual IP |
+//! | [`hop`] | the nftables tables around the tunnel of routed addresses |
 //! | [`source`] | programs that keep the processes of a module on their own server |
 //! | [`sink`] | the rules of publishing a table, as a trait |
 //! | [`table`], [`grace`] | the pinned table through shared memory, and the grace period after a flip |
@@ -27,6 +28,7 @@ pub mod explain;
 pub mod fake;
 pub mod grace;
 pub mod guard;
+pub mod hop;
 mod interface;
 pub mod kernel;
 mod mapping;

@@ -35,6 +35,12 @@ impl Bucket {
     }
 }
 
+/// A secret that is derived from the key and `number`. The message has a length that no client's has.
+#[must_use]
+pub fn derive(key: [u64; 2], number: u64) -> u64 {
+    siphash(key, [number, 8 << 56])
+}
+
 #[inline(always)]
 fn wire(port: u16) -> u64 {
     u64::from(u16::from_le_bytes(port.to_be_bytes()))

@@ -10,7 +10,7 @@ use core::ops::{Deref, DerefMut};
 use crate::bytes::mac_number;
 use crate::flow::Address;
 use crate::layout::{
-    BUCKETS, Entry, LINKS, MODULES, MacCell, NODES, Node, SERVICES, Service, Slot, VIPS, Vip,
+    BUCKETS, Entry, HOP_LINK, LINKS, MODULES, MacCell, NODES, Node, SERVICES, Service, Slot, VIPS, Vip,
 };
 use crate::ranges::Range;
 use crate::table::{FillError, Served, service_key};
@@ -138,8 +138,23 @@ impl SlotBuilder {
         let id = u8::try_from(self.vips.len() + 1).ok().filter(|id| usize::from(*id) <= VIPS);
         let id = id.ok_or(ImageError::Fill("virtual IPs", FillError::TooMany(VIPS)))?;
         let address = Address::from(address);
-        self.vips.push(Vip { address, vmac, id, module, mode: mode.into(), link, reserved: [0; 6] });
+        self.vips.push(Vip { address, vmac, id, module, mode: mode.into(), link, via: 0, reserved: [0; 5] });
         Ok(VipId(id))
+    }
+
+    /// Adds a routed address of the module in slot `module`, on the service links `links` and on the hop. Each of them counts
+    /// towards [`VIPS`].
+    ///
+    /// # Errors
+    /// Beyond [`VIPS`] or [`MODULES`], or if one of `links` is not below [`HOP_LINK`].
+    pub fn routed_vip(&mut self, address: IpAddr, module: u8, links: &[u8]) -> Result<VipId, ImageError> {
+        links.iter().try_for_each(|link| below("link", *link, HOP_LINK.into()))?;
+        let id = self.vip(address, module, HOP_LINK, Mode::Directed, [0; 6])?;
+        let last = self.vips.len() - 1;
+        self.vips[last].via = HOP_LINK;
+        let on_hop = self.vips[last];
+        self.vips.extend(links.iter().map(|link| Vip { link: *link, ..on_hop }));
+        Ok(id)
     }
 
     /// Adds a service.

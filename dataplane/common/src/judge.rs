@@ -55,6 +55,9 @@ pub fn judge(
         First::Done(Reason::Passed) => return Verdict::Pass,
         First::Done(reason) => return Verdict::Drop(reason),
     }
+    if reading.is_from_stranger(slot) {
+        return Verdict::Drop(Reason::WrongMac);
+    }
     if reading.find_single(slot) {
         reading.find_range(slot);
     }
@@ -133,6 +136,7 @@ fn judge_solicitation(
     let group = ethernet.destination & 0xffff == 0x3333;
     let dst = if group { Dst::Broadcast } else { dst(ethernet.destination, ingress.port, vip) };
     decided(slot, ingress, vip, (&solicitation.flow(), None), sender(by, false), dst, env)
+        .and_then(|verdict| outside_hop(vip, verdict))
 }
 
 /// What a node asks itself names the MAC that it comes from; what it sends on names the asker's.
@@ -152,6 +156,17 @@ fn judge_arp(
     let by = slot.owner_of_mac(ethernet.source).map(|node| (node, arp.sender_mac == ethernet.source));
     let dst = dst(ethernet.destination, ingress.port, vip);
     decided(slot, ingress, vip, (&arp.flow(), None), sender(by, false), dst, env)
+        .and_then(|verdict| outside_hop(vip, verdict))
+}
+
+/// Requests for a routed address never take the hop, and are not answered there. The requester broadcasts its next one.
+#[inline(always)]
+fn outside_hop(vip: &Vip, verdict: Verdict) -> Result<Verdict, Reason> {
+    match verdict {
+        Verdict::Forward { .. } if vip.via != 0 => Err(Reason::NotOwner),
+        Verdict::Answer if vip.is_on_hop() => Err(Reason::WrongMac),
+        verdict => Ok(verdict),
+    }
 }
 
 #[inline(always)]
@@ -175,7 +190,7 @@ fn decided(
         deadline: BootTime(slot.head.deadline),
     };
     match decide(&question, env) {
-        Verdict::Forward { node, .. } if mac_number(&slot.node(ingress.link, node).mac) == 0 => {
+        Verdict::Forward { node, .. } if mac_number(&slot.node(ingress.link | vip.via, node).mac) == 0 => {
             Err(Reason::NoPeer)
         }
         verdict => Ok(verdict),

@@ -23,6 +23,8 @@ pub const MODULES: usize = 32;
 pub const NODES: usize = 64;
 /// Links of a node: networks of clients, each a VLAN of an interface.
 pub const LINKS: usize = 4;
+/// The link that is the tunnel between the nodes, while there is a routed address.
+pub const HOP_LINK: u8 = LINKS as u8 - 1;
 /// Cells of the virtual-IP table: one probe, the writer searches a seed without collisions.
 pub const VIP_CELLS: usize = 512;
 /// Most virtual IPs at once (a collision-free seed is then found within about a hundred tries).
@@ -112,8 +114,10 @@ pub struct Vip {
     pub mode: u8,
     /// Which of the node's links carries it: part of the key.
     pub link: u8,
+    /// [`HOP_LINK`] for a routed address, or else 0. Its packets are forwarded on the link `link | via`.
+    pub via: u8,
     /// Reserved, 0.
-    pub reserved: [u8; 6],
+    pub reserved: [u8; 5],
 }
 
 /// One cell of the service table.
@@ -170,6 +174,13 @@ impl MacCell {
     #[must_use]
     pub const fn node(self) -> u8 {
         (u64::from_le(self.0) >> 48) as u8
+    }
+
+    /// The link on which the node has the MAC.
+    #[inline(always)]
+    #[must_use]
+    pub const fn link(self) -> u8 {
+        (u64::from_le(self.0) >> 56) as u8
     }
 }
 
@@ -321,7 +332,8 @@ impl Slot {
             module: 0,
             mode: 0,
             link: 0,
-            reserved: [0; 6],
+            via: 0,
+            reserved: [0; 5],
         }; VIP_CELLS],
         services: [Service { key: 0, criterion: 0, counter: 0, range_word: 0 }; SERVICE_CELLS],
         nodes: [[Node { address6: [0; 16], address4: [0; 4], mac: [0; 6], reserved: [0; 6] }; NODES]; LINKS],
@@ -339,7 +351,8 @@ macro_rules! packed {
     };
 }
 packed!(Entry, 4; current: u8, previous: u8, phase: u8, reserved: u8);
-packed!(Vip, 32; address: Address, vmac: [u8; 6], id: u8, module: u8, mode: u8, link: u8, reserved: [u8; 6]);
+packed!(Vip, 32; address: Address, vmac: [u8; 6], id: u8, module: u8, mode: u8, link: u8, via: u8,
+    reserved: [u8; 5]);
 packed!(Service, 8; key: u32, criterion: u8, counter: u8, range_word: u16);
 packed!(Node, 32; address6: [u8; 16], address4: [u8; 4], mac: [u8; 6], reserved: [u8; 6]);
 packed!(Head, 56; deadline: u64, epoch: u64, generation: u64, hash_key: [u64; 2], vip_seed: u32, service_seed: u32,

@@ -15,6 +15,7 @@
 //! | [`memory`] | flows without a socket on this node |
 //! | [`verdict`], [`mod@decide`] | [`flow::Flow`] + table entry -> [`verdict::Verdict`] |
 //! | [`mod@read`], [`judge`] | all of the above for one frame, in two halves |
+//! | [`hop`] | routed addresses, and the tunnel between the nodes |
 //! | [`mod@asker`] | who has asked for a virtual IP |
 //! | [`tally`] | counters for each service and peer |
 //! | `image` | building a table outside of the kernel |
@@ -31,6 +32,7 @@ pub mod decide;
 pub mod flow;
 pub mod fragment;
 pub mod hash;
+pub mod hop;
 #[cfg(not(target_arch = "bpf"))]
 pub mod image;
 pub mod judge;

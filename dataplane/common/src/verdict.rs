@@ -272,7 +272,7 @@ coded! {
         FragmentedSyn = 20,
         /// Nothing is configured at this port.
         NoService = 21,
-        /// Addressed to a MAC that this node does not act for.
+        /// Addressed to a MAC that this node does not act for, or sent through the hop from a MAC that is no member's.
         WrongMac = 22,
         /// The table holds a value that this program does not know.
         BadTable = 25,

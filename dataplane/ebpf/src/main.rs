@@ -15,13 +15,14 @@ use aya_ebpf::macros::xdp;
 use aya_ebpf::programs::XdpContext;
 use farm_common::asker::asker;
 use farm_common::fragment;
+use farm_common::hop::divert;
 use farm_common::judge::{Ingress, conclude, solicited};
 use farm_common::layout::Slot;
 use farm_common::parse::Ethernet;
 use farm_common::read::{First, read};
 use farm_common::rewrite::{rewrite, rewrite_packet};
 use farm_common::tally::Workspace;
-use farm_common::verdict::{Reason, Verdict};
+use farm_common::verdict::{NodeIndex, Reason, Verdict};
 
 use crate::host::Host;
 use crate::packet::{Packet, afresh};
@@ -49,6 +50,9 @@ pub fn farm_filter(ctx: XdpContext) -> u32 {
         First::Done(reason) => return finish(&ctx, XDP_DROP, reason),
     }
     let workspace = reread(workspace);
+    if workspace.reading.is_from_stranger(slot) {
+        return finish(&ctx, XDP_DROP, Reason::WrongMac);
+    }
     if workspace.reading.find_single(slot) {
         find_range(slot);
     }
@@ -59,8 +63,10 @@ pub fn farm_filter(ctx: XdpContext) -> u32 {
     if ingress.port.remembers != 0 && matches!(verdict, Verdict::Accept(_)) {
         flows::record(ctx.ctx, slot);
     }
+    let mut next = NodeIndex::NOBODY;
     if let Verdict::Forward { node, .. } = verdict {
         tally.count_forwarded(node);
+        next = node;
     }
     let action = carry_out(&ctx, &verdict, |packet| {
         rewrite_packet(&verdict, slot, &ingress, &reading.ethernet(), packet)
@@ -69,8 +75,18 @@ pub fn farm_filter(ctx: XdpContext) -> u32 {
     tally.count_received(slot, reading);
     if action == XDP_PASS {
         tally.count_accepted(reading, maps::tag);
+    } else if action == XDP_TX && reading.enters_hop(slot) {
+        return enter_hop(ctx.ctx, slot, u32::from(next.0));
     }
     action
+}
+
+/// Passes a forwarded frame to the rule that sends it into the tunnel. Out of line, so that other modes do not pay for it.
+#[inline(never)]
+fn enter_hop(ctx: *mut xdp_md, slot: &Slot, node: u32) -> u32 {
+    // Else the compiler would load the frame's bounds before the call, as plain numbers.
+    let mut packet = Packet::of(&XdpContext::new(afresh(ctx)));
+    if divert(slot, NodeIndex(node as u8), &mut packet).is_some() { XDP_PASS } else { XDP_DROP }
 }
 
 /// A frame that may be for a virtual IP.

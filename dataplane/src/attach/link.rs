@@ -9,6 +9,7 @@ use aya::programs::{ProgramError, Xdp, loaded_programs};
 use super::{AttachError, XdpMode};
 use crate::bpf;
 use crate::bpffs::PinDir;
+use crate::hop;
 use crate::interface::{Interface, driver};
 use crate::kernel;
 use crate::object::Object;
@@ -156,6 +157,7 @@ fn modes(interface: &Interface, mode: XdpMode) -> &'static [Mode] {
     // A device without a driver to ask (a bridge, a tunnel) is no network card.
     let is_sound = || driver(&interface.name).is_ok_and(|driver| SOUND.contains(&driver.as_str()));
     match mode {
+        _ if interface.name == hop::DEVICE => &[GENERIC],
         XdpMode::Native => &[NATIVE],
         XdpMode::Auto if is_sound() && !lacks_native_jumbo(interface) => &[NATIVE, GENERIC],
         XdpMode::Auto | XdpMode::Generic => &[GENERIC],
@@ -180,7 +182,8 @@ pub(super) fn lacks_native_jumbo(interface: &Interface) -> bool {
 }
 
 pub(super) fn check_mode(interfaces: &[Interface], mode: XdpMode) -> Result<(), AttachError> {
-    if mode == XdpMode::Native { interfaces.iter().try_for_each(check_native) } else { Ok(()) }
+    let mut cards = interfaces.iter().filter(|interface| interface.name != hop::DEVICE);
+    if mode == XdpMode::Native { cards.try_for_each(check_native) } else { Ok(()) }
 }
 
 fn check_native(interface: &Interface) -> Result<(), AttachError> {

@@ -7,6 +7,7 @@ mod attach_support;
 mod flows;
 mod fuzz;
 mod guard;
+mod hop;
 mod program;
 mod program_support;
 mod ranges;

@@ -5,4 +5,5 @@ mod frame;
 mod hash;
 mod hops;
 mod ranges;
+mod routed;
 mod walk;
