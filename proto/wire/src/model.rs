@@ -8,6 +8,7 @@ use farm_core::model::{
     Criterion, Link, Maintenance, Membership, Mode, ModuleKind, Node, Phase, Profile, Protocol, Readiness,
     Role, Service, ServiceSettings,
 };
+use farm_core::routed::{Attract, Replies, Routing};
 use farm_core::time::UnixTime;
 use farm_proto::v1;
 
@@ -18,7 +19,9 @@ wire_enum!(Membership = NodePhase, "Node.phase", { Member, Leaving, Away, Overru
 wire_enum!(ModuleKind = ModuleKind, "Module.kind", { Farm, Light, Mirror, Standby });
 wire_enum!(Protocol = Protocol, "Service.protocol", { Tcp, Udp });
 wire_enum!(Criterion = Criterion, "Service.criterion", { SourceAddress, SourcePort, SourceNetwork });
-wire_enum!(Mode = Mode, "VirtualIp.mode", { Directed, Flood });
+wire_enum!(Mode = Mode, "VirtualIp.mode", { Directed, Flood, Routed });
+wire_enum!(Attract = Attract, "Routing.attract", { Route, Script, None });
+wire_enum!(Replies = Replies, "Routing.replies", { Any, Holder });
 wire_enum!(Profile = Profile, "State.profile", { Fast, Standard, Virtual, Instant });
 wire_enum!(Readiness = Readiness, "NodeReadiness.readiness", { Closed, Closing, Open });
 wire_enum!(Phase = Phase, "BucketGroup.phase", { Stable, Prepare, Move, MoveClosed, Activate });
@@ -97,11 +100,23 @@ fn addresses(list: Vec<v1::Address>) -> Result<BTreeMap<String, IpAddr>, WireErr
     Ok(map)
 }
 
+impl Wire for Routing {
+    type Proto = v1::Routing;
+
+    fn to_wire(&self) -> v1::Routing {
+        v1::Routing { attract: self.attract.to_wire(), replies: self.replies.to_wire() }
+    }
+
+    fn from_wire(p: v1::Routing) -> Result<Self, WireError> {
+        Ok(Self { attract: Attract::from_wire(p.attract)?, replies: Replies::from_wire(p.replies)? })
+    }
+}
+
 impl Wire for Service {
     type Proto = v1::Service;
 
     fn to_wire(&self) -> v1::Service {
-        let ServiceSettings { criterion, link_address } = self.settings;
+        let ServiceSettings { criterion, link_address, routing } = self.settings;
         let (port, ports) = text::of_ports(self.port);
         v1::Service {
             vip: self.vip.ip.to_string(),
@@ -111,6 +126,7 @@ impl Wire for Service {
             criterion: criterion.to_wire(),
             vlan: text::of_vlan(self.vip.vlan),
             link_address: link_address.map(|ip| ip.to_string()),
+            routing: routing.as_ref().map(Wire::to_wire),
         }
     }
 
@@ -122,6 +138,7 @@ impl Wire for Service {
             settings: ServiceSettings {
                 criterion: Criterion::from_wire(p.criterion)?,
                 link_address: p.link_address.map(|ip| text::ip("Service.link_address", &ip)).transpose()?,
+                routing: p.routing.map(Routing::from_wire).transpose()?,
             },
         })
     }

@@ -22,6 +22,7 @@ use farm_core::model::{
 };
 use farm_core::restart::Restart;
 use farm_core::rolling::{RollingEntry, RollingRestart, Turn};
+use farm_core::routed::{Attract, Replies, Routing};
 use farm_core::standby::{Lock, Priority, Standby, StandbyEntry, StandbySettings};
 use farm_core::state::{ClusterState, Retired};
 use farm_core::tiebreak::decide::Kind;
@@ -74,7 +75,7 @@ fn buckets() -> impl Strategy<Value = BucketSet> {
 }
 
 fn mode() -> impl Strategy<Value = Mode> {
-    select(vec![Mode::Directed, Mode::Flood])
+    select(vec![Mode::Directed, Mode::Flood, Mode::Routed])
 }
 
 fn profile() -> impl Strategy<Value = Profile> {
@@ -127,12 +128,17 @@ fn service() -> impl Strategy<Value = Service> {
     let criterion = select(vec![Criterion::SourceAddress, Criterion::SourcePort, Criterion::SourceNetwork]);
     let ports = (1u16.., select(vec![0, 1, u16::MAX]))
         .prop_map(|(first, more)| format!("{first}-{}", first.saturating_add(more)).parse().unwrap());
-    (vip(), protocol, ports, criterion, proptest::option::of(ip())).prop_map(
-        |(vip, protocol, port, criterion, link_address)| Service {
+    let routing = (
+        select(vec![Attract::Route, Attract::Script, Attract::None]),
+        select(vec![Replies::Any, Replies::Holder]),
+    )
+        .prop_map(|(attract, replies)| Routing { attract, replies });
+    (vip(), protocol, ports, criterion, proptest::option::of(ip()), proptest::option::of(routing)).prop_map(
+        |(vip, protocol, port, criterion, link_address, routing)| Service {
             vip,
             protocol,
             port,
-            settings: ServiceSettings { criterion, link_address },
+            settings: ServiceSettings { criterion, link_address, routing },
         },
     )
 }
@@ -977,4 +983,15 @@ fn a_rolling_restart_of_the_first_version_opens() {
 fn the_command_for_notifications_stays_readable() {
     let command = Command::any(Body::NotificationsSet([0xe1].into()));
     assert_eq!(decode::<Command>(b"\x08\x05\x9a\x04\x03\x0a\x01\xe1").unwrap(), command);
+}
+
+#[test]
+fn a_routed_service_of_the_first_version_opens() {
+    let bytes = b"\x0a\x09192.0.2.1\x10\x01\x18\x50\x20\x01\xba\x04\x04\x08\x02\x10\x02";
+    let service = farm_wire::decode::<Service>(bytes).unwrap();
+    assert_eq!(
+        service.settings.routing,
+        Some(Routing { attract: Attract::Script, replies: Replies::Holder })
+    );
+    assert_eq!(Mode::from_wire(3), Ok(Mode::Routed));
 }

@@ -400,7 +400,15 @@ impl Body {
             }
             _ => false,
         };
+        let is_routed = match self {
+            Self::ServiceAdd { mode, .. } => *mode == Mode::Routed,
+            Self::ModuleApply { outline, .. } => {
+                outline.services.iter().any(|(_, mode)| *mode == Mode::Routed)
+            }
+            _ => false,
+        };
         let level = FeatureLevel(self.traits().0);
+        let level = if is_routed { level.max(FeatureLevel::ROUTED) } else { level };
         let level = if has_other_subnet { level.max(FeatureLevel::ADDRESSES) } else { level };
         if has_range { level.max(FeatureLevel::PORT_RANGES) } else { level }
     }

@@ -205,6 +205,7 @@ pub const fn mode_name(mode: Mode) -> &'static str {
     match mode {
         Mode::Directed => "directed",
         Mode::Flood => "flood",
+        Mode::Routed => "routed",
     }
 }
 

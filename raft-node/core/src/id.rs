@@ -52,6 +52,8 @@ impl FeatureLevel {
     pub const PORT_RANGES: Self = Self(5);
     /// Mirrors that are encrypted, grow, or are mounted without their application.
     pub const VOLUMES: Self = Self(5);
+    /// Routed addresses.
+    pub const ROUTED: Self = Self(5);
 }
 
 impl Epoch {

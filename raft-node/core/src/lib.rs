@@ -52,6 +52,7 @@ pub mod reach;
 pub mod resource;
 pub mod restart;
 pub mod rolling;
+pub mod routed;
 pub mod rule;
 pub mod run;
 pub mod service;

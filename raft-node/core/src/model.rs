@@ -331,6 +331,8 @@ pub enum Mode {
     Directed,
     /// The switch floods a virtual MAC; one node accepts.
     Flood,
+    /// Any node receives, and forwards through a tunnel ([`crate::routed`]).
+    Routed,
 }
 
 /// A (virtual IP, protocol, port) rule.
@@ -370,13 +372,15 @@ pub struct ServiceSettings {
     pub criterion: Criterion,
     /// For a virtual IP outside the subnets of the servers: an address in the subnet of its link.
     pub link_address: Option<IpAddr>,
+    /// For a routed address, whose services all have the same; `None` means the default.
+    pub routing: Option<crate::routed::Routing>,
 }
 
 impl ServiceSettings {
     /// The name of a setting that differs in `new`. Settings cannot change while the service exists.
     #[must_use]
     pub fn conflict(&self, new: &Self) -> Option<&'static str> {
-        let Self { criterion, link_address: _ } = self;
+        let Self { criterion, link_address: _, routing: _ } = self;
         (*criterion != new.criterion).then_some("criterion")
     }
 }
@@ -384,15 +388,17 @@ impl ServiceSettings {
 /// The default settings with this criterion.
 impl From<Criterion> for ServiceSettings {
     fn from(criterion: Criterion) -> Self {
-        Self { criterion, link_address: None }
+        Self { criterion, link_address: None, routing: None }
     }
 }
 
 /// As `module apply` shows them.
 impl fmt::Display for ServiceSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { criterion, link_address: _ } = self;
-        f.write_str(criterion.name())
+        let Self { criterion, link_address: _, routing } = self;
+        f.write_str(criterion.name())?;
+        routing
+            .map_or(Ok(()), |r| write!(f, ", attract = {}, replies = {}", r.attract.name(), r.replies.name()))
     }
 }
 

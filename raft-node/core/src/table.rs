@@ -55,6 +55,11 @@ pub fn render_with(state: &ClusterState, me: NodeId, local: &OwnPorts) -> Result
             builder.node(link, indices[&node.id], seen_node(&own.links[usize::from(link)], seen))?;
         }
     }
+    if own.routed_links().next().is_some() {
+        for node in state.hop_nodes() {
+            builder.node(layout::HOP_LINK, indices[&node.id], hop_node(state, node))?;
+        }
+    }
     for module in state.modules.values() {
         render_module(&mut builder, state, own, module, &indices)?;
     }
@@ -130,7 +135,15 @@ fn render_module(
 ) -> Result<(), RenderError> {
     for (vip, mode) in &module.vips {
         let Some(link) = link_for(state, own, *vip) else { continue };
-        let id = builder.vip(vip.ip, module.slot, link, mode_of(*mode), virtual_mac(state.cluster, *vip))?;
+        let vmac = virtual_mac(state.cluster, *vip);
+        let id = match mode {
+            Mode::Directed => builder.vip(vip.ip, module.slot, link, verdict::Mode::Directed, vmac)?,
+            Mode::Flood => builder.vip(vip.ip, module.slot, link, verdict::Mode::Flood, vmac)?,
+            Mode::Routed => {
+                let links: Vec<u8> = own.routed_links().map(|(link, _)| link).collect();
+                builder.routed_vip(vip.ip, module.slot, &links)?
+            }
+        };
         for ((_, protocol, port), settings) in module.services.iter().filter(|((ip, _, _), _)| ip == vip) {
             let (protocol, criterion) = (protocol_of(*protocol), criterion_of(settings.criterion));
             match port.single() {
@@ -159,7 +172,7 @@ fn indices(state: &ClusterState) -> BTreeMap<NodeId, u8> {
     state.nodes.keys().copied().zip(1..).collect()
 }
 
-fn hash_key(state: &ClusterState) -> [u64; 2] {
+pub(crate) fn hash_key(state: &ClusterState) -> [u64; 2] {
     let [low, high] = [0, 8].map(|at| {
         let half = state.hash_key.0[at..].first_chunk::<8>().expect("a key has 16 bytes");
         u64::from_le_bytes(*half)
@@ -168,7 +181,7 @@ fn hash_key(state: &ClusterState) -> [u64; 2] {
 }
 
 fn link_for(state: &ClusterState, own: &Node, vip: VirtualIp) -> Option<u8> {
-    own.links.iter().zip(0..).find(|(l, _)| state.is_on(vip, l)).map(|(_, i)| i)
+    u8::try_from(state.module_of(vip)?.1.link_of(vip, own)?).ok()
 }
 
 /// Which of a node's links lies in the network and the subnets of which of mine; each of its links at most once.
@@ -206,6 +219,17 @@ fn seen_node(mine: &Link, seen: &Link) -> layout::Node {
     }
 }
 
+fn hop_node(state: &ClusterState, node: &Node) -> layout::Node {
+    let mut seen = layout::Node { mac: state.hop_mac(node.id), ..layout::Node::default() };
+    for source in [true, false].into_iter().filter_map(|ipv4| node.hop_source(ipv4)) {
+        match source {
+            IpAddr::V4(ip) => seen.address4 = ip.octets(),
+            IpAddr::V6(ip) => seen.address6 = ip.octets(),
+        }
+    }
+    seen
+}
+
 const fn phase_of(phase: Phase) -> verdict::Phase {
     match phase {
         Phase::Stable => verdict::Phase::Stable,
@@ -213,13 +237,6 @@ const fn phase_of(phase: Phase) -> verdict::Phase {
         Phase::Move => verdict::Phase::Move,
         Phase::MoveClosed => verdict::Phase::MoveClosed,
         Phase::Activate => verdict::Phase::Activate,
-    }
-}
-
-const fn mode_of(mode: Mode) -> verdict::Mode {
-    match mode {
-        Mode::Directed => verdict::Mode::Directed,
-        Mode::Flood => verdict::Mode::Flood,
     }
 }
 

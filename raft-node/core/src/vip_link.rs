@@ -2,12 +2,12 @@
 //!
 //! A virtual IP is on the link whose subnet contains it. One of another subnet is on the link whose subnet contains its
 //! [`ServiceSettings::link_address`](crate::model::ServiceSettings::link_address). That works for servers that join later,
-//! whatever their interfaces are called.
+//! whatever their interfaces are called. A routed address is on every link without a VLAN.
 
 use core::net::IpAddr;
 use std::collections::BTreeSet;
 
-use crate::model::{BucketState, Link, Module, Node, Phase, Role, Service, VirtualIp};
+use crate::model::{BucketState, Link, Mode, Module, Node, Phase, Role, Service, VirtualIp};
 use crate::state::ClusterState;
 use crate::{Problem, fact};
 
@@ -30,13 +30,26 @@ impl Module {
     /// Whether `link` carries `vip`.
     #[must_use]
     pub fn is_on(&self, vip: VirtualIp, link: &Link) -> bool {
+        if self.vips.get(&vip) == Some(&Mode::Routed) {
+            return link.vlan.is_none();
+        }
         link.covers(vip) || link.covers(self.locate(vip))
+    }
+
+    /// The position of the link of `node` that carries `vip`. For a routed address it is the one with its subnet, or else the
+    /// first.
+    #[must_use]
+    pub fn link_of(&self, vip: VirtualIp, node: &Node) -> Option<usize> {
+        if self.vips.get(&vip) == Some(&Mode::Routed) {
+            return node.routed_links().min_by_key(|(_, link)| !link.covers(vip)).map(|(at, _)| at.into());
+        }
+        node.links.iter().position(|link| self.is_on(vip, link))
     }
 
     /// Whether `node` reaches the clients of all its virtual IPs.
     #[must_use]
     pub fn is_reached_by(&self, node: &Node) -> bool {
-        self.vips.keys().all(|vip| node.links.iter().any(|link| self.is_on(*vip, link)))
+        self.vips.keys().all(|vip| self.link_of(*vip, node).is_some())
     }
 
     /// Whether programs on `node` must go to another server, although `node` may have the virtual IPs on `lo`. That is not so
@@ -73,7 +86,7 @@ impl ClusterState {
     /// Whether `link` carries `vip`.
     #[must_use]
     pub fn is_on(&self, vip: VirtualIp, link: &Link) -> bool {
-        link.covers(vip) || link.covers(self.locate(vip))
+        self.module_of(vip).map_or_else(|| link.covers(vip), |(_, module)| module.is_on(vip, link))
     }
 
     /// The link address for a service of `vip`, on `interface` if one is named. A virtual IP that exists keeps its link.
@@ -139,7 +152,7 @@ fn no_single_link(vip: VirtualIp, interface: Option<&str>, candidates: &[&Link])
         ([interface], _) => fact!(
             "vip_link_split",
             "{vip} is in no subnet of the servers, and their interfaces {interface} share no subnet; \
-             give the servers on its link an address of its subnet",
+             give the servers on its link an address of its subnet, or use the mode routed",
             vip,
             interface
         ),

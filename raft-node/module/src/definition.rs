@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use farm_core::id::FeatureLevel;
 use farm_core::model::{Mode, ModuleKind, ModuleName, Priority, Service, Weight, is_name};
 use farm_core::resource::Health;
+use farm_core::routed::Attract;
 use farm_core::rule::{self, Condition};
 use farm_core::time::Span;
 use farm_core::{Problem, fact, limits};
@@ -20,7 +21,7 @@ use crate::rule::Rule;
 use crate::settings;
 use crate::text::unreadable_line;
 use crate::traffic::TrafficTables;
-use crate::tree::{self, BIN};
+use crate::tree::{self, ATTRACT, BIN};
 
 /// By default, restarts are counted over a day.
 const LOOP_INTERVAL: Span = Span::seconds(24 * 3600);
@@ -156,9 +157,13 @@ impl Definition {
         let mut definition = Self::empty(name, ModuleKind::Farm);
         let watches = text(&files, &mut found)
             .and_then(|text| settings::read(&text, &files, &mut definition, &mut found));
+        let attracts = definition.attracts_by_script();
+        if attracts {
+            tree::check_attract(&files, &mut found);
+        }
         match &definition.wrapper {
             Some(wrapper) => tree::check_wrapper(&files, wrapper, &mut found),
-            None => tree::check_scripts(&files, definition.kind, watches, &mut found),
+            None => tree::check_scripts(&files, definition.kind, watches, attracts, &mut found),
         }
         definition.files = files;
         found.or(Some(definition))
@@ -250,7 +255,14 @@ impl Definition {
         if self.only_watches() {
             return !self.processes.is_empty() || !self.checks.is_empty();
         }
-        self.files.0.keys().any(|path| path.starts_with(BIN))
+        let mut scripts = self.files.0.keys().filter_map(|path| path.strip_prefix(BIN));
+        scripts.any(|name| name != ATTRACT || !self.attracts_by_script())
+    }
+
+    /// Whether Farm calls [`ATTRACT`]. That script belongs to an address, not to an application.
+    pub(crate) fn attracts_by_script(&self) -> bool {
+        let mut routings = self.services.iter().filter_map(|(service, _)| service.settings.routing);
+        routings.any(|routing| routing.attract == Attract::Script)
     }
 
     /// All rules: each process's and each check's own, in their order, then those that were written.

@@ -15,6 +15,7 @@ use crate::process::{APPEARS_WITHIN, Process, Scope, What};
 use crate::replicate::{EngineKind, Replicate};
 use crate::rule::Rule;
 use crate::standby::On;
+use crate::tree::{ATTRACT, BIN};
 use crate::units::size_text;
 
 /// When a change takes effect.
@@ -83,7 +84,7 @@ pub fn diff(old: Option<&Definition>, new: &Definition) -> Vec<Change> {
         let show = |all: &Vec<String>| or_nothing((!all.is_empty()).then(|| all.join(", ")).as_ref());
         changes.value(Effect::AtOnce, "requires", (&old.requires, &new.requires), show);
     }
-    changes.files(&before.files.0, &new.files.0);
+    changes.files(&before.files.0, &new.files.0, before.attracts_by_script() || new.attracts_by_script());
     let rewritten = before.files.0.get(SETTINGS) != new.files.0.get(SETTINGS);
     if changes.0.is_empty() && rewritten {
         changes.add(
@@ -281,7 +282,8 @@ impl Changes {
         }
     }
 
-    fn files(&mut self, old: &BTreeMap<String, File>, new: &BTreeMap<String, File>) {
+    /// If [`ATTRACT`] `attracts`, the holder always runs its newest revision.
+    fn files(&mut self, old: &BTreeMap<String, File>, new: &BTreeMap<String, File>, attracts: bool) {
         for path in union(old, new).into_iter().filter(|path| *path != SETTINGS) {
             let text = match (old.get(path), new.get(path)) {
                 (None, _) => added(path),
@@ -295,7 +297,8 @@ impl Changes {
                 }
                 (Some(_), Some(_)) => fact!("diff_not_executable", "{path} is no longer executable", path),
             };
-            self.add(Effect::NextRun, text);
+            let is_attract = attracts && path.strip_prefix(BIN) == Some(ATTRACT);
+            self.add(if is_attract { Effect::AtOnce } else { Effect::NextRun }, text);
         }
     }
 }

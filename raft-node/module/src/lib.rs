@@ -43,3 +43,4 @@ pub use standby::On;
 pub use template::{MIRROR_TEMPLATES, STANDBY_TEMPLATES, TEMPLATES, template, template_for};
 pub use text::{text, toml_fact, unreadable_line};
 pub use traffic::TrafficTables;
+pub use tree::ATTRACT;

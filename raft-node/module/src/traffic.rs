@@ -9,6 +9,7 @@ use farm_core::model::{
     Criterion, Mode, ModuleKind, NoVlan, Ports, Protocol, Service, ServiceSettings, VirtualIp, Vlan,
     is_unicast, services_overlap,
 };
+use farm_core::routed::{Attract, Replies, Routing};
 use farm_core::state::ClusterState;
 use farm_core::{Problem, fact, limits};
 
@@ -19,6 +20,7 @@ use crate::reader::{At, Reader, Table};
 struct Declared {
     vip: VirtualIp,
     mode: Mode,
+    routing: Option<Routing>,
     interface: Option<String>,
     line: u32,
 }
@@ -52,7 +54,7 @@ impl TrafficTables {
             );
             return Err(Problem::new("level_not_final", fact, "farmctl cluster finalize"));
         }
-        for (service, _) in services {
+        for (service, _) in services.iter_mut().filter(|(_, mode)| *mode != Mode::Routed) {
             let interface = self.interfaces.get(&service.vip).map(String::as_str);
             service.settings.link_address = state.link_address(service.vip, interface)?;
         }
@@ -85,7 +87,7 @@ pub(crate) fn read<'t>(
         return (Vec::new(), TrafficTables::default());
     }
     let all = vips.len();
-    let vips: Vec<Declared> = vips.into_iter().filter_map(|table| read_vip(reader, table)).collect();
+    let vips: Vec<Declared> = vips.into_iter().filter_map(|table| read_vip(reader, table, kind)).collect();
     check_distinct(reader, &vips);
     // With a virtual IP that was not understood, nothing can be said about services that name none.
     let whole = vips.len() == all;
@@ -109,25 +111,35 @@ pub(crate) fn read<'t>(
     if all_read {
         check_used(reader, &services, &vips);
     }
-    let mode = |service: &Service| vips.iter().find(|v| v.vip == service.vip).map(|v| v.mode);
-    (services.into_iter().filter_map(|s| Some((s.value, mode(&s.value)?))).collect(), tables)
+    let deliver = |service: Service| Some(vips.iter().find(|v| v.vip == service.vip)?.deliver(service));
+    (services.into_iter().filter_map(|s| deliver(s.value)).collect(), tables)
+}
+
+impl Declared {
+    /// Gives `service` the routing and the mode of this virtual IP.
+    fn deliver(&self, mut service: Service) -> (Service, Mode) {
+        service.settings.routing = self.routing;
+        (service, self.mode)
+    }
 }
 
 fn whole_address(declared: &Declared) -> [(Service, Mode); 2] {
     let service = |protocol| Service::new((declared.vip, protocol, Ports::ALL), Criterion::default().into());
-    [Protocol::Tcp, Protocol::Udp].map(|protocol| (service(protocol), declared.mode))
+    [Protocol::Tcp, Protocol::Udp].map(|protocol| declared.deliver(service(protocol)))
 }
 
-fn read_vip<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> Option<Declared> {
+fn read_vip<'t>(reader: &mut Reader<'t>, mut table: Table<'t>, kind: Option<ModuleKind>) -> Option<Declared> {
     let line = table.line;
     reader.need(&table, "address", "\"192.0.2.10\"");
     let ip = read_address(reader, &mut table, "address", "[[vip]] address");
     let vlan = read_vlan(reader, &mut table, "[[vip]]");
     let named = table.contains("mode");
-    let modes = [("directed", Mode::Directed), ("flood", Mode::Flood)];
+    let modes = [("directed", Mode::Directed), ("flood", Mode::Flood), ("routed", Mode::Routed)];
     let mode = reader.choice(&mut table, "mode", &modes);
     let mode = if named { mode } else { Some(Mode::Directed) };
     let interface = reader.text(&mut table, "interface").map(|name| name.value);
+    let is_placed = interface.is_some() || vlan.is_ok_and(|vlan| vlan.is_some_and(|vlan| !vlan.is_none()));
+    let routing = read_routing(reader, &mut table, (mode, kind), is_placed);
     reader.finish(table);
     let ip = ip?;
     if !is_unicast(ip.value) {
@@ -144,7 +156,44 @@ fn read_vip<'t>(reader: &mut Reader<'t>, mut table: Table<'t>) -> Option<Declare
         return None;
     }
     let vlan = vlan.ok()?.unwrap_or(Vlan::NONE);
-    Some(Declared { vip: VirtualIp { ip: ip.value, vlan }, mode: mode?, interface, line })
+    Some(Declared { vip: VirtualIp { ip: ip.value, vlan }, mode: mode?, routing, interface, line })
+}
+
+/// `attract` and `replies`; `None` unless the mode is routed. `is_placed`: the table names a VLAN or an interface.
+fn read_routing<'t>(
+    reader: &mut Reader<'t>,
+    table: &mut Table<'t>,
+    (mode, kind): (Option<Mode>, Option<ModuleKind>),
+    is_placed: bool,
+) -> Option<Routing> {
+    let (line, is_named) = (table.line, table.contains("attract") || table.contains("replies"));
+    let attract = reader.choice(
+        table,
+        "attract",
+        &[Attract::Route, Attract::Script, Attract::None].map(|a| (a.name(), a)),
+    );
+    let replies = reader.choice(table, "replies", &[Replies::Any, Replies::Holder].map(|r| (r.name(), r)));
+    let routing = Routing { attract: attract.unwrap_or_default(), replies: replies.unwrap_or_default() };
+    if mode? != Mode::Routed {
+        if is_named {
+            let fact = fact!("routing_needs_mode", "attract and replies are only for the mode routed");
+            reader.found.line(
+                line,
+                fact,
+                fact!("write_routed", "write mode = \"routed\", or remove these keys"),
+            );
+        }
+        return None;
+    }
+    if is_placed {
+        let fact = fact!("routed_in_vlan", "a routed address cannot have a VLAN or an interface");
+        reader.found.line(line, fact, fact!("remove_key", "remove {key}", key = "vlan, interface"));
+    }
+    if routing.replies == Replies::Holder && kind.is_some_and(|kind| kind != ModuleKind::Mirror) {
+        let fact = fact!("holder_replies_need_mirror", "replies = \"holder\" is only for mirrors");
+        reader.found.line(line, fact, fact!("remove_key", "remove {key}", key = "replies"));
+    }
+    Some(routing)
 }
 
 fn read_address<'t>(

@@ -12,6 +12,9 @@ use farm_core::{Fact, fact};
 /// Where the scripts are.
 pub(crate) const BIN: &str = "bin/";
 
+/// The script of `bin/` that moves a routed address to its holder.
+pub const ATTRACT: &str = "attract";
+
 /// Why `path` is not allowed in a module.
 pub(crate) fn odd(files: &Files, path: &str) -> Option<Fact> {
     let legal = |c: char| c.is_ascii_alphanumeric() || "._+@-/".contains(c);
@@ -101,10 +104,17 @@ fn kib(bytes: usize) -> usize {
 }
 
 /// The scripts in `bin/`. A module without them and without anything watched, by what
-/// is named, is traffic only.
-pub(crate) fn check_scripts(files: &Files, kind: ModuleKind, watches: Option<&str>, found: &mut Findings) {
-    let scripts: BTreeMap<&str, &File> =
+/// is named, is traffic only. [`ATTRACT`] does not count if it `attracts`.
+pub(crate) fn check_scripts(
+    files: &Files,
+    kind: ModuleKind,
+    watches: Option<&str>,
+    attracts: bool,
+    found: &mut Findings,
+) {
+    let mut scripts: BTreeMap<&str, &File> =
         files.0.iter().filter_map(|(path, file)| Some((path.strip_prefix(BIN)?, file))).collect();
+    scripts.retain(|name, _| !attracts || *name != ATTRACT);
     let is_mirror = kind == ModuleKind::Mirror;
     let duty = if is_mirror { Duty::Prim } else { Duty::Both };
     for name in duty.scripts().map(Script::name).into_iter().filter(|_| kind != ModuleKind::Standby) {
@@ -168,6 +178,19 @@ pub(crate) fn check_wrapper(files: &Files, name: &str, found: &mut Findings) {
             &path,
             fact!("wrapper_missing", "the file is missing, but [scripts] wrapper names it"),
             fact!("add_program", "add {path}, or name a file that is there", path),
+        ),
+    }
+}
+
+/// The script of the addresses with `attract = "script"`.
+pub(crate) fn check_attract(files: &Files, found: &mut Findings) {
+    let path = format!("{BIN}{ATTRACT}");
+    match files.0.get(&path) {
+        Some(file) => check_script(ATTRACT, file, true, found),
+        None => found.file(
+            &path,
+            fact!("attract_missing", "the script is missing, but [[vip]] has attract = \"script\""),
+            fact!("copy_attract", "write it, or copy an example from /usr/share/farm/routing/attract"),
         ),
     }
 }

@@ -36,7 +36,7 @@ impl Table {
         let mut cells = Vec::new();
         for module in state.modules.values() {
             let mode = match module.vips.values().next()? {
-                farm_core::model::Mode::Directed => Mode::Directed,
+                farm_core::model::Mode::Directed | farm_core::model::Mode::Routed => Mode::Directed,
                 farm_core::model::Mode::Flood => Mode::Flood,
             };
             let entries = &image.entries[usize::from(module.slot)][..state.buckets];

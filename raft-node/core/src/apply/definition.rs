@@ -124,6 +124,10 @@ impl ClusterState {
         let is_new = |service: &Service| !module.services.contains_key(&service.key());
         for (service, mode) in outline.services.iter().filter(|(service, _)| !is_new(service)) {
             check_unchanged(name, &module, service, *mode)?;
+            if module.services[&service.key()].routing != service.settings.routing {
+                self.check_delivery(name, service, *mode)?;
+                self.modules.get_mut(name).ok_or_else(|| unknown_module(name))?.set_routing(service);
+            }
         }
         for (service, mode) in outline.services.iter().filter(|(service, _)| is_new(service)) {
             check_disjoint(service, outline.services.iter().map(|(other, _)| other.key()))?;

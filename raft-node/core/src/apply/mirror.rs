@@ -124,8 +124,8 @@ impl ClusterState {
     /// A server that is awaited after a restore has no interfaces yet.
     fn check_reaches(&self, server: &str, outline: &Outline) -> Result<(), Problem> {
         let node = self.node_named(server).map(|id| &self.nodes[&id]).filter(|node| node.membership.stays());
-        outline.services.iter().try_for_each(|(service, _)| {
-            ensure(node.is_none_or(|node| node.reaches(service.location())), || {
+        outline.services.iter().try_for_each(|(service, mode)| {
+            ensure(node.is_none_or(|node| node.receives(service, *mode)), || {
                 let fact = fact!(
                     "pair_uncovered",
                     "{server} has no interface in the subnet of {vip}, so it could not take over",

@@ -13,6 +13,7 @@ use crate::model::{
     BucketState, Mode, Module, ModuleKind, ModuleName, Node, Role, Service, ServiceKey, VirtualIp, Weight,
     is_unicast, services_overlap,
 };
+use crate::routed::{Attract, Replies};
 use crate::state::{ClusterState, Retired};
 use crate::time::Span;
 use crate::{Problem, fact};
@@ -53,6 +54,14 @@ impl ClusterState {
     pub(super) fn service_add(&mut self, name: &ModuleName, service: &Service, mode: Mode) -> Done {
         self.check_undefined(name)?;
         check_disjoint(service, self.modules.get(name).into_iter().flat_map(|m| m.services.keys().copied()))?;
+        ensure(service.settings.routing.is_none_or(|routing| routing.attract != Attract::Script), || {
+            let fact = fact!(
+                "attract_needs_files",
+                "{name} has no files, so it has no script attract: define the module with module.toml",
+                name
+            );
+            Problem::new("routing_invalid", fact, "farmctl module new --help")
+        })?;
         self.add_service(name, service, mode)
     }
 
@@ -69,6 +78,7 @@ impl ClusterState {
         let module = self.modules.entry(name.clone()).or_insert(module);
         module.vips.insert(service.vip, mode);
         module.services.insert(service.key(), service.settings);
+        module.set_routing(service);
         let created = (!known).then(|| Kind::ModuleCreated { module: name.clone() });
         let (vip, protocol, port) = service.key();
         let added = Kind::ServiceAdded { module: name.clone(), vip, protocol, port, mode };
@@ -176,7 +186,8 @@ impl ClusterState {
                 "farmctl service add --help",
             )
         })?;
-        self.check_vip(vip, service.location())?;
+        self.check_vip(vip)?;
+        self.check_delivery(name, service, mode)?;
         if let Some((owner, module)) = self.module_of(vip) {
             ensure(owner == name, || {
                 let fact = fact!(
@@ -189,18 +200,16 @@ impl ClusterState {
             })?;
             check_same_vip(module, service, mode)?;
         }
-        self.check_covered(name, service)?;
-        self.check_room(vip)?;
+        self.check_covered(name, service, mode)?;
+        self.check_room(vip, mode)?;
         self.check_retired(service)
     }
 
     /// A node serves a module whole or not at all: one must reach the clients of all its virtual IPs.
-    fn check_covered(&self, name: &ModuleName, service: &Service) -> Result<(), Problem> {
+    fn check_covered(&self, name: &ModuleName, service: &Service, mode: Mode) -> Result<(), Problem> {
         let (vip, module) = (service.vip, self.modules.get(name));
         let serves = |n: &Node| {
-            n.role == Role::Server
-                && n.reaches(service.location())
-                && module.is_none_or(|m| m.is_reached_by(n))
+            n.role == Role::Server && n.receives(service, mode) && module.is_none_or(|m| m.is_reached_by(n))
         };
         ensure(self.nodes.values().any(serves), || {
             let fact = fact!(
@@ -214,7 +223,7 @@ impl ClusterState {
         })
     }
 
-    fn check_vip(&self, vip: VirtualIp, location: VirtualIp) -> Result<(), Problem> {
+    fn check_vip(&self, vip: VirtualIp) -> Result<(), Problem> {
         let ip = vip.ip;
         ensure(is_unicast(ip), || {
             let fact =
@@ -230,17 +239,58 @@ impl ClusterState {
             );
             return Err(Problem::new("vip_is_node_address", fact, "farmctl node list"));
         }
-        self.ensure_untied(ip)?;
-        ensure(self.nodes.values().any(|n| n.reaches(location)), || {
-            let fact =
-                fact!("vip_in_no_subnet", "{vip} is in no subnet of a member's service interfaces", vip);
+        self.ensure_untied(ip)
+    }
+
+    /// Some member must receive the clients of `service`, and its routing must fit its mode.
+    pub(super) fn check_delivery(
+        &self,
+        name: &ModuleName,
+        service: &Service,
+        mode: Mode,
+    ) -> Result<(), Problem> {
+        let (vip, routing, is_routed) = (service.vip, service.settings.routing, mode == Mode::Routed);
+        let refuse = |fact| Problem::new("routing_invalid", fact, "farmctl service add --help");
+        ensure(is_routed || routing.is_none(), || {
+            refuse(fact!("routing_needs_mode", "attract and replies are only for the mode routed"))
+        })?;
+        ensure(!is_routed || vip.vlan.is_none(), || {
+            refuse(fact!("routed_in_vlan", "a routed address cannot have a VLAN or an interface"))
+        })?;
+        let is_mirror = self.modules.get(name).is_some_and(|module| module.kind == ModuleKind::Mirror);
+        ensure(is_mirror || routing.is_none_or(|routing| routing.replies == Replies::Any), || {
+            refuse(fact!("holder_replies_need_mirror", "replies = \"holder\" is only for mirrors"))
+        })?;
+        ensure(self.nodes.values().any(|n| n.receives(service, mode)), || {
+            let fact = if is_routed {
+                fact!(
+                    "routed_without_link",
+                    "no server can receive {vip}: a routed address needs a service interface without a VLAN, and at \
+                     most three service interfaces and links in all",
+                    vip
+                )
+            } else {
+                fact!("vip_in_no_subnet", "{vip} is in no subnet of a member's service interfaces", vip)
+            };
             Problem::new("vip_uncovered", fact, "farmctl node list")
         })
     }
 
-    fn check_room(&self, vip: VirtualIp) -> Result<(), Problem> {
-        let vips = self.modules.values().map(|m| m.vips.len()).sum::<usize>();
-        ensure(vips < limits::VIPS || self.module_of(vip).is_some(), || {
+    /// A routed address needs a cell of the filter's table for each link.
+    fn check_room(&self, vip: VirtualIp, mode: Mode) -> Result<(), Problem> {
+        let modes = || self.modules.values().flat_map(|m| m.vips.values().copied()).chain([mode]);
+        let cells: usize = modes().map(|mode| if mode == Mode::Routed { limits::LINKS } else { 1 }).sum();
+        ensure(cells <= limits::VIPS || self.module_of(vip).is_some(), || {
+            if cells > modes().count() {
+                let fact = fact!(
+                    "too_many_routed",
+                    "there is no room for {vip}: the limit is {limit} virtual IPs, and a routed address counts as {each}",
+                    vip,
+                    limit = limits::VIPS,
+                    each = limits::LINKS
+                );
+                return Problem::new("too_many_vips", fact, "farmctl service list");
+            }
             let fact = fact!(
                 "too_many_vips",
                 "the cluster has {limit} virtual IPs, which is the limit",

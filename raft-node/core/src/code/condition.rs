@@ -92,6 +92,8 @@ codes! {
     ApplicationStopping = "application_stopping" => yellow("{name} is stopping", "{name} est en cours d’arrêt");
     ApplicationWaits = "application_waits" => red("{name} is waiting for a resource", "{name} attend une ressource");
     ArpBlocked = "arp_blocked" => red("Clients cannot resolve {name}", "Les clients ne peuvent pas résoudre {name}").fails(Fails::All);
+    AttractFailed = "attract_failed" => red("{name} cannot be moved to its holder", "{name} ne peut pas être déplacée vers son détenteur");
+    Attracting = "attracting" => yellow("{name} is being moved to its holder", "{name} est en cours de déplacement vers son détenteur").follows();
     CertificateExpiring = "certificate_expiring" => red("The certificate of {name} must be renewed", "Le certificat de {name} doit être renouvelé");
     ChangeOpen = "change_open" => yellow("Clients of {name} are being moved", "Des clients de {name} changent de serveur").follows();
     CheckOff = "check_off" => chosen("A health check of {name} is disabled", "Un contrôle de santé de {name} est désactivé");
@@ -107,6 +109,9 @@ codes! {
     FormerMember = "former_member" => yellow("{name} is no longer a member of its farm", "{name} ne fait plus partie de sa ferme");
     ForwardingBlocked = "forwarding_blocked" => red("Packets that {name} forwards are lost", "Les paquets que {name} retransmet sont perdus");
     GuardUnknown = "guard_unknown" => red("The nftables guard cannot be verified", "La protection nftables ne peut pas être vérifiée");
+    HopBlocked = "hop_blocked" => red("The tunnel for {name} is blocked", "Le tunnel de {name} est bloqué").root();
+    HopFailed = "hop_failed" => red("{name} cannot set up routed addresses", "{name} ne peut pas configurer les adresses routées").root();
+    HopMtu = "hop_mtu" => red("The tunnel for {name} loses large packets", "Le tunnel de {name} perd les grands paquets");
     HttpClosed = "http_closed" => red("The console is unavailable on {name}", "La console est indisponible sur {name}");
     MirrorDegraded = "mirror_degraded" => yellow("{name} has no up-to-date secondary", "{name} n’a pas de secondaire à jour");
     MirrorDiffers = "mirror_differs" => red("The copies of {name} differed", "Les copies de {name} différaient");
@@ -127,6 +132,7 @@ codes! {
     NoListener = "no_listener" => red("Nothing listens on a port of {name}", "Aucun processus n’écoute sur un port de {name}").fails(Fails::Service);
     NoOwner = "no_owner" => red("Clients of {name} are not served", "Des clients de {name} ne sont pas servis").symptom();
     NoRouteBack = "no_route_back" => red("A server cannot answer distant clients of {name}", "Un serveur ne peut pas répondre aux clients distants de {name}").fails(Fails::Service);
+    NoRoutingDaemon = "no_routing_daemon" => yellow("A server does not announce {name}", "Un serveur n’annonce pas {name}");
     NodeAway = "node_away" => yellow("{name} is stopped", "{name} est arrêté");
     NodeIdle = "node_idle" => red("{name} accepts no clients", "{name} n’accepte aucun client").fails(Fails::Server);
     NodeLearner = "node_learner" => yellow("{name} does not vote yet", "{name} ne vote pas encore");
@@ -137,6 +143,7 @@ codes! {
     NodeSilent = "node_silent" => red("{name} is unreachable", "{name} est injoignable").fails(Fails::Server);
     NodeUnproven = "node_unproven" => yellow("Clients may not reach {name}", "{name} est peut-être inaccessible aux clients");
     NodeUnreached = "node_unreached" => red("Clients cannot reach {name}", "{name} est inaccessible aux clients").fails(Fails::Server);
+    NotAttracted = "not_attracted" => red("The network does not deliver {name}", "Le réseau n’achemine pas {name}").fails(Fails::All);
     NotHealthy = "not_healthy" => red("{name} fails a health check everywhere", "Un contrôle de santé de {name} échoue partout").fails(Fails::All);
     NotRedundant = "not_redundant" => chosen("{name} runs on one server only", "{name} ne fonctionne que sur un serveur");
     NotServed = "not_served" => red("{name} is unavailable", "{name} est indisponible").symptom().fails(Fails::All);

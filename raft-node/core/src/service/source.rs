@@ -4,6 +4,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::id::NodeId;
 use crate::model::{Criterion, Phase, ServiceKey, VirtualIp};
+use crate::routed::HOP_LINK;
 use crate::state::ClusterState;
 use crate::table::bucket_of;
 
@@ -15,7 +16,7 @@ const CANDIDATES: u16 = 512;
 /// How a probe travels.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProbeSource {
-    /// The position of the link among those of the sender.
+    /// The position of the link among those of the sender, or that of the hop.
     pub link: usize,
     /// The address of the sender there.
     pub own: IpAddr,
@@ -55,11 +56,20 @@ pub fn probe_source(
     let vip = service.0;
     let (_, module) = state.module_of(vip)?;
     let criterion = module.services.get(&service)?.criterion;
-    let (link, own) =
-        state.nodes.get(&sender)?.links.iter().enumerate().find(|(_, link)| module.is_on(vip, link))?;
-    let there = state.nodes.get(&target)?.links.iter().find(|link| module.is_on(vip, link))?;
-    let mut addresses = own.addresses.iter().map(|(ip, _)| *ip).filter(|ip| ip.is_ipv4() == vip.ip.is_ipv4());
-    let ip = addresses.find(|ip| there.covers(VirtualIp { ip: *ip, vlan: own.vlan }))?;
+    let (from, to) = (state.nodes.get(&sender)?, state.nodes.get(&target)?);
+    let (link, ip, mac) = if module.routing(vip).is_some() {
+        (
+            usize::from(HOP_LINK),
+            from.hop_source(vip.ip.is_ipv4()).filter(|_| module.needs_hop(vip))?,
+            state.hop_mac(target),
+        )
+    } else {
+        let link = module.link_of(vip, from)?;
+        let (own, there) = (&from.links[link], &to.links[module.link_of(vip, to)?]);
+        let mut addresses =
+            own.addresses.iter().map(|(ip, _)| *ip).filter(|ip| ip.is_ipv4() == vip.ip.is_ipv4());
+        (link, addresses.find(|ip| there.covers(VirtualIp { ip: *ip, vlan: own.vlan }))?, there.mac)
+    };
     let is_accepted = |from: &SocketAddr| {
         let bucket = module.assignment.get(bucket_of(state, *from, criterion).index());
         bucket.is_some_and(|bucket| bucket.current == Some(target) && bucket.phase == Phase::Stable)
@@ -73,5 +83,5 @@ pub fn probe_source(
     };
     let from =
         [SocketAddr::new(ip, FIRST_PORT)].into_iter().chain((0..CANDIDATES).map(other)).find(is_accepted)?;
-    Some(ProbeSource { link, own: ip, from, to: there.mac })
+    Some(ProbeSource { link, own: ip, from, to: mac })
 }

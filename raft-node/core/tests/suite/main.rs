@@ -21,6 +21,7 @@ mod reconcile;
 mod render;
 mod restore;
 mod rolling;
+mod routed;
 mod rule;
 mod served;
 mod service;

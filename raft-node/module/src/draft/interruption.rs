@@ -26,7 +26,8 @@ impl Interruption {
         let conflicts = |(service, mode): &(Service, Mode)| {
             old.services.iter().filter(|(old, _)| old.vip == service.vip).any(|(old, old_mode)| {
                 old_mode != mode
-                    || (services_overlap(&old.key(), &service.key()) && old.settings != service.settings)
+                    || (services_overlap(&old.key(), &service.key())
+                        && old.settings.conflict(&service.settings).is_some())
             })
         };
         // The services of one table go together, and so do those that a virtual IP implies.

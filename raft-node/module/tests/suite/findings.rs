@@ -289,8 +289,8 @@ fn values_of_virtual_ips_and_services() {
                 (6, "[[vip]] address is missing", "add address = \"192.0.2.10\""),
                 (
                     7,
-                    "[[vip]] mode = \"odd\" is not \"directed\" or \"flood\"",
-                    "write one of \"directed\" or \"flood\"",
+                    "[[vip]] mode = \"odd\" is not \"directed\" or \"flood\" or \"routed\"",
+                    "write one of \"directed\" or \"flood\" or \"routed\"",
                 ),
             ],
         ),

@@ -5,6 +5,7 @@ mod draft;
 mod findings;
 mod mirror;
 mod ports;
+mod routed;
 mod safekit;
 mod saved;
 mod standby;
