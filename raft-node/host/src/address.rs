@@ -4,14 +4,14 @@
 //! of its neighbour solicitations, and would go with the link.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use farm_core::fact;
 use futures::StreamExt;
 use ipnet::IpNet;
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, CacheInfo};
+use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteType};
 use nix::errno::Errno;
 use rtnetlink::MulticastGroup;
@@ -32,22 +32,56 @@ const ROUTE_TIMEOUT: Duration = Duration::from_secs(2);
 /// # Errors
 /// [`Error::NoIpv6`]; [`Error::System`], usually for lack of `CAP_NET_ADMIN`.
 pub async fn add_virtual(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
+    add(netlink, ip, ip).await
+}
+
+/// As [`add_virtual`], for an address that may also be on the device of [`crate::export`]. It gets a peer address, because FRR
+/// would otherwise take this copy for the route to announce.
+///
+/// # Errors
+/// As [`add_virtual`].
+pub async fn add_routed(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
+    add(netlink, ip, peer(ip)).await
+}
+
+/// An address that no host has: in 127.0.0.0/8, or in the discard prefix 100::/64 (RFC 6666). Each virtual IP needs its own,
+/// because the kernel removes IPv4 addresses with the same peer together.
+fn peer(ip: IpAddr) -> IpAddr {
+    match ip {
+        IpAddr::V4(ip) => {
+            let [a, b, c, d] = ip.octets();
+            Ipv4Addr::new(127, a ^ b, c, d).into()
+        }
+        IpAddr::V6(ip) => Ipv6Addr::from_bits((0x100 << 112) | (ip.to_bits() & u128::from(u64::MAX))).into(),
+    }
+}
+
+fn set_peer(message: &mut AddressMessage, peer: IpAddr) {
+    for attribute in &mut message.attributes {
+        if let AddressAttribute::Address(address) = attribute {
+            *address = peer;
+        }
+    }
+}
+
+async fn add(netlink: &Netlink, ip: IpAddr, peer: IpAddr) -> Result<(), Error> {
     // The kernel answers before it enters the route of an IPv6 address, which a work queue does.
     let new = ip.is_ipv6() && !virtual_present(netlink, ip).await?;
     let routes = new.then(|| Watch::open(&[MulticastGroup::Ipv6Route])).transpose()?;
-    put_on_loopback(netlink, ip).await?;
+    put_on_loopback(netlink, ip, peer).await?;
     match routes {
         Some(routes) => local_route(routes, ip).await,
         None => Ok(()),
     }
 }
 
-async fn put_on_loopback(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
+async fn put_on_loopback(netlink: &Netlink, ip: IpAddr, peer: IpAddr) -> Result<(), Error> {
     let action = || fact!("host_add_address", "add virtual address {ip} to lo", ip);
     let lo = loopback(netlink).await?;
     let addresses = netlink.handle(action)?.address();
     let mut request = addresses.add(lo.ifindex, ip, host_prefix(ip).prefix_len()).replace();
     let message = request.message_mut();
+    set_peer(message, peer);
     message.header.flags = AddressHeaderFlags::Nodad;
     let mut lifetime = CacheInfo::default();
     lifetime.ifa_preferred = 0;
@@ -94,12 +128,15 @@ pub async fn remove_virtual(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> 
     let lo = loopback(netlink).await?;
     let addresses = netlink.handle(action)?.address();
     // The same message that adds it names it.
-    let message = addresses.add(lo.ifindex, ip, host_prefix(ip).prefix_len()).message_mut().clone();
-    let removed = addresses.del(message).execute().await;
-    match removed.map_err(|e| Error::rtnetlink(action(), e)) {
-        Err(e) if e.errno() == Some(Errno::EADDRNOTAVAIL) => Ok(()),
-        result => result,
+    let mut message = addresses.add(lo.ifindex, ip, host_prefix(ip).prefix_len()).message_mut().clone();
+    for other_end in [ip, peer(ip)] {
+        set_peer(&mut message, other_end);
+        match addresses.del(message.clone()).execute().await.map_err(|e| Error::rtnetlink(action(), e)) {
+            Err(e) if e.errno() == Some(Errno::EADDRNOTAVAIL) => {}
+            result => result?,
+        }
     }
+    Ok(())
 }
 
 /// Whether `lo` holds `ip` as a host prefix.
@@ -118,7 +155,8 @@ pub async fn virtual_present(netlink: &Netlink, ip: IpAddr) -> Result<bool, Erro
 pub async fn held_elsewhere(netlink: &Netlink, ip: IpAddr) -> Result<Option<String>, Error> {
     let links = links::list(netlink).await?;
     let holds = |link: &LinkInfo| link.addresses.iter().any(|net| net.addr() == ip);
-    Ok(links.into_iter().find(|link| !link.loopback && holds(link)).map(|link| link.name))
+    let is_own = |link: &LinkInfo| link.loopback || link.name == crate::export::DEVICE;
+    Ok(links.into_iter().find(|link| !is_own(link) && holds(link)).map(|link| link.name))
 }
 
 fn host_prefix(ip: IpAddr) -> IpNet {

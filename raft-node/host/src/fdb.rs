@@ -61,7 +61,7 @@ async fn receive_all(netlink: &Netlink, ifname: &str, ifindex: u32, all: bool) -
     netlink.handle(action)?.link().set(request).execute().await.map_err(|e| Error::rtnetlink(action(), e))
 }
 
-fn entry(ifindex: u32, mac: Mac) -> NeighbourMessage {
+pub(crate) fn entry(ifindex: u32, mac: Mac) -> NeighbourMessage {
     let mut message = NeighbourMessage::default();
     message.header = NeighbourHeader {
         family: AddressFamily::Bridge,

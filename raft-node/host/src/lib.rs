@@ -27,6 +27,7 @@ pub mod cgroup;
 pub mod check;
 pub mod claim;
 pub mod established;
+pub mod export;
 pub mod fdb;
 pub mod handshake;
 pub mod installed;
@@ -47,6 +48,7 @@ pub mod syntax;
 pub mod sysctl;
 pub mod systemd;
 pub mod tickle;
+pub mod tunnel;
 
 pub use error::Error;
 pub use farm_files as file;

@@ -13,6 +13,7 @@ use netlink_packet_route::link::{
     InfoData, InfoVlan, LinkAttribute, LinkFlags, LinkInfo as Info, LinkMessage,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use nix::errno::Errno;
 use rtnetlink::MulticastGroup;
 
 use crate::watch::{Notice, Watch};
@@ -162,6 +163,20 @@ pub async fn by_name(netlink: &Netlink, name: &str) -> Result<LinkInfo, Error> {
     found.ok_or_else(|| Error::NoSuchInterface(name.into()))
 }
 
+/// Deletes the link with this name, if there is one.
+///
+/// # Errors
+/// [`Error::System`], usually for lack of `CAP_NET_ADMIN`.
+pub async fn delete(netlink: &Netlink, name: &str) -> Result<(), Error> {
+    let action = || fact!("host_delete_link", "delete the interface {name}", name);
+    let Some(link) = list(netlink).await?.into_iter().find(|link| link.name == name) else { return Ok(()) };
+    let deleted = netlink.handle(action)?.link().del(link.ifindex).execute().await;
+    match deleted.map_err(|e| Error::rtnetlink(action(), e)) {
+        Err(e) if e.errno() == Some(Errno::ENODEV) => Ok(()),
+        result => result,
+    }
+}
+
 /// The link whose subnet contains `ip`, as [`covering`] chooses it.
 ///
 /// # Errors
@@ -241,6 +256,8 @@ fn route_event(message: &RouteNetlinkMessage) -> Option<LinkEvent> {
         RouteNetlinkMessage::DelLink(m) if m.header.interface_family == AddressFamily::Unspec => {
             Some(LinkEvent::Removed { ifindex: m.header.index, name: name(m) })
         }
+        // These are refreshed several times a second.
+        RouteNetlinkMessage::NewAddress(m) if crate::export::is_device(m.header.index) => None,
         RouteNetlinkMessage::NewAddress(m) => {
             address(m).map(|address| LinkEvent::AddressAdded { ifindex: m.header.index, address })
         }
@@ -279,7 +296,7 @@ fn state(message: &LinkMessage) -> (bool, bool) {
     (up, up && flags.contains(LinkFlags::LowerUp))
 }
 
-fn name(message: &LinkMessage) -> String {
+pub(crate) fn name(message: &LinkMessage) -> String {
     let name = message.attributes.iter().find_map(|a| match a {
         LinkAttribute::IfName(name) => Some(name.clone()),
         _ => None,
@@ -287,7 +304,7 @@ fn name(message: &LinkMessage) -> String {
     name.unwrap_or_default()
 }
 
-fn mac(message: &LinkMessage) -> Mac {
+pub(crate) fn mac(message: &LinkMessage) -> Mac {
     let mac = message.attributes.iter().find_map(|a| match a {
         LinkAttribute::Address(bytes) => Mac::try_from(bytes.as_slice()).ok(),
         _ => None,
@@ -303,7 +320,7 @@ fn mtu(message: &LinkMessage) -> u32 {
     mtu.unwrap_or_default()
 }
 
-fn infos(message: &LinkMessage) -> &[Info] {
+pub(crate) fn infos(message: &LinkMessage) -> &[Info] {
     let infos = message.attributes.iter().find_map(|a| match a {
         LinkAttribute::LinkInfo(infos) => Some(infos.as_slice()),
         _ => None,
@@ -365,7 +382,7 @@ fn address(message: &AddressMessage) -> Option<IpNet> {
     IpNet::new(local.or(address)?, message.header.prefix_len).ok()
 }
 
-fn list_action() -> Fact {
+pub(crate) fn list_action() -> Fact {
     fact!("host_list_interfaces", "list the interfaces")
 }
 

@@ -29,15 +29,16 @@ const ADVERTISEMENTS: [SockFilter; 6] = [
     end(0),
 ];
 
-/// Only answers to echo requests with the identifier `id` (RFC 792), behind the Ethernet header.
-fn echo_replies(id: u16) -> [SockFilter; 9] {
+/// Only answers to echo requests with the identifier `id` (RFC 792), behind the Ethernet header. With `requests`, the type of
+/// the message does not count.
+fn echo_replies(id: u16, requests: bool) -> [SockFilter; 9] {
     [
         load(BPF_B | BPF_ABS, 14 + 9),
         skip(1, 0, 6),
         // The length of the IP header.
         SockFilter::new((BPF_LDX | BPF_B | BPF_MSH) as u16, 0, 0, 14),
         load(BPF_B | BPF_IND, 14),
-        skip(0, 0, 3),
+        skip(0, 0, if requests { 0 } else { 3 }),
         load(BPF_H | BPF_IND, 14 + 4),
         skip(id.into(), 0, 1),
         end(u32::MAX),
@@ -46,12 +47,12 @@ fn echo_replies(id: u16) -> [SockFilter; 9] {
 }
 
 /// The same of IPv6 (RFC 4443 §4.2).
-fn echo_replies6(id: u16) -> [SockFilter; 8] {
+fn echo_replies6(id: u16, requests: bool) -> [SockFilter; 8] {
     [
         load(BPF_B | BPF_ABS, 14 + 6),
         skip(58, 0, 5),
         load(BPF_B | BPF_ABS, 14 + 40),
-        skip(129, 0, 3),
+        skip(129, 0, if requests { 0 } else { 3 }),
         load(BPF_H | BPF_ABS, 14 + 44),
         skip(id.into(), 0, 1),
         end(u32::MAX),
@@ -126,16 +127,16 @@ impl Tap {
     }
 
     /// For answers to the echo requests of IPv4 with this identifier, on all links. Must be called within a tokio runtime.
-    pub(crate) fn echo_replies(id: u16) -> io::Result<Self> {
+    pub(crate) fn echo_replies(id: u16, requests: bool) -> io::Result<Self> {
         let socket = sender()?;
-        socket.attach_filter(&echo_replies(id))?;
+        socket.attach_filter(&echo_replies(id, requests))?;
         Self::open(socket, ALL_LINKS, libc::ETH_P_IP)
     }
 
     /// The same of IPv6.
-    pub(crate) fn echo_replies6(id: u16) -> io::Result<Self> {
+    pub(crate) fn echo_replies6(id: u16, requests: bool) -> io::Result<Self> {
         let socket = sender()?;
-        socket.attach_filter(&echo_replies6(id))?;
+        socket.attach_filter(&echo_replies6(id, requests))?;
         Self::open(socket, ALL_LINKS, libc::ETH_P_IPV6)
     }
 

@@ -68,6 +68,8 @@ pub struct Route {
     pub interface: String,
     /// This host's address there.
     pub from: IpAddr,
+    /// The packets go to the default gateway, if that is on this interface.
+    pub via_gateway: bool,
 }
 
 /// The rules and routes of one daemon. Dropping the value leaves them in force.
@@ -205,12 +207,21 @@ impl Policy {
         message
             .attributes
             .extend([RouteAttribute::Oif(ifindex), RouteAttribute::PrefSource(route.from.into())]);
+        let gateway =
+            if route.via_gateway { crate::route::gateway(&self.netlink, route.from).await } else { None };
+        if let Some((_, router)) = gateway.filter(|(link, _)| *link == ifindex) {
+            message.header.scope = RouteScope::Universe;
+            message.attributes.push(RouteAttribute::Gateway(router.into()));
+        }
         let added = self.netlink.handle(action)?.route().add(message).replace().execute().await;
         added.map_err(|error| Error::rtnetlink(action(), error))
     }
 
     async fn delete_route(&self, to: IpAddr) -> Result<(), Error> {
-        let deleted = self.netlink.handle(action)?.route().del(self.route(to)).execute().await;
+        let mut message = self.route(to);
+        // This matches every scope.
+        message.header.scope = RouteScope::NoWhere;
+        let deleted = self.netlink.handle(action)?.route().del(message).execute().await;
         match deleted.map_err(|error| Error::rtnetlink(action(), error)) {
             // The kernel removes the routes of an interface that goes down.
             Err(error) if error.errno() == Some(Errno::ESRCH) => Ok(()),

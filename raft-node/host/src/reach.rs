@@ -53,6 +53,8 @@ pub struct Echoes {
     v4: Tap,
     v6: Tap,
     id: u16,
+    /// A request that arrives here counts like its answer.
+    requests: bool,
 }
 
 impl Echoes {
@@ -61,7 +63,20 @@ impl Echoes {
     /// # Errors
     /// The socket cannot be opened, usually for lack of `CAP_NET_RAW`.
     pub fn open(id: u16) -> io::Result<Self> {
-        Ok(Self { sender: sender()?, v4: Tap::echo_replies(id)?, v6: Tap::echo_replies6(id)?, id })
+        Self::open_for(id, false)
+    }
+
+    /// The same for requests that the network may deliver back to this host, which does not answer itself.
+    ///
+    /// # Errors
+    /// As [`Echoes::open`].
+    pub fn open_with_requests(id: u16) -> io::Result<Self> {
+        Self::open_for(id, true)
+    }
+
+    fn open_for(id: u16, requests: bool) -> io::Result<Self> {
+        let (v4, v6) = (Tap::echo_replies(id, requests)?, Tap::echo_replies6(id, requests)?);
+        Ok(Self { sender: sender()?, v4, v6, id, requests })
     }
 
     /// Sends one request.
@@ -70,6 +85,14 @@ impl Echoes {
     /// The link is down or gone, or its queue is full.
     pub fn ask(&self, request: &Request) -> io::Result<()> {
         send(&self.sender, request.ifindex, &frame(request, self.id)?)
+    }
+
+    /// Sends one request in an IP packet of `length` bytes.
+    ///
+    /// # Errors
+    /// As [`Echoes::ask`].
+    pub fn ask_large(&self, request: &Request, length: u16) -> io::Result<()> {
+        send(&self.sender, request.ifindex, &padded(request, self.id, length.into())?)
     }
 
     /// The next answer. Nothing is lost when it is cancelled.
@@ -83,7 +106,8 @@ impl Echoes {
                 length = self.v4.receive(&mut one) => &one[..length?],
                 length = self.v6.receive(&mut other) => &other[..length?],
             };
-            if let Some(answer) = parse(frame, self.id) {
+            let request = || read(frame, self.id, (8, 128)).filter(|_| self.requests);
+            if let Some(answer) = parse(frame, self.id).or_else(request) {
                 return Ok(answer);
             }
         }
@@ -91,10 +115,17 @@ impl Echoes {
 }
 
 fn frame(request: &Request, id: u16) -> io::Result<Vec<u8>> {
+    padded(request, id, 0)
+}
+
+/// The frame of an IP packet of at least `length` bytes.
+fn padded(request: &Request, id: u16, length: usize) -> io::Result<Vec<u8>> {
     let mut echo = vec![types(request.about).0, 0, 0, 0];
     echo.extend(id.to_be_bytes());
     echo.extend([0, 0]);
     echo.extend(request.nonce);
+    let ip_header = if request.about.is_ipv4() { 20 } else { 40 };
+    echo.resize(echo.len().max(length.saturating_sub(ip_header)), 0);
     let (ethertype, header): (u16, Vec<u8>) = match (request.from, request.about) {
         (IpAddr::V4(from), IpAddr::V4(to)) => {
             let sum = checksum(&echo);
@@ -122,16 +153,21 @@ fn header6(from: Ipv6Addr, to: Ipv6Addr, length: usize) -> Vec<u8> {
 }
 
 fn parse(frame: &[u8], id: u16) -> Option<Answer> {
+    read(frame, id, (0, 129))
+}
+
+/// Reads an echo message that has the first of the `kinds` in IPv4, or the second in IPv6.
+fn read(frame: &[u8], id: u16, kinds: (u8, u8)) -> Option<Answer> {
     let packet = frame.get(ETHERNET..)?;
-    let (header, answers) = match packet.first()? >> 4 {
-        4 => (usize::from(packet[0] & 0x0f) * 4, 0),
-        6 => (40, 129),
+    let (header, kind) = match packet.first()? >> 4 {
+        4 => (usize::from(packet[0] & 0x0f) * 4, kinds.0),
+        6 => (40, kinds.1),
         _ => return None,
     };
     let echo = packet.get(header..)?;
     let nonce = echo.get(ECHO..)?.first_chunk::<16>()?;
     let from = frame.get(6..)?.first_chunk::<6>()?;
-    let known = echo[0] == answers && echo[4..6] == id.to_be_bytes();
+    let known = echo[0] == kind && echo[4..6] == id.to_be_bytes();
     known.then_some(Answer { nonce: *nonce, from: *from })
 }
 

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 use futures::TryStreamExt;
-use netlink_packet_route::route::{RouteAttribute, RouteMessage};
+use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use rtnetlink::RouteMessageBuilder;
 
 use crate::Netlink;
@@ -14,11 +14,33 @@ use crate::Netlink;
 /// documentation, so only a default route covers them.
 #[must_use]
 pub fn has_default(from: IpAddr) -> Option<bool> {
-    let distant: IpAddr = match from {
+    Some(UdpSocket::bind((from, 0)).ok()?.connect((distant(from), 9)).is_ok())
+}
+
+fn distant(family: IpAddr) -> IpAddr {
+    match family {
         IpAddr::V4(_) => Ipv4Addr::new(203, 0, 113, 254).into(),
         IpAddr::V6(_) => Ipv6Addr::new(0x3fff, 0, 0, 0, 0, 0, 0, 1).into(),
-    };
-    Some(UdpSocket::bind((from, 0)).ok()?.connect((distant, 9)).is_ok())
+    }
+}
+
+/// The index of the link and the router by which packets from the local address `from` reach distant hosts. Sends nothing.
+pub async fn gateway(netlink: &Netlink, from: IpAddr) -> Option<(u32, IpAddr)> {
+    let bits = if from.is_ipv4() { 32 } else { 128 };
+    let lookup = RouteMessageBuilder::<IpAddr>::new().destination_prefix(distant(from), bits).ok()?;
+    let lookup = lookup.source_prefix(from, bits).ok()?.build();
+    let routes = netlink.handle(farm_core::Fact::default).ok()?.route();
+    let found = std::pin::pin!(routes.get(lookup).execute()).try_next().await.ok()??;
+    let (mut link, mut router) = (None, None);
+    for attribute in found.attributes {
+        match attribute {
+            RouteAttribute::Oif(ifindex) => link = Some(ifindex),
+            RouteAttribute::Gateway(RouteAddress::Inet(ip)) => router = Some(IpAddr::from(ip)),
+            RouteAttribute::Gateway(RouteAddress::Inet6(ip)) => router = Some(IpAddr::from(ip)),
+            _ => {}
+        }
+    }
+    link.zip(router)
 }
 
 /// Runs `work` while the packets from the local address `from` to the host `to` go through the neighbour `via`. Returns `None`

@@ -70,6 +70,12 @@ pub fn prepare(ifname: &str) -> Result<Restore, Error> {
     Ok(restore)
 }
 
+/// Makes the check of source addresses loose on `ifname`, whatever is set for all devices. It is not restored, so this is
+/// for Farm's own devices.
+pub(crate) fn loosen_source_check(ifname: &str) -> Result<(), Error> {
+    raise(Path::new(IPV4).join(ifname).join("rp_filter"), 2).map(drop)
+}
+
 /// `arp_announce` and `arp_ignore` as they are in force for `ifname`.
 ///
 /// # Errors

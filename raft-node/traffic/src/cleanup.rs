@@ -7,8 +7,9 @@ use farm_core::{Problem, fact};
 use farm_dataplane::answers::AnswerTable;
 use farm_dataplane::attach;
 use farm_dataplane::guard::Guard;
+use farm_dataplane::hop::{self, HopTables};
 use farm_host::policy::Policy;
-use farm_host::{Netlink, address};
+use farm_host::{Netlink, address, export, links};
 
 use crate::HostError;
 use crate::sysctls::Sysctls;
@@ -35,8 +36,12 @@ async fn remove(pin_dir: &Path, table: &str) -> Result<(), HostError> {
     attach::remove(pin_dir)?;
     AnswerTable::beside(table).ensure(&BTreeSet::new())?;
     Policy::open(table)?.set(&BTreeSet::new(), &BTreeMap::new()).await?;
-    let Some(rules) = Guard::left_behind(table)? else { return Ok(()) };
     let netlink = Netlink::open()?;
+    if HopTables::beside(table).remove()? {
+        links::delete(&netlink, hop::DEVICE).await?;
+    }
+    let Some(rules) = Guard::left_behind(table)? else { return Ok(()) };
+    export::close(&netlink).await?;
     for vip in rules.vips {
         address::remove_virtual(&netlink, vip).await?;
     }

@@ -18,6 +18,8 @@ pub struct Carried {
     pub interface: String,
     /// Delivery mode.
     pub mode: Mode,
+    /// Whether hosts on the link resolve it to the MAC of a node, and must be told when that changes.
+    pub is_resolved: bool,
     /// The virtual MAC of flood mode.
     pub vmac: [u8; 6],
     /// Whether this node serves or drains the module, or runs its application: then the address is local.
@@ -35,16 +37,15 @@ pub fn carried(
     let mut carried = BTreeMap::new();
     for (name, module) in &state.modules {
         for (vip, mode) in &module.vips {
-            let Some((link, port)) = node.links.iter().enumerate().find(|(_, l)| module.is_on(*vip, l))
-            else {
-                continue;
-            };
+            let Some(link) = module.link_of(*vip, node) else { continue };
+            let port = &node.links[link];
             carried.insert(
                 *vip,
                 Carried {
                     link,
                     interface: port.name.clone(),
                     mode: *mode,
+                    is_resolved: *mode == Mode::Directed || (*mode == Mode::Routed && port.covers(*vip)),
                     vmac: farm_core::table::virtual_mac(state.cluster, *vip),
                     local: is_local(node, module) || hosted.contains(name),
                 },

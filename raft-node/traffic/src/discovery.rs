@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use farm_core::model::{Mode, VirtualIp};
+use farm_core::model::VirtualIp;
 use farm_host::Mac;
 use farm_host::announce::{Announcer, Target};
 use farm_host::links::LinkInfo;
@@ -49,7 +49,7 @@ impl Discovery {
         carried: &BTreeMap<VirtualIp, Carried>,
     ) -> Vec<Announcement> {
         let Some(announcer) = self.announcer() else { return Vec::new() };
-        let directed = carried.iter().filter(|(_, c)| c.mode == Mode::Directed);
+        let directed = carried.iter().filter(|(_, c)| c.is_resolved);
         directed
             .filter_map(|(vip, c)| {
                 let LinkInfo { ifindex, mac, .. } = *links.get(c.link)?;

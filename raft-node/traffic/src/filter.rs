@@ -1,5 +1,7 @@
 //! Sets the host up in this order: guard → filter with deadline 0 → sysctls → virtual IP. Teardown is in reverse.
 
+mod hop;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
@@ -13,6 +15,7 @@ use farm_dataplane::attach::{self, AttachError, Filter, Loaded, Options};
 use farm_dataplane::bpffs;
 use farm_dataplane::guard::{Guard, GuardError, GuardState, Rules};
 use farm_host::links::LinkInfo;
+use farm_host::tunnel::Tunnel;
 use farm_host::{address, fdb};
 use farm_lease::{LeaseHandle, Order};
 use tokio::time::Instant;
@@ -45,6 +48,10 @@ pub struct FilterHost {
     attached_once: bool,
     /// Epoch of the table that was found when the filter was adopted.
     pinned: Epoch,
+    /// This node's end of the hop, if it needs one.
+    tunnel: Option<Tunnel>,
+    /// Whether the state has said so yet. Until then, the hop of a previous daemon stays.
+    is_tunnel_known: bool,
 }
 
 impl FilterHost {
@@ -67,6 +74,8 @@ impl FilterHost {
             links: Vec::new(),
             attached_once: false,
             pinned: Epoch(0),
+            tunnel: None,
+            is_tunnel_known: false,
         })
     }
 
@@ -138,13 +147,20 @@ impl FilterHost {
         carried: &BTreeMap<VirtualIp, Carried>,
     ) -> Result<Vec<IpAddr>, HostError> {
         let mut restored = Vec::new();
-        for vip in carried.iter().filter(|(_, c)| c.local).map(|(vip, _)| vip.ip) {
-            if !address::virtual_present(&self.view.netlink, vip).await? {
-                address::add_virtual(&self.view.netlink, vip).await?;
-                restored.push(vip);
+        for (vip, carried) in carried.iter().filter(|(_, c)| c.local) {
+            if !address::virtual_present(&self.view.netlink, vip.ip).await? {
+                self.add_address(vip.ip, carried.mode).await?;
+                restored.push(vip.ip);
             }
         }
         Ok(restored)
+    }
+
+    async fn add_address(&self, ip: IpAddr, mode: Mode) -> Result<(), farm_host::Error> {
+        match mode {
+            Mode::Directed | Mode::Flood => address::add_virtual(&self.view.netlink, ip).await,
+            Mode::Routed => address::add_routed(&self.view.netlink, ip).await,
+        }
     }
 
     /// Prepares the guard and the filter for `wanted`, before a table opens these addresses. If `wanted` is empty, only
@@ -224,7 +240,7 @@ impl FilterHost {
             if let Some(link) = self.links.get(carried.link) {
                 self.discovery.join(link, vip)?;
             }
-            address::add_virtual(&self.view.netlink, vip.ip).await?;
+            self.add_address(vip.ip, carried.mode).await?;
         }
         Ok(())
     }
@@ -237,9 +253,11 @@ impl FilterHost {
         all: &BTreeMap<VirtualIp, Carried>,
     ) -> Result<(), HostError> {
         let new = all.get(&vip);
-        if old.local && !new.is_some_and(|n| n.local) {
+        if old.local
+            && !new.is_some_and(|n| n.local && (n.mode == Mode::Routed) == (old.mode == Mode::Routed))
+        {
             self.discovery.leave(vip);
-            if !all.iter().any(|(other, n)| n.local && other.ip == vip.ip) {
+            if !all.iter().any(|(other, n)| n.local && other.ip == vip.ip && *other != vip) {
                 address::remove_virtual(&self.view.netlink, vip.ip).await?;
             }
         }
@@ -252,6 +270,7 @@ impl FilterHost {
 
     /// Undoes all changes to the host, in this order: addresses, filter, sysctls, guard.
     pub async fn take_down(mut self, carried: &BTreeMap<VirtualIp, Carried>) {
+        self.remove_devices(carried).await;
         let mut gone = true;
         for (vip, carried) in carried {
             gone &= removed("virtual IP", self.withdraw(*vip, carried, &BTreeMap::new()).await);
@@ -384,6 +403,8 @@ impl FilterHost {
         }
         self.links = self.view.service_links().await?;
         self.options.ports = self.view.ports(&self.links).await?;
+        let hop = self.hop_port().await?;
+        self.options.ports.extend(hop);
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! Applies the agreed state to this node's kernel: table, guard, virtual IPs and drains.
 //!
-//! Tasks owned: [`Follower::run`] (state → filter and host), [`report_drains`], [`Spreads::run`], [`follow_udp_services`] and
-//! [`follow_local_clients`]. All are level-triggered and cancel-safe: interrupted work is repeated with the next state.
+//! Tasks owned: [`Follower::run`] (state → filter and host), [`report_drains`], [`Spreads::run`], [`follow_udp_services`],
+//! [`follow_hop`] and [`follow_local_clients`]. All are level-triggered and cancel-safe: interrupted work is repeated with the next state.
 #![forbid(unsafe_code)]
 
 mod announcements;
@@ -16,11 +16,13 @@ mod duplicates;
 mod error;
 mod filter;
 mod guarding;
+mod hop;
 mod hosted;
 mod link_changes;
 mod listing;
 mod local_clients;
 mod network;
+mod routing;
 mod settings;
 mod socketless;
 mod spread;
@@ -54,10 +56,12 @@ use farm_lease::{LeaseHandle, Order};
 use farm_telemetry::journal::Journal;
 pub use filter::FilterHost;
 use guarding::{GuardWorker, JobResult};
+pub use hop::follow_hop;
 pub use link_changes::LinkChanges;
 pub use local_clients::follow_local_clients;
 pub use network::{LinkMismatch, check_links};
-pub use settings::{LinkConfig, Settings};
+pub use routing::{ANNOUNCE_EVERY, RoutingPart, RoutingView};
+pub use settings::{HopSettings, LinkConfig, Settings};
 pub use socketless::{SocketlessServices, service, watch_sockets};
 pub use spread::{Spread, Spreads};
 pub use tallies::{Counts, Tallies};
@@ -231,6 +235,8 @@ impl Follower {
             return Ok(());
         }
         let wanted = carried(state, self.me, hosted);
+        let tunnel = hop::tunnel(state, self.me, &self.host.view().routing.settings);
+        self.host.want_hop(tunnel).await;
         // Guard and filter come before the table that opens an address, the address itself comes last.
         let refused = self.make_ready(state, &wanted).await?;
         if !self.resumed {
@@ -311,6 +317,8 @@ impl Follower {
 
     async fn on_alarm(&mut self, alarm: Alarm) {
         self.restore_addresses().await;
+        // This comes first, so that a lost device does not count as a lost filter, which would close all addresses.
+        self.host.repair_hop().await;
         let findings = self.host.inspect(alarm).await;
         self.shut_for(&findings);
         // Reinstalling the guard raises an alarm too, which would loop forever if the filter cannot be restored.

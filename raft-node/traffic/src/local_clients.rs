@@ -120,9 +120,14 @@ impl Plan {
 }
 
 fn route(node: &Node, module: &Module, vip: VirtualIp) -> Option<Route> {
-    let link = node.links.iter().find(|link| module.is_on(vip, link))?;
-    let from = link.address_beside(vip).or_else(|| link.address_beside(module.locate(vip)))?;
-    Some(Route { interface: link.name.clone(), from })
+    let link = &node.links[module.link_of(vip, node)?];
+    let beside = link.address_beside(vip).or_else(|| link.address_beside(module.locate(vip)));
+    if let Some(from) = beside {
+        return Some(Route { interface: link.name.clone(), from, via_gateway: false });
+    }
+    let from = module.routing(vip).and(node.hop_source(vip.ip.is_ipv4()))?;
+    let link = node.links.iter().find(|link| link.addresses.iter().any(|(ip, _)| *ip == from))?;
+    Some(Route { interface: link.name.clone(), from, via_gateway: true })
 }
 
 /// The rules for the services of `module`. The one for this server's address outlasts the other, and admits fragments of UDP.

@@ -22,6 +22,17 @@ pub struct Settings {
     pub socket: PathBuf,
     /// The ports of this daemon that the agreed state does not have.
     pub local_ports: OwnPorts,
+    /// The tunnel of routed addresses.
+    pub hop: HopSettings,
+}
+
+/// The tunnel of routed addresses. All servers need the same settings.
+#[derive(Debug, Clone)]
+pub struct HopSettings {
+    /// The cluster network that it uses; `None` for the one that has the most servers.
+    pub network: Option<String>,
+    /// Its UDP port.
+    pub port: u16,
 }
 
 /// An interface that may carry virtual IPs.

@@ -12,13 +12,15 @@ use farm_core::id::NodeId;
 use farm_core::model::VirtualIp;
 use farm_core::state::ClusterState;
 use farm_core::{Fact, fact};
-use farm_dataplane::attach::{Filter, Port, PortConfig, Unsupported, XdpMode, inspect};
+use farm_dataplane::attach::{AttachError, Filter, Options, Port, PortConfig, Unsupported, XdpMode, inspect};
 use farm_dataplane::explain::Explained;
+use farm_dataplane::hop;
 use farm_host::links::LinkInfo;
 use farm_host::{Netlink, address, links, probe};
 
 use crate::hosted::Hosted;
 use crate::network::{LinkMismatch, mismatch};
+use crate::routing::RoutingView;
 use crate::unattached::Unattached;
 use crate::{Counts, Drains, Duplicates, LinkConfig, Settings, SocketlessServices, Spreads, Tallies};
 
@@ -49,6 +51,8 @@ pub struct HostView {
     pub tallies: Tallies,
     /// Other hosts that use a virtual IP.
     pub duplicates: Duplicates,
+    /// The hop and the announcements of routed addresses.
+    pub routing: RoutingView,
     /// Link of each virtual IP.
     pub(crate) carried: Mutex<BTreeMap<VirtualIp, usize>>,
     /// Why the last check of the guard failed.
@@ -76,6 +80,7 @@ impl HostView {
             spreads: Arc::default(),
             tallies: Tallies::default(),
             duplicates: Duplicates::default(),
+            routing: RoutingView::new(settings.hop.clone()),
             carried: Mutex::default(),
             guard_error: Mutex::default(),
             unattached: Mutex::default(),
@@ -131,6 +136,12 @@ impl HostView {
     /// If the kernel refuses to run the program.
     pub fn explain(&self, link: u8, frame: &[u8]) -> std::io::Result<Option<Explained>> {
         self.filter().as_ref().map(|f| f.explain(link, frame)).transpose()
+    }
+
+    /// Whether the table and the guard have `vip`.
+    #[must_use]
+    pub fn carries(&self, vip: VirtualIp) -> bool {
+        self.carried.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&vip)
     }
 
     /// The filtered interface through which `vip` is reached.
@@ -206,14 +217,26 @@ impl HostView {
         Ok(found)
     }
 
-    /// Each configured service interface as it is; `None` for one that does not exist.
+    /// Each link of the filter as it is: the configured service interfaces, and the hop in its place if it is switched on.
+    /// `None` for one that does not exist.
     ///
     /// # Errors
     /// When the kernel cannot be asked.
     pub async fn links(&self) -> Result<Vec<Option<LinkInfo>>, farm_host::Error> {
         let all = links::list(&self.netlink).await?;
         let of = |config: &LinkConfig| all.iter().find(|link| link.name == config.device).cloned();
-        Ok(self.config.iter().map(of).collect())
+        let mut found: Vec<_> = self.config.iter().map(of).collect();
+        if let Some(hop) =
+            all.iter().find(|link| link.name == hop::DEVICE && link.up && self.has_room_for_hop())
+        {
+            found.resize(layout::HOP_LINK.into(), None);
+            found.push(Some(hop.clone()));
+        }
+        Ok(found)
+    }
+
+    pub(crate) fn has_room_for_hop(&self) -> bool {
+        self.config.len() <= usize::from(layout::HOP_LINK)
     }
 
     /// The filter's port configuration for `links`, which are in the order of the configuration.
@@ -241,6 +264,12 @@ impl HostView {
     pub(crate) fn filter(&self) -> RwLockReadGuard<'_, Option<Filter>> {
         // A panic during a query leaves the filter unchanged.
         self.filter.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the links of the filter, if there is one.
+    pub(crate) fn set_ports(&self, options: &Options) -> Result<(), AttachError> {
+        let mut filter = self.filter.write().unwrap_or_else(PoisonError::into_inner);
+        filter.as_mut().map_or(Ok(()), |filter| filter.set_ports(options))
     }
 
     /// Replaces the filter, and returns the previous one.

@@ -45,7 +45,8 @@ fn rules_send_only_their_packets_to_the_network() {
         let set = |selectors: &[Selector]| {
             let rule = |selector: &Selector| Rule { to: vip, protocol: Protocol::Tcp, selector: *selector };
             let rules: BTreeSet<Rule> = selectors.iter().map(rule).collect();
-            let routes = BTreeMap::from([(vip, Route { interface: CABLE.into(), from: own })]);
+            let routes =
+                BTreeMap::from([(vip, Route { interface: CABLE.into(), from: own, via_gateway: false })]);
             run(async {
                 let policy = Policy::open("farm").unwrap();
                 policy.set(&rules, &routes).await.unwrap();
