@@ -51,7 +51,7 @@ install: ## what make build built, into DESTDIR: below PREFIX, which is /usr
 	install -D -m 0644 -t $(DESTDIR)$(PREFIX)/lib/sysctl.d conf/99-farm-sysctl.conf
 	sed 's|/usr/bin/farm|$(PREFIX)/bin/farm|g' conf/farm.dpkg | install -D -m 0644 /dev/stdin $(DESTDIR)/etc/dpkg/dpkg.cfg.d/farm
 	install -D -m 0644 -t $(SHARE)/farm conf/farmd.toml conf/witness.toml conf/prometheus-rules.yml conf/grafana-farm.json conf/selinux/*.cil
-	cp -r conf/modules $(SHARE)/farm
+	cp -r conf/modules conf/routing $(SHARE)/farm
 	rm -r $(SHARE)/farm/modules/shared
 	for bin in $(SHARE)/farm/modules/*/bin; do cp conf/modules/shared/bin/* $$bin; done
 	for script in $(SHARE)/farm/modules/*/bin/start_prim; do rm $${script%/*}/{prestart,server}; done
@@ -144,7 +144,7 @@ splits: setup-test ## every way to split a cluster, and the table of their outco
 verify: setup-verify ## format, dependencies, lints, documentation; changes nothing
 	$(CARGO) fmt --all --check
 	$(CARGO) fmt --check --manifest-path dataplane/ebpf/Cargo.toml
-	shellcheck -x $(filter-out $(UNLINTED),$(wildcard scripts/*.sh)) raft-node/module/src/safekit/safekit.sh
+	shellcheck -x $(filter-out $(UNLINTED),$(wildcard scripts/*.sh)) raft-node/module/src/safekit/safekit.sh conf/routing/attract/*
 	$(CARGO) deny --locked check bans licenses sources
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" $(CARGO) doc --locked --workspace --no-deps

@@ -1,6 +1,7 @@
 //! The local configuration: what the daemon needs before it can contact other nodes. Everything else is replicated and changed
 //! with `farmctl`.
 
+mod hop;
 mod http;
 
 use std::collections::BTreeMap;
@@ -9,12 +10,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use farm_core::id::NodeId;
-use farm_core::model::{Link, Membership, NoVlan, Node, Role, Vlan};
+use farm_core::model::{Link, Membership, NoVlan, Node, Protocol, Role, Vlan};
 use farm_core::{Problem, limits};
 use farm_dataplane::attach;
-use farm_traffic::LinkConfig;
+use farm_traffic::{HopSettings, LinkConfig};
 use serde::Deserialize;
 
+use self::hop::HopSection;
 pub use self::http::{HttpSection, Https};
 use crate::channels::{self, NotifyConfig};
 
@@ -53,6 +55,8 @@ struct File {
     interfaces: Interfaces,
     #[serde(default)]
     link: Vec<LinkSection>,
+    #[serde(default)]
+    hop: HopSection,
     #[serde(default)]
     guard_table: Option<String>,
     #[serde(default)]
@@ -181,6 +185,8 @@ pub struct Config {
     pub links: Vec<LinkConfig>,
     /// How the filter is attached.
     pub xdp_mode: XdpMode,
+    /// The tunnel of routed addresses.
+    pub hop: HopSettings,
     /// Name of the nftables guard table.
     pub guard_table: String,
     /// Directory below the cgroup2 mount in which applications run, if systemd does not assign it.
@@ -221,7 +227,13 @@ impl Config {
             pin_dir: self.pin_dir.clone(),
             guard_table: self.guard_table.clone(),
             socket: self.socket.clone(),
-            local_ports: self.http.iter().map(|at| (farm_core::model::Protocol::Tcp, at.port())).collect(),
+            local_ports: self
+                .http
+                .iter()
+                .map(|at| (Protocol::Tcp, at.port()))
+                .chain([(Protocol::Udp, self.hop.port)])
+                .collect(),
+            hop: self.hop.clone(),
         }
     }
 
@@ -318,7 +330,9 @@ impl Config {
         let notify = NotifyConfig::check(file.notify).map_err(&edit)?;
         let links = check_links(&file.interfaces.service, file.link).map_err(&edit)?;
         let role = check_role(role.unwrap_or(file.role), &links).map_err(&edit)?;
+        let hop = file.hop.check(&addresses, file.ports.lease).map_err(&edit)?;
         Ok(Self {
+            hop,
             role,
             path: path.to_owned(),
             name: file.name,

@@ -185,7 +185,12 @@ fn applies(ruleset: &Value, chain: &Value, packet: &Arrival) -> bool {
         (&table["family"], &table["name"]) == (&chain["family"], &chain["table"])
             && table["flags"].to_string().contains("dormant")
     };
-    (chain["family"] == "inet" || chain["family"] == own) && !objects(ruleset, "table").any(is_dormant)
+    // Farm's own rules for the tunnel of routed addresses block no client and no member.
+    let is_hop = chain["table"].as_str().is_some_and(|table| table.ends_with("_hop"))
+        && matches!(chain["name"].as_str(), Some("arrivals" | "members"));
+    (chain["family"] == "inet" || chain["family"] == own)
+        && !is_hop
+        && !objects(ruleset, "table").any(is_dormant)
 }
 
 fn evaluate(ruleset: &Value, packet: &Arrival) -> Ruling {

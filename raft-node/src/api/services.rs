@@ -1,7 +1,7 @@
 //! Calls that add and remove the services of a module without files.
 
 use farm_core::command::{Body, Command};
-use farm_core::model::{Mode, ModuleName, Ports, Service};
+use farm_core::model::{Mode, ModuleName, Ports, Service, ServiceSettings};
 use farm_core::{fact, limits};
 use farm_proto::v1;
 use farm_wire::{Wire, WireError};
@@ -15,12 +15,24 @@ pub(super) async fn add(handles: &Handles, request: v1::ServiceAddRequest) -> Re
     let cure = "farmctl service add --help";
     let mut services = parse_services(request.service, cure)?;
     let interface = Some(request.interface.as_str()).filter(|name| !name.is_empty());
-    for service in &mut services {
-        let link_address = handles.cluster.snapshot().state.link_address(service.vip, interface);
-        service.settings.link_address =
-            link_address.map_err(|problem| status(tonic::Code::FailedPrecondition, &problem))?;
-    }
     let mode = parsed(Mode::from_wire(request.mode), cure)?;
+    if mode == Mode::Routed && interface.is_some() {
+        let fact = fact!("routed_in_vlan", "a routed address cannot have a VLAN or an interface");
+        return Err(invalid("routing_invalid", fact, cure));
+    }
+    for service in &mut services {
+        let (snapshot, vip) = (handles.cluster.snapshot(), service.vip);
+        if mode == Mode::Routed {
+            let present = snapshot.state.module_of(vip).and_then(|(_, module)| module.routing(vip));
+            let routing = service.settings.routing.or(present).unwrap_or_default();
+            service.settings =
+                ServiceSettings { link_address: None, routing: Some(routing), ..service.settings };
+        } else {
+            let link_address = snapshot.state.link_address(vip, interface);
+            service.settings.link_address =
+                link_address.map_err(|problem| status(tonic::Code::FailedPrecondition, &problem))?;
+        }
+    }
     let add = |service: &Service| Body::ServiceAdd {
         module: ModuleName(request.module.clone()),
         service: *service,

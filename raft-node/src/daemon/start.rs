@@ -30,6 +30,7 @@ use crate::failover::election::campaign_on_leader_loss;
 use crate::failover::fencing::Fencing;
 use crate::failover::prober::{ProbeResults, ProberContext};
 use crate::failover::resets::{Lists, Resets, list_connections, share_connections};
+use crate::failover::routed::{RoutedContext, announce_routes, check_paths};
 use crate::handles::Handles;
 use crate::health::{
     ConditionSource, Health, Outages, TrafficHistory, record_log_events, record_observations,
@@ -257,6 +258,7 @@ impl Member {
     }
 
     fn start_prober(&self, results: Arc<ProbeResults>) {
+        self.start_routed(results.clone());
         let h = &self.handles;
         let (alarm, alarms) = mpsc::channel(ALARMS_MAX);
         let check = ClientCheck {
@@ -289,6 +291,21 @@ impl Member {
         self.tasks.spawn(Resets { cluster, lease, journal, lists, probes }.run());
     }
 
+    fn start_routed(&self, results: Arc<ProbeResults>) {
+        let h = &self.handles;
+        let context = RoutedContext {
+            cluster: h.cluster.clone(),
+            peers: h.peers.clone(),
+            lease: h.lease.clone(),
+            host: h.host.clone(),
+            modules: h.modules.clone(),
+            heard: self.heard.clone(),
+            results,
+        };
+        self.tasks.spawn_urgent(announce_routes(context.clone()));
+        self.tasks.spawn(check_paths(context));
+    }
+
     /// Starts what applications expect of a virtual IP beyond the filter.
     fn start_host_tasks(&self) {
         let Handles { cluster, journal, host, .. } = &*self.handles;
@@ -302,6 +319,9 @@ impl Member {
         let (alarm, alarms) = mpsc::channel(ALARMS_MAX);
         self.tasks.spawn(farm_traffic::watch_host(alarm));
         self.tasks.spawn(farm_traffic::follow_udp_services(task.clone(), alarms));
+        let (alarm, alarms) = mpsc::channel(ALARMS_MAX);
+        self.tasks.spawn(farm_traffic::watch_host(alarm));
+        self.tasks.spawn(farm_traffic::follow_hop(task.clone(), alarms));
         self.tasks.spawn(farm_traffic::follow_local_clients(task));
     }
 
@@ -413,6 +433,7 @@ impl Member {
                 "stopping, although this server is still the primary of a mirror, or the active server of a standby module"
             );
         }
+        self.handles.host.routing.withdraw().await;
     }
 
     /// Removes the virtual IPs and the filter, then stops the lease, the tasks and Raft.

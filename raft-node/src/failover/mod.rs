@@ -7,3 +7,4 @@ pub mod election;
 pub mod fencing;
 pub mod prober;
 pub mod resets;
+pub mod routed;

@@ -29,6 +29,20 @@ pub(super) fn conditions(state: &ClusterState, reports: &NodeReports, reach: &Re
             alike.entry((fault.code.clone(), fault.resource.clone())).or_default().push((*node, fault));
         }
     }
+    // These name the cause of a server that is not reached, so they count for all servers.
+    let routing: Vec<(NodeId, &v1::RoutedReport)> = reports
+        .iter()
+        .filter_map(|(id, look)| Some((*id, look.services.as_ref()?.routing.as_ref()?)))
+        .collect();
+    let is_refuted = |fault: &v1::Condition| {
+        fault.code == ConditionCode::NotAttracted.as_str()
+            && routing.iter().any(|(_, report)| report.attracted.contains(&fault.resource))
+    };
+    for &(node, report) in &routing {
+        for fault in report.faults.iter().filter(|fault| !is_refuted(fault)) {
+            alike.entry((fault.code.clone(), fault.resource.clone())).or_default().push((node, fault));
+        }
+    }
     let forwarding = services.keys().filter_map(|sender| forwarding(state, &services, *sender));
     alike.values().filter_map(|faults| merged(state, faults)).chain(forwarding).collect()
 }
@@ -53,8 +67,8 @@ fn forwarding(
     }
     let cause = fact!(
         "forwarding_blocked",
-        "the packets of clients that {node} forwards to {peers} do not arrive: disable the check of source \
-         addresses (port security) on the switch port of {node}",
+        "the packets of clients that {node} forwards to {peers} do not arrive: use mode = \"routed\" for the \
+         virtual IP, or disable the check of source addresses (port security) on the switch port of {node}",
         node,
         peers
     );

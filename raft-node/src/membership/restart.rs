@@ -84,6 +84,7 @@ impl Restarts {
                 fact!("restart_hasty", "not every node has a longer lease yet"),
             );
         }
+        self.presence.host.routing.wait_for_refresh().await;
         self.presence.wait_for_other_leader().await;
         self.presence.journal.note(
             EventCode::Restarting,

@@ -76,6 +76,7 @@ impl Doctor {
         let (vault, name) = (self.credentials.vault(), state.name_of(self.me));
         findings.extend(engine_findings(&vault, &state, &name).await);
         findings.extend(selinux_findings(&vault, &state, &name, &self.config.data_dir).await);
+        findings.extend(super::routed::findings(&state, self.me, &self.host).await);
         let after = self.flooded(&state);
         let known = |(network, mtu): (String, Result<u16, _>)| Some((network, mtu.ok()?.into()));
         v1::ExamineResponse {

@@ -6,10 +6,12 @@ use std::time::Duration;
 use farm_auth::Vault;
 use farm_core::event::protocol_name;
 use farm_core::id::NodeId;
-use farm_core::model::{Module, ModuleName, Node};
+use farm_core::model::{Module, ModuleName, Node, VirtualIp};
 use farm_core::state::ClusterState;
 use farm_core::{Fact, Problem, fact};
-use farm_host::{Netlink, links};
+use farm_dataplane::hop;
+use farm_host::Netlink;
+use farm_host::links::{self, LinkInfo};
 use farm_proto::v1;
 use farm_view::firewall::{Manager, Ports, Rule, Side};
 use tokio::process::Command;
@@ -45,7 +47,7 @@ impl Firewall {
         let wanted = if module.is_empty() {
             cluster_rules(config, state).await
         } else {
-            module_rules(state, vault, me, &ModuleName(module.into())).await
+            module_rules(config, state, vault, me, &ModuleName(module.into())).await
         };
         let wanted =
             wanted.map_err(|error| Problem::new("firewall_failed", error.to_fact(), "ip address"))?;
@@ -120,11 +122,26 @@ async fn cluster_rules(config: &Config, state: &ClusterState) -> Result<Rules, f
         let sources = [subnet.trunc().to_string()].into_iter().chain(routed);
         Some((link.name.clone(), sources.flat_map(|source| ports.rules(&source)).collect()))
     });
-    Ok(rules.collect())
+    Ok(rules.chain(hop_rules(config, state, &links)).collect())
 }
 
-/// Opens the services of a module and, for a mirror, its replication.
+/// Opens the port of the hop to the other servers, if a routed address needs it.
+fn hop_rules(config: &Config, state: &ClusterState, links: &[LinkInfo]) -> Option<(String, Vec<Rule>)> {
+    let members = state.hop_addresses(config.hop.network.as_deref());
+    let own = *members.get(&state.node_named(&config.name)?)?;
+    let link = links.iter().find(|link| link.addresses.iter().any(|net| net.addr() == own))?;
+    let rules = members.values().filter(|ip| **ip != own).map(|ip| Rule {
+        side: Side::Source,
+        address: ip.to_string(),
+        protocol: "udp",
+        ports: vec![config.hop.port..=config.hop.port],
+    });
+    Some((link.name.clone(), rules.collect()))
+}
+
+/// Opens the services of a module, the hop if it has a routed address, and the replication of a mirror.
 async fn module_rules(
+    config: &Config,
     state: &ClusterState,
     vault: &Vault,
     me: NodeId,
@@ -134,6 +151,9 @@ async fn module_rules(
         return Ok(Vec::new());
     };
     let mut rules = service_rules(node, module);
+    if module.vips.keys().any(|vip| module.needs_hop(*vip)) {
+        rules.extend(hop_rules(config, state, &links::list(&Netlink::open()?).await?));
+    }
     if let Some(ReplicationRules { address, outer, inner }) =
         mirrors::firewall_rules(vault, state, name, &node.name)
     {
@@ -147,17 +167,20 @@ async fn module_rules(
 
 /// Opens the services to all clients, but only on their virtual IPs.
 fn service_rules(node: &Node, module: &Module) -> Rules {
-    let rules = node.links.iter().map(|link| {
-        let services = module.services.keys().filter(|(vip, ..)| module.is_on(*vip, link));
+    let on = |interface: &str, arrives: &dyn Fn(VirtualIp) -> bool| -> (String, Vec<Rule>) {
+        let services = module.services.keys().filter(|(vip, ..)| arrives(*vip));
         let rules = services.map(|(vip, protocol, port)| Rule {
             side: Side::Destination,
             address: vip.ip.to_string(),
             protocol: protocol_name(*protocol),
             ports: vec![port.first()..=port.last()],
         });
-        (link.name.clone(), rules.collect())
-    });
-    rules.collect()
+        (interface.to_owned(), rules.collect())
+    };
+    let mut rules: Rules =
+        node.links.iter().map(|link| on(&link.name, &|vip| module.is_on(vip, link))).collect();
+    rules.extend(Some(on(hop::DEVICE, &|vip| module.needs_hop(vip))).filter(|(_, rules)| !rules.is_empty()));
+    rules
 }
 
 async fn active_manager() -> Option<Manager> {

@@ -12,3 +12,4 @@ pub mod notify;
 pub mod recover;
 pub mod restore;
 pub mod rolling;
+mod routed;

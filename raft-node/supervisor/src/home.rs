@@ -5,6 +5,7 @@
 //!                   token                                         authenticates the module's scripts
 //!                   verification.json                             when the volumes of a mirror were compared
 //!                   revision-17/module.toml, bin/start_both, …    the files of revision 17
+//!                   attract/revision-17/…                           the same, while this node runs bin/attract
 //!                   var/                                          for the scripts (FARM_VAR)
 //!                   log/                                          the application log
 //! ```
@@ -82,6 +83,19 @@ impl Home {
             file::ensure_directory(directory, mode)?;
         }
         Ok(())
+    }
+
+    /// The place of the files from which the script `attract` runs.
+    pub(crate) fn for_attract(&self) -> Self {
+        Self(self.0.join("attract"))
+    }
+
+    /// Creates the directories, with that of [`Home::for_attract`], and returns that one.
+    pub(crate) fn make_for_attract(&self) -> io::Result<Self> {
+        let own = self.for_attract();
+        self.make()?;
+        file::ensure_directory(&own.0, TRAVERSABLE_DIRECTORY)?;
+        Ok(own)
     }
 
     /// Reads or creates the token that authenticates the module's scripts. It is stored, because scripts can outlive the

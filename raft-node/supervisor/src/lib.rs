@@ -5,6 +5,7 @@
 //! or leaves the cluster. Applications outlive them: the next daemon finds them in their cgroups.
 #![forbid(unsafe_code)]
 
+mod attract;
 mod context;
 mod draft;
 mod home;
@@ -22,6 +23,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use attract::Attraction;
 pub use context::{Context, Network, Settings};
 pub use draft::installation;
 use farm_consensus::Cluster;
@@ -156,6 +158,7 @@ pub struct Modules {
     pub runs: Arc<Runs>,
     volumes: Arc<Volumes>,
     keeper_ended: Notify,
+    attraction: Arc<Attraction>,
 }
 
 /// The modules that need a keeper on this node.
@@ -214,6 +217,7 @@ impl Modules {
             runs: Arc::default(),
             volumes: Arc::new(Volumes::new(storage, data_dir)),
             keeper_ended: Notify::new(),
+            attraction: Arc::default(),
         }
     }
 
@@ -241,6 +245,12 @@ impl Modules {
     pub fn volume_use(&self, name: &ModuleName) -> Option<(u64, Option<u64>)> {
         let free = self.life(name)?.replica?.free_bytes?;
         Some((free, self.volumes.written_bytes(name)))
+    }
+
+    /// The conditions of the routed addresses that the script `attract` has not moved to this node yet.
+    #[must_use]
+    pub fn attraction(&self) -> Vec<v1::Condition> {
+        self.attraction.conditions()
     }
 
     /// The status of one application on this node.
@@ -359,6 +369,10 @@ impl Modules {
         let mut pause = Duration::ZERO;
         let mut sweeper = JoinSet::new();
         sweeper.spawn(self.volumes.clone().sweep(context.clone(), self.clone()));
+        let mut holder = JoinSet::new();
+        holder.spawn(
+            self.attraction.clone().run(context.clone(), self.root.get().cloned().unwrap_or_default()),
+        );
         loop {
             states.mark_unchanged();
             for name in managed_modules(&context.cluster) {

@@ -72,8 +72,14 @@ pub async fn try_service(
         *state.modules.values().flat_map(|m| m.vips.keys()).find(|vip| vip.to_string() == request.vip)?;
     let source =
         probe_source(state, me, target, state.module_of(vip)?.1.service_at(vip, Protocol::Tcp, port)?)?;
-    let link = host.links().await.ok()?.into_iter().nth(source.link)??;
-    if !link.carrier || !link.addresses.iter().any(|net| net.addr() == source.own) {
+    let links = host.links().await.ok()?;
+    let link = links.get(source.link)?.as_ref()?;
+    // The source of an attempt through the hop is on a service link.
+    let has_source = links
+        .iter()
+        .flatten()
+        .any(|link| link.carrier && link.addresses.iter().any(|net| net.addr() == source.own));
+    if !link.carrier || !has_source {
         return None;
     }
     let service = SocketAddr::new(vip.ip, port);

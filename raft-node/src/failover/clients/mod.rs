@@ -103,7 +103,8 @@ impl Checker {
         faults
             .extend(self.resolution.check(&self.context.host, state, own.id, &reach.reached, &counts).await);
         let has_fault = !faults.is_empty();
-        let report = v1::ServiceReport { faults, routed: self.reader.routed(), peers, age_ms: 0 };
+        let report =
+            v1::ServiceReport { faults, routed: self.reader.routed(), peers, age_ms: 0, routing: None };
         self.context.results.put_services(report, now);
         has_fault
     }

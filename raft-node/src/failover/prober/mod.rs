@@ -18,6 +18,7 @@ use farm_core::lease::Timing;
 use farm_core::model::Mode;
 use farm_core::reach::{Asker, Reach};
 use farm_core::table::virtual_mac;
+use farm_dataplane::hop;
 use farm_host::links::LinkInfo;
 use farm_host::reach::{Answer, Echoes, Request};
 use farm_host::{Mac, random};
@@ -168,7 +169,11 @@ impl Prober {
         // An answer cannot reach a source address that this node no longer has.
         let has = |path: &ProbePath, from: IpAddr| {
             let link = self.links.get(path.link).and_then(Option::as_ref);
-            link.is_some_and(|link| link.addresses.iter().any(|net| net.addr() == from))
+            let is_source = |link: &LinkInfo| link.addresses.iter().any(|net| net.addr() == from);
+            // The source of a probe through the hop is on a service link.
+            link.is_some_and(|link| {
+                is_source(link) || (link.name == hop::DEVICE && self.links.iter().flatten().any(is_source))
+            })
         };
         let servers: BTreeSet<NodeId> = self.targets.keys().map(|(node, _)| *node).collect();
         let turns =
@@ -193,7 +198,7 @@ impl Prober {
                 self.asker.ask(*node, place);
             }
             match target.mode {
-                Mode::Directed => due.push(((Some(*node), *path), target.from, target.mac)),
+                Mode::Directed | Mode::Routed => due.push(((Some(*node), *path), target.from, target.mac)),
                 Mode::Flood if flooded.insert(path.vip) => {
                     due.push(((None, *path), target.from, virtual_mac(snapshot.state.cluster, path.vip)));
                 }

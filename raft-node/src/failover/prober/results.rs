@@ -13,6 +13,7 @@ pub struct ProbeResults {
     probes: Mutex<ProbeReport>,
     standings: Mutex<Standings>,
     services: Mutex<(v1::ServiceReport, BootTime)>,
+    routing: Mutex<Option<v1::RoutedReport>>,
 }
 
 /// Which servers this one reaches.
@@ -42,7 +43,13 @@ impl ProbeResults {
     #[must_use]
     pub fn services(&self) -> v1::ServiceReport {
         let (report, at) = self.services.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        v1::ServiceReport { age_ms: farm_lease::now().since(at).as_millis(), ..report }
+        let routing = self.routing.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        v1::ServiceReport { age_ms: farm_lease::now().since(at).as_millis(), routing, ..report }
+    }
+
+    /// Replaces the latest check of the routed addresses.
+    pub fn put_routing(&self, report: Option<v1::RoutedReport>) {
+        *self.routing.lock().unwrap_or_else(PoisonError::into_inner) = report;
     }
 
     /// Replaces that check by one whose counters were read `at` that time.

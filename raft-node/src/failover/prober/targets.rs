@@ -5,8 +5,10 @@ use std::net::IpAddr;
 
 use farm_core::id::NodeId;
 use farm_core::model::{Link, Membership, Mode, Node, Role, VirtualIp};
+use farm_core::routed::HOP_LINK;
 use farm_core::state::ClusterState;
 use farm_core::{Fact, fact};
+use farm_dataplane::hop;
 use farm_host::Mac;
 use farm_host::links::LinkInfo;
 use farm_traffic::is_local;
@@ -54,7 +56,16 @@ pub fn targets(state: &ClusterState, me: NodeId) -> Targets {
     let serves = |n: &&Node| n.id != me && n.role == Role::Server && n.membership == Membership::Member;
     for node in state.nodes.values().filter(serves) {
         let local = state.modules.values().filter(|m| is_local(node, m));
-        for (vip, mode) in local.flat_map(|m| &m.vips) {
+        for (module, (vip, mode)) in local.flat_map(|m| m.vips.iter().map(move |vip| (m, vip))) {
+            if *mode == Mode::Routed {
+                let is_probed = module.needs_hop(*vip) && module.link_of(*vip, node).is_some();
+                if let Some(from) = own.hop_source(vip.ip.is_ipv4()).filter(|_| is_probed) {
+                    let target =
+                        Target { mode: *mode, link: hop::DEVICE.into(), mac: state.hop_mac(node.id), from };
+                    targets.insert((node.id, ProbePath { link: HOP_LINK.into(), vip: *vip }), target);
+                }
+                continue;
+            }
             let covers = |link: &&Link| state.is_on(*vip, link);
             let here = own.links.iter().position(|link| covers(&link));
             let (Some(link), Some(there)) = (here, node.links.iter().find(covers)) else { continue };
@@ -76,8 +87,19 @@ fn source_address(own: &Link, there: &Link, ipv4: bool) -> Option<IpAddr> {
 pub fn link_faults(state: &ClusterState, me: NodeId, now: &[Option<LinkInfo>]) -> Fact {
     let Some(own) = state.nodes.get(&me) else { return Fact::default() };
     let local = || state.modules.values().filter(|m| is_local(own, m));
+    // A routed address is on several links, and only one of them must work.
+    let is_spare = |vip: VirtualIp, link: &Link| {
+        let works = |(other, now): (&Link, &Option<LinkInfo>)| {
+            other.vlan.is_none()
+                && other != link
+                && fault(&other.name, now.as_ref(), &[vip.ip.is_ipv4()]).is_none()
+        };
+        state.module_of(vip).is_some_and(|(_, m)| m.routing(vip).is_some())
+            && own.links.iter().zip(now).any(works)
+    };
     let carries = |link: &Link, ipv4| {
-        local().flat_map(|m| m.vips.keys()).any(|vip| vip.ip.is_ipv4() == ipv4 && state.is_on(*vip, link))
+        let mut vips = local().flat_map(|m| m.vips.keys()).filter(|vip| vip.ip.is_ipv4() == ipv4);
+        vips.any(|vip| state.is_on(*vip, link) && !is_spare(*vip, link))
     };
     let wrong = own.links.iter().zip(now).filter_map(|(link, now)| {
         let needed = [true, false].into_iter().filter(|ipv4| carries(link, *ipv4));
