@@ -42,6 +42,17 @@ pub enum Mode {
     Directed,
     /// The switch sends packets to all nodes, and one of them accepts.
     Flood,
+    /// The network delivers packets to any node, which forwards them through a tunnel; for several subnets, clouds and port security.
+    Routed,
+}
+
+/// What makes the network deliver a routed address.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum Attract {
+    /// BIRD or FRR announces it from the servers that may serve.
+    Route,
+    /// ARP or a static route.
+    None,
 }
 
 /// Timing: lease renewal / lease / election.
@@ -121,7 +132,18 @@ impl From<Mode> for v1::Mode {
         match value {
             Mode::Directed => Self::Directed,
             Mode::Flood => Self::Flood,
+            Mode::Routed => Self::Routed,
         }
+    }
+}
+
+impl From<Attract> for v1::Routing {
+    fn from(value: Attract) -> Self {
+        let attract = match value {
+            Attract::Route => v1::Attract::Route,
+            Attract::None => v1::Attract::None,
+        };
+        Self { attract: attract.into(), replies: v1::Replies::Any.into() }
     }
 }
 

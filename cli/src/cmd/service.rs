@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::exit::Exit;
 use crate::global::Global;
 use crate::output::Output;
-use crate::values::{Criterion, Mode, Protocol, module_name, ports, vip, vlan};
+use crate::values::{Attract, Criterion, Mode, Protocol, module_name, ports, vip, vlan};
 use crate::{render, view};
 
 /// After this time, all servers know the virtual IP, and their reports about each other include it: some lease renewals
@@ -37,6 +37,9 @@ pub enum Service {
         /// How packets reach the node that accepts them; the same for all services of a virtual IP
         #[arg(long, default_value = "directed", ignore_case = true)]
         mode: Mode,
+        /// What attracts the packets of a routed address; it applies to all its services [default: route, or as it is]
+        #[arg(long, ignore_case = true)]
+        attract: Option<Attract>,
         /// Link of a virtual IP that is in no subnet of the servers [default: their only one]
         #[arg(long, value_name = "NAME")]
         interface: Option<String>,
@@ -83,14 +86,16 @@ impl Which {
             criterion: v1::Criterion::from(criterion).into(),
             vlan: self.vlan.clone().unwrap_or_default(),
             link_address: None,
+            routing: None,
         }
     }
 }
 
 pub(crate) async fn run(command: Service, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     match command {
-        Service::Add { which, criterion, mode, interface } => {
-            add(&which, criterion, mode, interface.unwrap_or_default(), global, out).await
+        Service::Add { which, criterion, mode, attract, interface } => {
+            let service = v1::Service { routing: attract.map(v1::Routing::from), ..which.with(criterion) };
+            add(&which, service, mode, interface.unwrap_or_default(), global, out).await
         }
         Service::List => list(global, out).await,
         Service::Remove { which } => remove(&which, global, out).await,
@@ -99,13 +104,12 @@ pub(crate) async fn run(command: Service, global: &Global, out: &mut Output<'_>)
 
 async fn add(
     which: &Which,
-    criterion: Criterion,
+    service: v1::Service,
     mode: Mode,
     interface: String,
     global: &Global,
     out: &mut Output<'_>,
 ) -> Result<Exit, Error> {
-    let service = which.with(criterion);
     let said = format!("{} serves {}", which.module, render::service(&service));
     let daemon = Daemon::connect(global).await?;
     let is_new = !out.json && !is_served(&daemon, &service).await;

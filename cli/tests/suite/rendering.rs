@@ -266,6 +266,7 @@ fn a_service_says_its_vlan() {
         criterion: v1::Criterion::SourceAddress.into(),
         vlan: vlan.into(),
         link_address: None,
+        routing: None,
     };
     assert_eq!(render::service(&service("192.0.2.100", "30")), "192.0.2.100:80/tcp vlan 30");
     assert_eq!(render::service(&service("2001:db8::1", "")), "[2001:db8::1]:80/tcp");

@@ -85,6 +85,7 @@ fn module() -> v1::ModuleStatus {
         port,
         ports: String::new(),
         link_address: None,
+        routing: None,
         criterion: v1::Criterion::SourceAddress.into(),
         vlan: String::new(),
     };

@@ -100,6 +100,8 @@ object! {
         criterion: Option<i32> = v1::Criterion::SHAPE,
         /// `directed` by default.
         mode: Option<i32> = v1::Mode::SHAPE,
+        /// For a routed address: `route` or `none`. By default `route`, or as it is.
+        attract: Option<i32> = v1::Attract::SHAPE,
         /// The link of an address that is in no subnet of the servers, if several are possible.
         interface: String = Shape::Text,
     }
@@ -109,13 +111,16 @@ impl TryFrom<ServiceSetting> for v1::ServiceAddRequest {
     type Error = Problem;
 
     fn try_from(setting: ServiceSetting) -> Result<Self> {
-        let ServiceSetting { module, vip, port, ports, vlan, protocol, criterion, mode, interface } = setting;
+        let ServiceSetting { module, vip, port, ports, vlan, protocol, criterion, mode, attract, interface } =
+            setting;
         let port = port
             .or((!ports.is_empty()).then_some(0))
             .ok_or_else(|| Problem::bad_request("port is required"))?;
         let protocol = protocol.unwrap_or(v1::Protocol::Tcp.into());
         let criterion = criterion.unwrap_or(v1::Criterion::SourceAddress.into());
-        let service = Some(v1::Service { vip, protocol, port, ports, criterion, vlan, link_address: None });
+        let routing = attract.map(|attract| v1::Routing { attract, replies: v1::Replies::Any.into() });
+        let service =
+            Some(v1::Service { vip, protocol, port, ports, criterion, vlan, link_address: None, routing });
         Ok(Self { module, service, mode: mode.unwrap_or(v1::Mode::Directed.into()), interface })
     }
 }

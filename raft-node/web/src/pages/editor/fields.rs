@@ -119,10 +119,7 @@ pub(super) struct Fields {
 
 impl Fields {
     pub(super) fn of(t: Texts, text: &SettingsText) -> Self {
-        let vip = |table: TablePath| {
-            vec![Setting::new(text, table.key("address"), numbered(t.vip(), table), "").hint(t.vip_hint())]
-        };
-        let vips: Vec<Row> = text.list("vip").into_iter().map(vip).collect();
+        let vips: Vec<Row> = text.list("vip").into_iter().map(|table| vip(t, text, table)).collect();
         let services: Vec<Row> =
             text.list("service").into_iter().map(|table| service(t, text, table, &vips)).collect();
         let is_shown = |key: &Key| vips.iter().chain(&services).flatten().any(|field| field.source == *key);
@@ -230,6 +227,27 @@ fn numbered(label: String, table: TablePath) -> String {
     }
 }
 
+/// The address comes first. The keys of a routed address have fields once it is routed.
+fn vip(t: Texts, text: &SettingsText, table: TablePath) -> Row {
+    let field = |key, label, default| Setting::new(text, table.key(key), numbered(label, table), default);
+    let modes = [("directed", t.directed()), ("flood", t.flood()), ("routed", t.routed())];
+    let mut row = vec![
+        field("address", t.vip(), "").hint(t.vip_hint()),
+        field("mode", t.mode(), "directed").among(modes).hint(t.mode_hint()),
+    ];
+    if row[1].value == "routed" {
+        let ways = [("route", t.by_route()), ("script", t.by_script()), ("none", t.by_nothing())];
+        row.push(field("attract", t.attract(), "route").among(ways));
+        if text.get(&TablePath::Root.key("kind")) == Some("mirror") {
+            row.push(
+                field("replies", t.replies(), "any")
+                    .among([("any", t.any_server()), ("holder", t.only_primary())]),
+            );
+        }
+    }
+    row
+}
+
 fn service(t: Texts, text: &SettingsText, table: TablePath, vips: &[Row]) -> Row {
     let field = |key, label| Setting::new(text, table.key(key), numbered(label, table), "");
     let mut row = vec![
@@ -239,7 +257,9 @@ fn service(t: Texts, text: &SettingsText, table: TablePath, vips: &[Row]) -> Row
     if vips.len() > 1 || text.get(&table.key("vip")).is_some() {
         row.push(
             field("vip", t.on_vip()).among(
-                vips.iter().flatten().filter_map(|vip| Some((text.get(&vip.key)?, vip.value.clone()))),
+                vips.iter()
+                    .filter_map(|row| row.first())
+                    .filter_map(|vip| Some((text.get(&vip.key)?, vip.value.clone()))),
             ),
         );
     }

@@ -169,7 +169,11 @@ impl View<'_> {
             .coded_fact
             .as_ref()
             .filter(|fact| fact.code.starts_with("vip"))?;
-        self.fields.vips.iter().flatten().find(|vip| fact.values.iter().any(|value| value.text == vip.value))
+        self.fields
+            .vips
+            .iter()
+            .filter_map(|row| row.first())
+            .find(|vip| fact.values.iter().any(|value| value.text == vip.value))
     }
 }
 

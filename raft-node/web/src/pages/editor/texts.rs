@@ -33,6 +33,19 @@ crate::language::texts! {
     vip = "Virtual IP", "Adresse IP virtuelle";
     vip_hint = "Clients connect to this address. Choose an unused one in the subnet of the servers.",
         "Les clients se connectent à cette adresse. Choisissez-en une libre dans le sous-réseau des serveurs.";
+    mode = "Delivery", "Acheminement";
+    mode_hint = "Choose routed if the servers are in several subnets, in a cloud, or behind port security.",
+        "Choisissez routed si les serveurs sont dans plusieurs sous-réseaux, dans un cloud ou derrière une sécurité des ports.";
+    directed = "directed: one subnet", "directed : un seul sous-réseau";
+    flood = "flood: the switch sends to all servers", "flood : le commutateur envoie à tous les serveurs";
+    routed = "routed: through a tunnel", "routed : par un tunnel";
+    attract = "Packets arrive by", "Les paquets arrivent par";
+    by_route = "BGP, with BIRD or FRR", "BGP, avec BIRD ou FRR";
+    by_script = "the script bin/attract", "le script bin/attract";
+    by_nothing = "ARP or a static route", "ARP ou une route statique";
+    replies = "Replies come from", "Les réponses viennent de";
+    any_server = "any server", "n’importe quel serveur";
+    only_primary = "the primary only", "seulement le primaire";
     not_an_address = "Enter an IPv4 or IPv6 address, without a port or a prefix length.",
         "Saisissez une adresse IPv4 ou IPv6, sans port ni longueur de préfixe.";
     port = "Port", "Port";
