@@ -2,7 +2,7 @@
 # A farm of two servers and a witness loses a server and goes on serving. test-kernel.sh runs this on a stock kernel, in a
 # machine that has nothing but the programs it needs.
 #
-#   kernel-farm.sh FARM-LAB directed|flood [CHECK...]
+#   kernel-farm.sh FARM-LAB directed|flood|routed [CHECK...]
 #
 # The checks are those with which `farmd doctor` must name what this kernel lacks: flood_mode, jumbo_frames.
 set -eu

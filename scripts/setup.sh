@@ -10,18 +10,18 @@ cd "$(dirname "$0")/.."
 BUILD=(gcc libc6-dev)
 PACKAGES=("${BUILD[@]}" xz-utils)
 DEMO=("${BUILD[@]}" iproute2 nftables nginx-light)
-# The fuzzer's library is C++; crashes of disks need file systems; stock kernels boot in QEMU; small applications of modules; a browser.
+# The fuzzer's library is C++; crashes of disks need file systems; stock kernels boot in QEMU; small applications of modules; a browser; BGP.
 TEST=("${DEMO[@]}" g++ ethtool e2fsprogs curl openssl iputils-ping bpftool busybox-static apache2-bin qemu-system-x86 cpio kmod
-    chromium chromium-driver)
+    chromium chromium-driver bird2)
 # The guests of the mirror lab; their applications are installed inside. Some of their disks have XFS.
 MIRRORS=("${TEST[@]}" debootstrap zstd xfsprogs xz-utils)
-# Applications in containers and in Java, a load balancer in front of a farm, a server with systemd, servers that need ranges of ports, a pair to switch over, the role for Ansible.
+# Applications in containers and in Java, a load balancer in front of a farm, a server with systemd, servers that need ranges of ports, a pair to switch over, the role for Ansible, FRR.
 TEST_ALL=("${MIRRORS[@]}" media-types podman runc haproxy tomcat10 openssh-client rpm xz-utils zip vsftpd tftpd-hpa keepalived
-    ansible-core)
+    ansible-core frr)
 # Small disks, the API, a supervised application; faults of filters, disks and clocks.
 CHAOS=("${DEMO[@]}" ethtool e2fsprogs curl busybox-static bpftool strace libfaketime)
 # What Farm is compared with.
-BENCH=("${DEMO[@]}" ethtool bpftool iptables keepalived haproxy wrk)
+BENCH=("${DEMO[@]}" ethtool bpftool iptables keepalived haproxy wrk bird2)
 # A Rust compiler whose `core` can be built for BPF, and the LLVM that bpf-linker links.
 FILTER=("${BUILD[@]}" rustc-web rust-web-src cargo-web llvm-22 llvm-22-dev libllvm22)
 BPF_LINKER_VERSION=0.13.0

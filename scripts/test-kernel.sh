@@ -80,6 +80,7 @@ farm() {
     local farm=("$PWD/scripts/kernel-farm.sh" "$built/farm-lab")
     scripts/on-kernel.sh "${machine[@]}" --module nft_counter "${OLD[@]}" "${farm[@]}" directed flood_mode jumbo_frames
     scripts/on-kernel.sh "${machine[@]}" 6.1 "${farm[@]}" directed
+    scripts/on-kernel.sh "${machine[@]}" --module vxlan --module nft_fwd_netdev 6.1 "${farm[@]}" routed
     # Like Linux 5.15, which has flood mode but no multi-buffer XDP.
     scripts/on-kernel.sh "${machine[@]}" --with "${farm[0]}" 6.1 env FARM_WITHOUT_XDP_FRAGS=1 "${farm[@]}" flood jumbo_frames
 }

@@ -54,3 +54,24 @@ fn a_standby_application_moves_and_never_runs_beside_a_running_daemon() {
     let round = play_and_pass(&plan);
     assert!(round.judgement.coverage.count(Situation::StandbyTookOver) > 0);
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_routed_address_keeps_its_promises_under_faults() {
+    let lasts = Span::seconds(2);
+    let plan = Plan::quiet(3, Mode::Routed)
+        .at(0, 0, Fault::Pause(Target::Leader, Threads::All, lasts))
+        .at(1, 0, Fault::Isolate(Target::Leader, lasts))
+        .at(2, 0, Fault::Restart(Target::Machine(1), lasts));
+    let folder = tempfile::tempdir().unwrap();
+    let round = Round::play(&plan, folder.path());
+    assert_eq!(
+        round.judgement.verdict(),
+        Verdict::Passed,
+        "{}\n{}",
+        round.summary(),
+        folder.keep().display()
+    );
+    let reached = [Situation::OwnerPausedPastLease, Situation::ConnectionSurvived];
+    assert_eq!(round.judgement.coverage.missing(&reached), []);
+}

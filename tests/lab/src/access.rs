@@ -72,7 +72,7 @@ impl Lab {
     /// # Errors
     /// The cluster refused.
     pub fn join_without_token(&self, node: Place, member: Place) -> Result<()> {
-        self.farmctl(node, &["node", "join", &member.address().to_string()]).map(drop)
+        self.farmctl(node, &["node", "join", &self.spec.address(member).to_string()]).map(drop)
     }
 
     /// Allows reading without a login, and waits until every running member knows that.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 use farm_lab::process::Process;
-use farm_lab::{LabName, Mode, Place, Profile, demo};
+use farm_lab::{LabName, Mode, Place, Profile, Routing, demo};
 
 /// Name of the lab that needs no name.
 pub const DEFAULT_LAB: &str = "default";
@@ -128,6 +128,9 @@ pub struct Up {
     /// The last node votes and serves nothing.
     #[arg(long)]
     pub witness: bool,
+    /// Put each node into a subnet of its own, behind a router with ECMP, in routed mode; the nodes run this routing daemon.
+    #[arg(long, value_enum, value_name = "DAEMON", conflicts_with = "mode")]
+    pub subnets: Option<Routing>,
     /// Machines and cables only: no daemons.
     #[arg(long)]
     pub bare: bool,

@@ -31,7 +31,7 @@ impl Lab {
         command.args(["echo", "--node", &number.to_string(), "--port", &port.to_string()]);
         let log = self.directory(node)?.join("echo.log");
         let process = self.spawn(node, Role::Echo, &mut command, &log)?;
-        let target = (node.address(), port);
+        let target = (self.spec.address(node), port);
         shell::await_value(&format!("the echo server of {node} listens"), LIMIT, || {
             ensure!(process.alive(), "it ended: {}", crate::node::tail(&log));
             self.namespace(node).run(|| Ok(std::net::TcpStream::connect(target).ok().map(drop)))

@@ -13,6 +13,7 @@ use crate::names::{FIRST_VIP, Place};
 use crate::node::{WEB_PORT, successful, tail};
 use crate::record::{LAB_DIR, all_labs};
 use crate::shell;
+use crate::subnets::Routing;
 
 /// Buckets of a module.
 pub const BUCKETS: u32 = 4096;
@@ -343,6 +344,7 @@ impl Lab {
     /// # Errors
     /// The first step that failed.
     pub fn run_cluster(&self) -> Result<()> {
+        [Place::Router].into_iter().chain(self.servers()).try_for_each(|place| self.start_routing(place))?;
         for node in self.nodes() {
             self.spawn_farmd(node)?;
         }
@@ -369,6 +371,13 @@ impl Lab {
     pub fn add_web_service_by(&self, criterion: &str) -> Result<()> {
         self.add_service_by(WEB_PORT, criterion)?;
         let all: Vec<Place> = self.servers().collect();
+        match self.spec.subnets {
+            Some(Routing::Bird | Routing::Frr) => self.await_next_hops(FIRST_VIP, &all)?,
+            Some(Routing::Manual) => {
+                self.set_route(FIRST_VIP, &all.iter().map(|node| (*node, 1)).collect::<Vec<_>>())?;
+            }
+            None => {}
+        }
         let what = "every server serves its share of the web service";
         let settled = |s: &Status| s.settled(WEB_MODULE, &all) && s.at_rest();
         self.await_status(Place::Node(1), what, shell::LIMIT, settled).map(drop)
@@ -386,7 +395,10 @@ impl Lab {
         let (vip, port) = (FIRST_VIP.to_string(), port.to_string());
         let service = ["--module", WEB_MODULE, "--vip", &vip, "--protocol", "tcp", "--port", &port];
         let how = ["--criterion", criterion, "--mode", self.spec.mode.name()];
-        let args: Vec<&str> = ["service", "add"].into_iter().chain(service).chain(how).collect();
+        let mut args: Vec<&str> = ["service", "add"].into_iter().chain(service).chain(how).collect();
+        if self.spec.subnets == Some(Routing::Manual) {
+            args.extend(["--attract", "none"]);
+        }
         self.farmctl(Place::Node(1), &args).map(drop)
     }
 }

@@ -20,6 +20,7 @@ use crate::names::{LabName, NODES_MAX, Place};
 use crate::netns::NetNs;
 use crate::process::Process;
 use crate::record::{self, Directory, Record};
+use crate::subnets::Routing;
 use crate::{disk, shell, topology};
 
 /// Killed processes are gone when the kernel has freed what they had.
@@ -33,6 +34,8 @@ pub enum Mode {
     Directed,
     /// To all nodes; one accepts.
     Flood,
+    /// To any node, which sends them on through a tunnel.
+    Routed,
 }
 
 impl Mode {
@@ -42,6 +45,7 @@ impl Mode {
         match self {
             Self::Directed => "directed",
             Self::Flood => "flood",
+            Self::Routed => "routed",
         }
     }
 }
@@ -100,6 +104,9 @@ pub struct Spec {
     /// Is the last node a witness, which runs without any privilege?
     #[serde(default)]
     pub witness: bool,
+    /// Set if each node has a subnet of its own, behind the router.
+    #[serde(default)]
+    pub subnets: Option<Routing>,
 }
 
 impl Spec {
@@ -107,7 +114,16 @@ impl Spec {
     #[must_use]
     pub fn new(name: LabName, nodes: u8) -> Self {
         let (mode, profile) = (Mode::Directed, Profile::Fast);
-        Self { name, nodes, mode, profile, second_network: false, native: false, witness: false }
+        Self {
+            name,
+            nodes,
+            mode,
+            profile,
+            second_network: false,
+            native: false,
+            witness: false,
+            subnets: None,
+        }
     }
 
     /// The same in another mode.
@@ -138,6 +154,12 @@ impl Spec {
     #[must_use]
     pub fn witness(self) -> Self {
         Self { witness: true, ..self }
+    }
+
+    /// The same in routed mode, with a subnet for each node.
+    #[must_use]
+    pub fn subnets(self, routing: Routing) -> Self {
+        Self { mode: Mode::Routed, subnets: Some(routing), ..self }
     }
 
     /// Is `node` the witness?

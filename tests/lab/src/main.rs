@@ -64,7 +64,9 @@ fn bring_up(up: Up) -> Result<()> {
         second_network: up.second_network,
         native: up.native,
         witness: up.witness,
+        subnets: None,
     };
+    let spec = up.subnets.into_iter().fold(spec, Spec::subnets);
     let (lab, name) = (Lab::build(spec.clone())?, spec.name);
     let running = if up.bare { Ok(()) } else { lab.run_farm() };
     let running = running.and_then(|()| up.console.then(|| lab.open_console()).transpose());

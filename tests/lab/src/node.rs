@@ -55,7 +55,9 @@ struct Interfaces {
 fn configuration(spec: &Spec, node: Place, home: &Path, secret: PathBuf) -> Result<String> {
     let host = node.host().with_context(|| format!("{node} is no node"))?;
     let networks = [Network::Lan].into_iter().chain(spec.second_network.then_some(Network::Second));
-    let address = networks.map(|network| Address { network: network.name(), ip: network.address(host) });
+    let ip =
+        |network| if network == Network::Lan { spec.address(node) } else { Network::Second.address(host) };
+    let address = networks.map(|network| Address { network: network.name(), ip: ip(network) });
     let witness = spec.is_witness(node);
     let service = if witness { Vec::new() } else { vec![Network::Lan.interface()] };
     let config = Config {
@@ -322,6 +324,7 @@ impl Lab {
     /// Something does not start.
     pub fn power_on(&self, node: Place) -> Result<()> {
         self.heal(node)?;
+        self.start_routing(node)?;
         self.start_nginx(node)?;
         self.start_farmd(node).map(drop)
     }
@@ -337,7 +340,7 @@ impl Lab {
         let mut command = self.namespace(node).command("nginx")?;
         command.arg("-c").arg(&config).arg("-e").arg(home.join("nginx.log"));
         let process = self.spawn(node, Role::Nginx, &mut command, &home.join("nginx.log"))?;
-        let target = (node.address(), WEB_PORT);
+        let target = (self.spec.address(node), WEB_PORT);
         let listens = || {
             ensure!(process.alive(), "nginx on {node} ended: {}", tail(&home.join("nginx.log")));
             self.namespace(node).run(|| Ok(std::net::TcpStream::connect(target).ok().map(drop)))

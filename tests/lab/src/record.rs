@@ -39,6 +39,8 @@ pub enum Role {
     Echo,
     /// Forwards a port of the host to the console, and keeps some clients busy.
     Visit,
+    /// BIRD, or a daemon of FRR.
+    Routing,
 }
 
 /// A process that the lab started.

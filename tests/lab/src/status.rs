@@ -67,7 +67,7 @@ impl LabStatus {
         let pid = |node, role| record.running(node, role).map(|process| process.pid);
         let node = |node: Place| NodeProcesses {
             name: node,
-            address: node.address(),
+            address: record.spec.address(node),
             farmd: pid(node, Role::Farmd),
             nginx: pid(node, Role::Nginx),
         };

@@ -6,7 +6,8 @@
 //!  ──┴───────┴───────┴───────┴────────┴──  bridge `lan` in the namespace `switch`, 10.77.0.0/24
 //! ```
 //!
-//! Every IPv4 address has a twin in IPv6: fd77::1 and fd88::1 at the router, fd77::/64 on the bridge.
+//! Every IPv4 address has a twin in IPv6: fd77::1 and fd88::1 at the router, fd77::/64 on the bridge. With [`Spec::subnets`], the
+//! cable of each node ends on a bridge of its own instead, which has a cable to the router.
 
 use std::fmt::Write;
 use std::os::fd::AsRawFd;
@@ -19,7 +20,7 @@ use farm_dataplane::bpf::{self, insn};
 use crate::lab::Spec;
 use crate::names::{Family, Network, Place};
 use crate::netns::NetNs;
-use crate::shell;
+use crate::{shell, subnets};
 
 /// Neither IPv6 address detection, nor advertised routes, nor redirects: a lab is ready at once, and the router stays
 /// the router.
@@ -61,6 +62,9 @@ pub fn build(spec: &Spec) -> Result<()> {
         Place::nodes(spec.nodes).try_for_each(|node| plug_in(spec, node, Network::Second))?;
     }
     connect_remote(spec)?;
+    if spec.subnets.is_some() {
+        subnets::build(spec)?;
+    }
     add_routes(spec)?;
     add_crowds(spec)?;
     Place::all(spec.nodes).try_for_each(|place| settle(spec, place))
@@ -99,10 +103,12 @@ fn plug_in(spec: &Spec, place: Place, network: Network) -> Result<()> {
         without_checksum_offload(&switch, &port)?;
         with_program(&switch, &port)?;
     }
+    let (address, address6) = match spec.subnet_of(place).filter(|_| network == Network::Lan) {
+        Some(subnet) => (subnet.address(host), subnet.address6(host)),
+        None => (network.address(host), network.address6(host)),
+    };
     own.ip(&format!(
-        "link set dev {interface} up\naddr add {}/24 dev {interface}\naddr add {}/64 dev {interface} nodad\n",
-        network.address(host),
-        network.address6(host)
+        "link set dev {interface} up\naddr add {address}/24 dev {interface}\naddr add {address6}/64 dev {interface} nodad\n"
     ))
 }
 
@@ -144,6 +150,10 @@ fn add_routes(spec: &Spec) -> Result<()> {
         let (gateway, gateway6) = match place {
             Place::Remote => ("10.88.0.1", "fd88::1"),
             Place::Node(_) | Place::Client | Place::Router | Place::Switch => ("10.77.0.1", "fd77::1"),
+        };
+        let (gateway, gateway6) = match spec.subnet_of(place) {
+            Some(subnet) => (subnet.router().to_string(), subnet.router6().to_string()),
+            None => (gateway.to_owned(), gateway6.to_owned()),
         };
         let batch = format!("route add default via {gateway}\nroute add default via {gateway6}\n");
         place.namespace(&spec.name).ip(&batch)?;

@@ -136,6 +136,7 @@ fn make_install_puts_everything_where_the_system_looks() -> Result<()> {
             "lib/sysctl.d/99-farm-sysctl.conf",
             "share/farm/farmd.toml",
             "share/farm/witness.toml",
+            "share/farm/routing/bird.conf",
             "share/farm/modules/nginx/module.toml",
             "share/farm/modules/nginx/bin/server",
             "share/doc/farm/copyright",

@@ -45,6 +45,7 @@ mod released;
 mod resets;
 mod restart;
 mod rolling;
+mod routed;
 mod safekit;
 mod secrets;
 mod served;

@@ -67,7 +67,7 @@ fn download(farm: &Farm, service: Service, clients: &[SocketAddr]) -> Result<()>
     only_the_holder_hears(&testimony, service.at, &holders)?;
     let between = sent_on(&testimony, vip);
     match farm.spec().mode {
-        Mode::Directed => ensure!(between > 0, "void: every error reached its node by chance"),
+        Mode::Directed | Mode::Routed => ensure!(between > 0, "void: every error reached its node by chance"),
         Mode::Flood => ensure!(between == 0, "a node sent on what everybody has"),
     }
     let case = Case { vips: vec![vip], virtual_mac: farm.virtual_mac(vip)?, ..Case::default() };

@@ -160,7 +160,7 @@ impl Walk<'_> {
     fn check_explained(self, asked: Place, owner: Place, said: &Explained) -> Result<()> {
         let expected = match (asked == owner, self.farm.spec().mode) {
             (true, _) => "accept_owner",
-            (false, Mode::Directed) => "forward_owner",
+            (false, Mode::Directed | Mode::Routed) => "forward_owner",
             (false, Mode::Flood) => "not_owner",
         };
         let agreed = said.agree && said.decided == expected && said.program == expected;

@@ -55,7 +55,8 @@ impl Plan {
     pub fn random(seed: u64) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed);
         let nodes = if rng.u8(0..4) == 0 { 5 } else { 3 };
-        let mut plan = Self::quiet(nodes, if rng.bool() { Mode::Flood } else { Mode::Directed });
+        let forwarding = if seed.is_multiple_of(3) { Mode::Routed } else { Mode::Directed };
+        let mut plan = Self::quiet(nodes, if rng.bool() { Mode::Flood } else { forwarding });
         plan.schedule.seed = seed;
         let mut draw = Draw { rng, nodes };
         for episode in 0..EPISODES {
@@ -65,7 +66,7 @@ impl Plan {
     }
 
     /// The same faults on a farm that also runs `released`. Every procedure becomes an upgrade or a downgrade. Such a
-    /// farm has neither users nor the HTTPS API.
+    /// farm has neither users nor the HTTPS API, and no routed addresses.
     pub fn mixed_with(mut self, released: &Path) -> Self {
         for (_, fault) in &mut self.schedule.faults {
             match fault {
@@ -74,7 +75,8 @@ impl Plan {
                 _ => {}
             }
         }
-        Self { released: Some(released.into()), ..self }
+        let mode = if self.mode == Mode::Routed { Mode::Directed } else { self.mode };
+        Self { released: Some(released.into()), mode, ..self }
     }
 
     /// The same plan with only the faults at these positions in the schedule of its seed.

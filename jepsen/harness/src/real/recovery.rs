@@ -84,8 +84,10 @@ pub fn await_protected(lab: &Lab, node: Place) -> Result<PathBuf> {
         shell::run(lab.command(node, "nft")?.args(["list", "table", "inet", "farm"]))?;
         let interface = shell::run(lab.command(node, "ip")?.args(["link", "show", "dev", "eth0"]))?;
         ensure!(interface.contains("prog/xdp"), "{node} has no filter");
+        // The hop has a link too.
+        let name = format!("link-{}", interface.split(':').next().unwrap_or_default());
         let mut pins = fs::read_dir(lab.spec().pin_dir(node))?.flatten();
-        let link = pins.find(|pin| pin.file_name().to_string_lossy().starts_with("link-"));
+        let link = pins.find(|pin| pin.file_name().to_string_lossy() == name);
         link.map(|pin| pin.path()).with_context(|| format!("the filter of {node} is not pinned"))
     })
 }

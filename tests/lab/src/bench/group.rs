@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::case::Case;
 use super::cluster::Cluster;
-use super::{flips, flows, frames, http, idle, margins, resets, scale, verdict, vrrp};
+use super::{flips, flows, frames, http, idle, margins, resets, routed, scale, verdict, vrrp};
 use crate::lab::Mode;
 
 /// Figures that are measured together.
@@ -32,6 +32,8 @@ pub(super) enum Group {
     Http,
     /// Long-lived connections through changes.
     Flows,
+    /// A routed address in three subnets, against plain ECMP.
+    Routed,
     /// Lease margins with every core busy.
     BusyCores,
 }
@@ -51,7 +53,7 @@ impl Group {
             .chain(pairs)
             .chain(alone)
             .chain(rivals)
-            .chain([Self::Http, Self::Flows, Self::Resets, Self::BusyCores])
+            .chain([Self::Http, Self::Flows, Self::Routed, Self::Resets, Self::BusyCores])
             .chain(vrrp::Rival::QUICKEST.map(Self::Steady))
     }
 
@@ -59,6 +61,7 @@ impl Group {
     pub(super) fn mode(self) -> Mode {
         match self {
             Self::Failover(_, mode, _) => mode,
+            Self::Routed => Mode::Routed,
             Self::CommitToFlip
             | Self::Idle
             | Self::Verdict
@@ -101,6 +104,7 @@ impl fmt::Display for Group {
             Self::Resets => f.write_str(resets::NAME),
             Self::Http => f.write_str(http::NAME),
             Self::Flows => f.write_str(flows::NAME),
+            Self::Routed => f.write_str(routed::NAME),
             Self::BusyCores => f.write_str(margins::NAME),
         }
     }

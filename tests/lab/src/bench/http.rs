@@ -18,10 +18,10 @@ use crate::{BUCKETS, FIRST_VIP, WEB_MODULE, WEB_PORT, shell};
 /// Name of the group.
 pub(super) const NAME: &str = "http";
 /// The web server of this node answers everything.
-const SERVER: Place = Place::Node(1);
+pub(super) const SERVER: Place = Place::Node(1);
 /// The node that runs the proxy, and at which forwarded frames enter the farm.
-const OTHER: Place = Place::Node(2);
-const PROXY_PORT: u16 = 8080;
+pub(super) const OTHER: Place = Place::Node(2);
+pub(super) const PROXY_PORT: u16 = 8080;
 /// Rounds of all ways, at most.
 const ROUNDS_MAX: usize = 5;
 /// Of wrk, each time.
@@ -43,17 +43,17 @@ enum Way {
 
 /// Is a connection used again?
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Reuse {
+pub(super) enum Reuse {
     KeepAlive,
     Close,
 }
 
 /// What wrk says.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Run {
+pub(super) struct Run {
     p50_us: f64,
     p99_us: f64,
-    per_second: f64,
+    pub(super) per_second: f64,
 }
 
 impl Way {
@@ -86,9 +86,9 @@ impl Way {
 }
 
 impl Reuse {
-    const ALL: [Self; 2] = [Self::KeepAlive, Self::Close];
+    pub(super) const ALL: [Self; 2] = [Self::KeepAlive, Self::Close];
 
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::KeepAlive => "keep-alive",
             Self::Close => "connection-each",
@@ -105,7 +105,7 @@ pub(super) fn measure(name: &LabName, runs: usize) -> Result<Vec<Figure>> {
         let still = status.module(WEB_MODULE).is_some_and(|m| m.open_changes == 0);
         still && status.buckets(WEB_MODULE, SERVER) == BUCKETS
     })?;
-    start_haproxy(&lab)?;
+    start_haproxy(&lab, Way::Haproxy.target(), Way::Direct.target())?;
     let mut found: BTreeMap<(Reuse, Way), Vec<Run>> = BTreeMap::new();
     for _ in 0..runs.min(ROUNDS_MAX) {
         for reuse in Reuse::ALL {
@@ -127,12 +127,16 @@ fn load(lab: &Lab, way: Way, reuse: Reuse) -> Result<Run> {
     let mac = mac_text(way.entry().mac(Network::Lan).context("a node is on the link")?);
     let entry = format!("neigh replace {FIRST_VIP} dev eth0 lladdr {mac} nud permanent\n");
     lab.namespace(Place::Client).ip(&entry)?;
+    wrk(lab, way.target(), reuse)
+}
+
+pub(super) fn wrk(lab: &Lab, target: SocketAddr, reuse: Reuse) -> Result<Run> {
     let mut wrk = lab.namespace(Place::Client).command("wrk")?;
     wrk.args(["--threads", "1", "--connections", CONNECTIONS, "--duration", SECONDS, "--latency"]);
     if reuse == Reuse::Close {
         wrk.args(["--header", "Connection: close"]);
     }
-    let printed = shell::run(wrk.arg(format!("http://{}/", way.target())))?;
+    let printed = shell::run(wrk.arg(format!("http://{target}/")))?;
     parse(&printed)
 }
 
@@ -174,12 +178,11 @@ fn figures((reuse, way): (Reuse, Way), runs: &[Run], direct: &[Run]) -> Vec<Figu
     ]
 }
 
-fn start_haproxy(lab: &Lab) -> Result<()> {
+pub(super) fn start_haproxy(lab: &Lab, listens: SocketAddr, server: SocketAddr) -> Result<()> {
     /// It listens at once; a busy machine gets more.
     const LIMIT: Duration = Duration::from_secs(20);
     let home = lab.directory(OTHER)?;
     let config = home.join("haproxy.cfg");
-    let (listens, server) = (Way::Haproxy.target(), Way::Direct.target());
     let text = format!(
         "global\n  maxconn 4096\n  nbthread 1\ndefaults\n  mode http\n  timeout connect 5s\n  timeout client 30s\n  \
          timeout server 30s\nlisten web\n  bind {listens}\n  server nginx {server}\n"

@@ -18,6 +18,7 @@ mod margins;
 mod notice;
 mod report;
 mod resets;
+mod routed;
 mod scale;
 mod series;
 mod stats;
@@ -117,6 +118,7 @@ impl Stage<'_> {
             Group::BusyCores => self.once(group, |lab| margins::measure(lab, busy)),
             Group::Verdict => self.apart(group, |_| verdict::measure()),
             Group::Http => self.apart(group, |name| http::measure(name, runs)),
+            Group::Routed => self.apart(group, |name| routed::measure(name, runs)),
             Group::Flows => self.apart(group, flows::measure),
             Group::Scale => self.apart(group, |name| scale::measure(name, runs)),
             Group::Vrrp(rival) => self.apart(group, |name| vrrp::measure(name, runs, rival)),

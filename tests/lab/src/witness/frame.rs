@@ -90,6 +90,18 @@ impl Frame {
         Some(Self { source, destination, content: content.unwrap_or(Content::Other) })
     }
 
+    /// The same, but a frame of the hop has the content of the frame inside it.
+    #[must_use]
+    pub fn parse_tunnelled(bytes: &[u8]) -> Option<Self> {
+        /// Ethernet, IPv4, UDP and VXLAN.
+        const HEADERS: usize = 14 + 20 + 8 + 8;
+        let outer = Self::parse(bytes)?;
+        let is_hop =
+            matches!(outer.content, Content::Udp(_, SocketAddr::V4(to)) if to.port() == crate::HOP_PORT);
+        let inner = bytes.get(HEADERS..).filter(|_| is_hop).and_then(Self::parse);
+        Some(inner.map_or(outer, |inner| Self { content: inner.content, ..outer }))
+    }
+
     /// The address that it is for; `None` where that was not read, and where neighbours are asked for and told.
     #[must_use]
     pub fn destination_address(&self) -> Option<IpAddr> {
@@ -159,6 +171,18 @@ mod tests {
             assert_eq!(read.source, Mac([2, 0, 0, 0, 0, 2]));
             assert_eq!(read.destination_address(), Some(segment.destination.ip()));
         }
+    }
+
+    #[test]
+    fn only_the_port_of_the_hop_is_unwrapped() {
+        let syn = frame(IPV6, &packet::v6(6, &[0x9c, 0x40, 0, 80, 0, 0, 0, 7, 0, 0, 0, 9, 0x50, 0x02]));
+        let read = |port: u16| {
+            let ip = [0x45, 0, 0, 0, 0, 0, 0, 0, 64, 17, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2];
+            let outer = [&ip[..], &[0, 1], &port.to_be_bytes(), &[0; 12], &syn].concat();
+            Frame::parse_tunnelled(&frame(IPV4, &outer)).expect("long enough").content
+        };
+        assert!(matches!(read(crate::HOP_PORT), Content::Tcp(segment) if segment.sequence == 7));
+        assert!(matches!(read(53), Content::Udp(..)));
     }
 
     #[test]

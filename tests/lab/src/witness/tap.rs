@@ -23,9 +23,9 @@ use nix::time::ClockId;
 
 use super::frame::Frame;
 use super::time::{BootTime, nanoseconds};
-use crate::lab::Lab;
+use crate::lab::{Lab, Mode};
 use crate::names::{Network, Place};
-use crate::shell;
+use crate::{HOP_PORT, shell};
 
 /// Headers only: Ethernet, the longest IPv4 header or some extension headers of IPv6, the shortest TCP header, and what
 /// an error quotes of these.
@@ -184,6 +184,8 @@ struct Tap {
     socket: OwnedFd,
     interfaces: BTreeMap<usize, Place>,
     side: Side,
+    /// The node, if it has a hop. Its device may be created at any time, so its index is not known.
+    routed: Option<Place>,
 }
 
 fn taps(lab: &Lab, vips: &[IpAddr]) -> Result<Vec<Tap>> {
@@ -198,7 +200,9 @@ fn taps(lab: &Lab, vips: &[IpAddr]) -> Result<Vec<Tap>> {
 }
 
 fn open(lab: &Lab, inside: Place, names: Vec<(String, Place)>, side: Side, vips: &[IpAddr]) -> Result<Tap> {
-    let filter = filter(vips);
+    let is_routed = lab.spec().mode == Mode::Routed;
+    let filter = filter(vips, is_routed && side == Side::Cable);
+    let routed = Some(inside).filter(|_| is_routed && side == Side::Machine);
     lab.namespace(inside).run(|| {
         let index =
             |name: &str| nix::net::if_::if_nametoindex(name).with_context(|| format!("{name} of {inside}"));
@@ -210,12 +214,13 @@ fn open(lab: &Lab, inside: Place, names: Vec<(String, Place)>, side: Side, vips:
         attach(&socket, &filter)?;
         setsockopt(&socket, sockopt::RcvBufForce, &RECEIVE_BUFFER).context("SO_RCVBUFFORCE")?;
         setsockopt(&socket, sockopt::ReceiveTimestampns, &true).context("SO_TIMESTAMPNS")?;
-        Ok(Tap { socket, interfaces, side })
+        Ok(Tap { socket, interfaces, side, routed })
     })
 }
 
-/// ARP, IPv6, and IPv4 to or from a virtual IP; the first [`SNAP`] bytes of it. (Classic BPF: code, jt, jf, k.)
-fn filter(vips: &[IpAddr]) -> Vec<libc::sock_filter> {
+/// ARP, IPv6, IPv4 to or from a virtual IP, and on request the `tunnel`; the first [`SNAP`] bytes of it. (Classic BPF: code, jt,
+/// jf, k.)
+fn filter(vips: &[IpAddr], tunnel: bool) -> Vec<libc::sock_filter> {
     const LOAD_HALF: u16 = 0x28;
     const LOAD_WORD: u16 = 0x20;
     const JUMP_IF_EQUAL: u16 = 0x15;
@@ -223,8 +228,8 @@ fn filter(vips: &[IpAddr]) -> Vec<libc::sock_filter> {
     let step = |code, jt, jf, k| libc::sock_filter { code, jt, jf, k };
     let vips: Vec<u32> = vips.iter().filter_map(of_ipv4).collect();
     let count = u8::try_from(vips.len()).expect("a lab has fewer than 28 virtual IPs");
-    // Steps: type, ARP?, IPv6?, IPv4?, source, n tests, destination, n tests, refuse, accept.
-    let accept = 2 * count + 7;
+    // Steps: type, ARP?, IPv6?, IPv4?, source, n tests, destination, n tests, port, tunnel?, refuse, accept.
+    let accept = 2 * count + 9;
     let mut program = vec![
         step(LOAD_HALF, 0, 0, 12),
         step(JUMP_IF_EQUAL, accept - 2, 0, 0x0806),
@@ -238,6 +243,8 @@ fn filter(vips: &[IpAddr]) -> Vec<libc::sock_filter> {
             program.push(step(JUMP_IF_EQUAL, accept - here - 1, 0, *vip));
         }
     }
+    program.push(step(LOAD_HALF, 0, 0, 36));
+    program.push(step(JUMP_IF_EQUAL, u8::from(tunnel), 0, HOP_PORT.into()));
     program.push(step(RETURN, 0, 0, 0));
     program.push(step(RETURN, 0, 0, SNAP as u32));
     program
@@ -349,10 +356,18 @@ fn read_all(tap: &Tap, book: &Mutex<Vec<Sighting>>) -> Result<()> {
 
 impl Tap {
     fn sighting(&self, at: BootTime, address: &LinkAddr, bytes: &[u8]) -> Option<Sighting> {
-        let place = *self.interfaces.get(&address.ifindex())?;
+        const LOOPBACK: usize = 1;
+        let known = self.interfaces.get(&address.ifindex()).copied();
+        let place = known.or(self.routed.filter(|_| address.ifindex() != LOOPBACK))?;
+        // The filter passes what it forwards through the hop, with a MAC for which the stack accepts nothing.
+        if self.routed.is_some() && address.pkttype() == libc::PACKET_OTHERHOST {
+            return None;
+        }
+        let frame =
+            if self.side == Side::Cable { Frame::parse_tunnelled(bytes) } else { Frame::parse(bytes) };
         let sent = address.pkttype() == libc::PACKET_OUTGOING;
         // What the switch sends out of a port arrives at the machine.
         let heading = if sent == (self.side == Side::Cable) { Heading::Arriving } else { Heading::Leaving };
-        Some(Sighting { at, place, side: self.side, heading, frame: Frame::parse(bytes)? })
+        Some(Sighting { at, place, side: self.side, heading, frame: frame? })
     }
 }
