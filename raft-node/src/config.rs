@@ -227,12 +227,7 @@ impl Config {
             pin_dir: self.pin_dir.clone(),
             guard_table: self.guard_table.clone(),
             socket: self.socket.clone(),
-            local_ports: self
-                .http
-                .iter()
-                .map(|at| (Protocol::Tcp, at.port()))
-                .chain([(Protocol::Udp, self.hop.port)])
-                .collect(),
+            local_ports: self.http.iter().map(|at| (Protocol::Tcp, at.port())).collect(),
             hop: self.hop.clone(),
         }
     }

@@ -62,7 +62,7 @@ fn answer(
     })?;
     let port = u16::try_from(request.port).unwrap_or(0);
     let client = SocketAddr::new(client, u16::try_from(request.client_port).unwrap_or(0));
-    let found = find_service(state, &handles.host.local_ports, (vip, protocol, port))?;
+    let found = find_service(state, &handles.host.local_ports(state), (vip, protocol, port))?;
     let bucket = bucket_of(state, client, found.criterion).index();
     let Some(assigned) = state.modules.get(&found.module).and_then(|m| m.assignment.get(bucket)) else {
         return Err(invalid(

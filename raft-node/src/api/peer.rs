@@ -202,7 +202,7 @@ impl PeerHandler for PeerApi {
         let applied = snapshot.state.modules.get(&draft.name);
         let mut found = self.report.modules.probe(&draft, applied, &request.disable_unit).await;
         // farmd does not listen on the virtual IP, but an application usually listens on all addresses.
-        let own = snapshot.state.own_ports(&self.collector.config.traffic().local_ports);
+        let own = snapshot.state.own_ports(&self.report.host.local_ports(&snapshot.state));
         for port in found.ports.iter_mut().filter(|port| port.state() == v1::PortUse::Free) {
             if own.iter().any(|(protocol, number)| {
                 (protocol.to_wire(), u32::from(*number)) == (port.protocol, port.port)

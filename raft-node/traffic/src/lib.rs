@@ -308,7 +308,7 @@ impl Follower {
             self.lease.give(Order::Idle(state.epoch));
             return Ok(());
         }
-        let table = farm_core::table::render_with(state, self.me, &self.host.view().local_ports)?;
+        let table = farm_core::table::render_with(state, self.me, &self.host.view().local_ports(state))?;
         self.lease.give(Order::Publish(table.clone()));
         let Self { announcements, host, lease, .. } = self;
         announcements.follow(table, || host.unicast_announcer(lease));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use farm_common::layout;
 use farm_core::id::NodeId;
-use farm_core::model::VirtualIp;
+use farm_core::model::{OwnPorts, Protocol, VirtualIp};
 use farm_core::state::ClusterState;
 use farm_core::{Fact, fact};
 use farm_dataplane::attach::{AttachError, Filter, Options, Port, PortConfig, Unsupported, XdpMode, inspect};
@@ -38,7 +38,7 @@ pub struct HostView {
     /// An `RwLock`, because `explain` holds it for a long time while it loads its probe.
     filter: RwLock<Option<Filter>>,
     /// See [`Settings::local_ports`].
-    pub local_ports: farm_core::model::OwnPorts,
+    local_ports: OwnPorts,
     /// Services without a socket on this node.
     pub socketless: Arc<SocketlessServices>,
     /// Applications that need their addresses.
@@ -136,6 +136,13 @@ impl HostView {
     /// If the kernel refuses to run the program.
     pub fn explain(&self, link: u8, frame: &[u8]) -> std::io::Result<Option<Explained>> {
         self.filter().as_ref().map(|f| f.explain(link, frame)).transpose()
+    }
+
+    /// The ports of this daemon that the agreed state does not have. That of the hop counts only while an address needs it.
+    #[must_use]
+    pub fn local_ports(&self, state: &ClusterState) -> OwnPorts {
+        let hop = state.needs_hop().then_some((Protocol::Udp, self.routing.settings.port));
+        self.local_ports.iter().copied().chain(hop).collect()
     }
 
     /// Whether the table and the guard have `vip`.

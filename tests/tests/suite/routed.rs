@@ -274,3 +274,18 @@ fn a_standby_module_is_reached_through_any_server_and_from_them() -> Result<()> 
     farm.set_connected(THREE, false)?;
     await_answering(&farm, Place::Remote, SECOND_VIP, &[TWO])
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_range_leaves_out_the_port_of_the_hop_only_while_there_is_one() -> Result<()> {
+    let farm = Farm::up("rt-range", Mode::Directed)?;
+    let service = ["--module", "range", "--vip", "10.77.0.110", "--protocol", "udp", "--port", "7590-7610"];
+    farm.farmctl(ONE, &[&["service", "add"][..], &service].concat())?;
+    farm.await_applied()?;
+    let at = format!("10.77.0.110:{HOP_PORT}");
+    let explain = ["explain", "10.77.0.50", &at, "--protocol", "udp"];
+    farm.farmctl(ONE, &explain)?;
+    apply(&farm, "kind = 'farm'", "", None)?;
+    farm.await_applied()?;
+    farm.refuses(ONE, &explain, "unknown_service")
+}

@@ -87,7 +87,7 @@ impl Checker {
     /// Whether it has found a fault.
     async fn check(&mut self, state: &ClusterState, own: &Node) -> bool {
         let open = open_services(state, own);
-        let own_ports = state.own_ports(&self.context.host.local_ports);
+        let own_ports = state.own_ports(&self.context.host.local_ports(state));
         let facts =
             self.reader.read(&self.context.peers, state, (own, &own_ports), &open).await.unwrap_or_default();
         self.context.host.socketless.translations.note(self.reader.translations());
