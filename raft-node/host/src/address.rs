@@ -44,13 +44,14 @@ pub async fn add_routed(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
     add(netlink, ip, peer(ip)).await
 }
 
-/// An address that no host has: in 127.0.0.0/8, or in the discard prefix 100::/64 (RFC 6666). Each virtual IP needs its own,
-/// because the kernel removes IPv4 addresses with the same peer together.
+/// An address that no host has: in 127.128.0.0/9, or in the discard prefix 100::/64 (RFC 6666). Each virtual IP needs its own,
+/// because the kernel removes IPv4 addresses with the same peer together. Packets to the peer get the virtual IP as their
+/// source, so it must not be an address in use, such as 127.0.0.53.
 fn peer(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(ip) => {
             let [a, b, c, d] = ip.octets();
-            Ipv4Addr::new(127, a ^ b, c, d).into()
+            Ipv4Addr::new(127, (a ^ b) | 0x80, c, d).into()
         }
         IpAddr::V6(ip) => Ipv6Addr::from_bits((0x100 << 112) | (ip.to_bits() & u128::from(u64::MAX))).into(),
     }
