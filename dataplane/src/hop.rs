@@ -81,7 +81,8 @@ impl HopRules {
             inet("arrivals", "prerouting priority -450", arrivals),
             // Fragments are reassembled by then.
             inet("members", "input priority -450", vec![port]),
-            inet("segments", "postrouting priority -150", segments),
+            // This follows source NAT, which gives the answers of a container their virtual IP.
+            inet("segments", "postrouting priority 200", segments),
         ];
         chains.extend(self.interfaces.iter().enumerate().map(entry));
         chains
