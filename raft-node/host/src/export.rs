@@ -64,11 +64,12 @@ pub async fn announce(netlink: &Netlink, ifindex: u32, ip: IpAddr, seconds: u32)
     request.execute().await.map_err(|e| Error::rtnetlink(action(), e))
 }
 
-/// Takes `ip` from the device `ifindex`; nothing happens if either is gone.
+/// Takes `ip` from the device; nothing happens if either is gone.
 ///
 /// # Errors
 /// [`Error::System`], usually for lack of `CAP_NET_ADMIN`.
-pub async fn withdraw(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<(), Error> {
+pub async fn withdraw(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
+    let Ok(ifindex) = if_nametoindex(DEVICE) else { return Ok(()) };
     let action = || fact!("host_withdraw_address", "remove {ip} from {name}", ip, name = DEVICE);
     let addresses = netlink.handle(action)?.address();
     let message = addresses.add(ifindex, ip, IpNet::from(ip).prefix_len()).message_mut().clone();

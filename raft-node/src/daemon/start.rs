@@ -433,11 +433,13 @@ impl Member {
                 "stopping, although this server is still the primary of a mirror, or the active server of a standby module"
             );
         }
-        self.handles.host.routing.withdraw().await;
+        // The service manager would kill a stop that takes longer.
+        let _ = timeout_at(deadline, self.handles.host.routing.withdraw()).await;
     }
 
     /// Removes the virtual IPs and the filter, then stops the lease, the tasks and Raft.
     pub(super) async fn stop(&self) {
+        self.handles.host.routing.stop_announcing();
         self.stop.send_replace(true);
         self.stop.closed().await;
         self.handles.lease.give(Order::End);

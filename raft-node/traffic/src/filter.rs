@@ -16,7 +16,7 @@ use farm_dataplane::bpffs;
 use farm_dataplane::guard::{Guard, GuardError, GuardState, Rules};
 use farm_host::links::LinkInfo;
 use farm_host::tunnel::Tunnel;
-use farm_host::{address, fdb};
+use farm_host::{address, export, fdb};
 use farm_lease::{LeaseHandle, Order};
 use tokio::time::Instant;
 
@@ -216,6 +216,7 @@ impl FilterHost {
         }
         for inherited in self.vips.difference(&wanted).filter(|ip| !addresses(old).contains(ip)) {
             address::remove_virtual(&self.view.netlink, *inherited).await?;
+            export::withdraw(&self.view.netlink, *inherited).await?;
         }
         for (vip, carried) in old {
             if new.get(vip) != Some(carried) {
@@ -260,6 +261,10 @@ impl FilterHost {
             if !all.iter().any(|(other, n)| n.local && other.ip == vip.ip && *other != vip) {
                 address::remove_virtual(&self.view.netlink, vip.ip).await?;
             }
+        }
+        // The announced copy is a local address too, so it must go before the guard releases it.
+        if old.mode == Mode::Routed && new.is_none_or(|n| n.mode != Mode::Routed) {
+            export::withdraw(&self.view.netlink, vip.ip).await?;
         }
         let floods = |c: &Carried| c.mode == Mode::Flood;
         if floods(old) && !new.is_some_and(floods) {

@@ -86,9 +86,14 @@ impl RoutingView {
         self.lock().is_stopping
     }
 
+    /// Ends all announcements.
+    pub fn stop_announcing(&self) {
+        self.lock().is_stopping = true;
+    }
+
     /// Ends all announcements, and returns when routers have had time to follow.
     pub async fn withdraw(&self) {
-        self.lock().is_stopping = true;
+        self.stop_announcing();
         let announced_at = self.lock().announced_at;
         if let Some(at) = announced_at {
             sleep_until(at + ANNOUNCE_EVERY + LINGER).await;

@@ -85,14 +85,14 @@ impl Announcer {
         if wanted.is_empty() && self.announced.is_empty() {
             return Ok(());
         }
-        // After a failure the device is opened again.
+        // After a failure the device is opened again. A node that stops has deleted it, and must not get it back.
         let (netlink, ifindex, opened_at) =
-            match self.device.take().filter(|(.., at)| at.elapsed() < REOPEN_EVERY) {
+            match self.device.take().filter(|(.., at)| wanted.is_empty() || at.elapsed() < REOPEN_EVERY) {
                 Some(device) => device,
                 None => open().await?,
             };
         for ip in &self.announced - &wanted {
-            export::withdraw(&netlink, ifindex, ip).await?;
+            export::withdraw(&netlink, ip).await?;
             self.announced.remove(&ip);
         }
         let left = BootTime(self.context.lease.deadline()).since(farm_lease::now());
