@@ -10,6 +10,10 @@ use crate::id::NodeId;
 use crate::model::{Link, Mode, Module, Node, Readiness, Role, Service, VirtualIp};
 use crate::reach::Reach;
 use crate::state::ClusterState;
+use crate::time::Span;
+
+/// How long a node keeps forwarding after it has withdrawn its routes, so that routers can follow.
+pub const LINGER: Span = Span::seconds(5);
 
 /// What makes the network deliver the packets of a routed address.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -169,6 +173,19 @@ impl ClusterState {
     #[must_use]
     pub fn is_on_link_everywhere(&self, vip: VirtualIp) -> bool {
         self.nodes.values().filter(|node| node.routed_links().next().is_some()).all(|node| node.reaches(vip))
+    }
+
+    /// Whether routers may learn a route to any address from `node`.
+    #[must_use]
+    pub fn may_announce(&self, node: &Node) -> bool {
+        let mut routed = self.modules.values().flat_map(Module::routed);
+        node.routed_links().next().is_some() && routed.any(|(_, routing)| routing.attract == Attract::Route)
+    }
+
+    /// Whether `node` should have a route to any address announced.
+    #[must_use]
+    pub fn announces_any(&self, node: &Node) -> bool {
+        self.modules.values().any(|module| module.vips.keys().any(|vip| self.announces(node, module, *vip)))
     }
 
     /// Whether `node` should have a route to `vip` announced, while it has a lease. A server that is being drained does not,

@@ -12,8 +12,7 @@ use crate::HopSettings;
 
 /// How often the lifetime of announced addresses is refreshed. The shortest lifetime is a second.
 pub const ANNOUNCE_EVERY: Duration = Duration::from_millis(200);
-/// How long a node keeps forwarding after it has withdrawn its routes, so that routers can follow.
-const LINGER: Duration = Duration::from_secs(5);
+const LINGER: Duration = Duration::from_nanos(farm_core::routed::LINGER.0);
 
 /// A part of the host that routed addresses need.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

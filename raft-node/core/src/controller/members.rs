@@ -20,6 +20,7 @@ use crate::electors::{Change, Seal, VOTERS_MAX};
 use crate::id::NodeId;
 use crate::lease::Timing;
 use crate::model::{Membership, Module, Node, Pending, Readiness, Role};
+use crate::routed::LINGER;
 use crate::state::ClusterState;
 use crate::tiebreak::TieBreak;
 use crate::time::BootTime;
@@ -30,6 +31,14 @@ const RAFT_RENEWALS: u64 = 20;
 const DEAF_RENEWALS: u64 = 20;
 
 impl Controller {
+    pub(super) fn follow_withdrawals(&mut self, now: BootTime, state: &ClusterState) {
+        let leaving = state.nodes.values().filter(|node| node.membership == Membership::Leaving);
+        let withdrawn = leaving.filter(|node| state.may_announce(node) && !state.announces_any(node));
+        let before = core::mem::take(&mut self.withdrawn_at);
+        self.withdrawn_at =
+            withdrawn.map(|node| (node.id, before.get(&node.id).copied().unwrap_or(now))).collect();
+    }
+
     pub(super) fn change_raft(
         &mut self,
         now: BootTime,
@@ -283,7 +292,7 @@ impl View<'_> {
         let free = |id: NodeId| {
             let silent = self.is_silent(id);
             let serves = |m: &Module| m.has_application() && m.readiness(id) != Readiness::Closed;
-            let rests = silent || !self.state.modules.values().any(serves);
+            let rests = silent || !(self.state.modules.values().any(serves) || self.attracts(id));
             rests
                 && !self.observed.voters.contains(&id)
                 && !electors.current.contains(&id)
@@ -291,6 +300,13 @@ impl View<'_> {
         };
         let leaving = self.state.nodes.values().filter(|n| n.membership == Membership::Leaving).map(|n| n.id);
         leaving.filter(|_| electors.change.is_none()).find(|id| free(*id)).map(Body::NodeRemove)
+    }
+
+    /// Whether routers may still send packets to the leaving node `id`. It forwards them only while it is a member.
+    fn attracts(&self, id: NodeId) -> bool {
+        let withdrawn_at = self.controller.withdrawn_at.get(&id);
+        self.state.nodes.get(&id).is_some_and(|node| self.state.may_announce(node))
+            && withdrawn_at.is_none_or(|at| self.now.since(*at) < LINGER)
     }
 }
 

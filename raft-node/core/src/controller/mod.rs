@@ -269,6 +269,8 @@ pub struct Controller {
     /// Per finished restart, keyed by its Begin entry: since when a majority of the electors grants normal leases
     /// again.
     ordinary_since: BTreeMap<EntryId, BootTime>,
+    /// When each leaving node was first seen without a route to announce.
+    withdrawn_at: BTreeMap<NodeId, BootTime>,
     digest: Digest,
     mirrors: mirrors::Needs,
     standbys: BTreeMap<ModuleName, standby::Timers>,
@@ -310,6 +312,7 @@ impl Controller {
             retry_at: BootTime(0),
             first_seen: BTreeMap::new(),
             ordinary_since: BTreeMap::new(),
+            withdrawn_at: BTreeMap::new(),
             digest: Digest::default(),
             mirrors: mirrors::Needs::new(),
             standbys: BTreeMap::new(),
@@ -368,6 +371,7 @@ impl Controller {
         let notices = self.presence.update(now, state, observed, &timing);
         self.refresh(now, state);
         self.follow_restarts(now, state, observed);
+        self.follow_withdrawals(now, state);
         let deaf = !View::new(self, now, state, observed, &timing).hears_majority();
         self.deaf_since = deaf.then(|| self.deaf_since.unwrap_or(now));
         if deaf {

@@ -9,7 +9,7 @@ use farm_core::id::{EntryId, FeatureLevel, NodeId};
 use farm_core::model::{BucketState, Link, Mode, ModuleName, Node, Service, VirtualIp, Vlan, Weight};
 use farm_core::planner::{Claim, plan};
 use farm_core::reach::Reach;
-use farm_core::routed::{Attract, HOP_LINK, Replies, Routing, is_cut_off};
+use farm_core::routed::{Attract, HOP_LINK, LINGER, Replies, Routing, is_cut_off};
 use farm_core::state::ClusterState;
 use farm_core::table::render;
 
@@ -153,4 +153,22 @@ fn a_server_that_reaches_no_peer_withdraws_unless_all_are_alike_and_it_has_clien
     assert!(is_cut_off(&alone, &[], false));
     assert!(!is_cut_off(&reaching(&[2], &[3]), &[], false));
     assert!(!is_cut_off(&reaching(&[], &[]), &[], false), "it has no peer to probe");
+}
+
+#[test]
+fn a_leaving_server_stays_until_routers_have_followed_unless_it_is_dead() {
+    for (mode, runs, waits) in
+        [(Mode::Routed, true, true), (Mode::Directed, true, false), (Mode::Routed, false, false)]
+    {
+        let (mut world, leaving) = (World::new(3, 4), NodeId(3));
+        world.propose(Body::ServiceAdd { module: web(), service: service(80), mode });
+        world.run(1_000);
+        assert!(world.state().modules.contains_key(&web()), "{}", world.tail());
+        world.servers.get_mut(&leaving).unwrap().runs = runs;
+        world.propose(Body::NodeLeave(leaving));
+        world.run(LINGER.as_millis() - 100);
+        assert_eq!(world.state().nodes.contains_key(&leaving), waits, "{mode:?} {runs}: {}", world.tail());
+        world.run(2_000);
+        assert!(!world.state().nodes.contains_key(&leaving), "{mode:?} {runs}: {}", world.tail());
+    }
 }
