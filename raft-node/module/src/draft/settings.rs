@@ -151,6 +151,15 @@ impl SettingsText {
         self.edit(|document| replace(document, key, texts.iter().collect()));
     }
 
+    /// Removes a value, if there is one.
+    pub fn unset(&mut self, key: &Key) {
+        if self.value(key).is_some() {
+            self.edit(|document| {
+                drop(table_mut(document, key.table).and_then(|table| table.remove(&key.name)))
+            });
+        }
+    }
+
     /// Appends a table to a list.
     pub fn push(&mut self, list: &'static str, values: &[(&str, &str)]) {
         let entry = |(name, text): &(&str, &str)| {

@@ -94,6 +94,17 @@ fn a_second_virtual_ip_needs_only_its_address_and_port() {
 }
 
 #[test]
+fn an_address_that_is_no_longer_routed_loses_its_routing() {
+    let routed = send(&nginx(), &[("set:vip.0.mode", "routed")]);
+    let routed = send(&routed, &[("set:vip.0.attract", "none")]);
+    assert!(text(&routed).contains("attract = \"none\""));
+    for attract in ["none", "script"] {
+        let directed = send(&routed, &[("set:vip.0.mode", "directed"), ("set:vip.0.attract", attract)]);
+        Definition::parse("booking", directed.files).unwrap();
+    }
+}
+
+#[test]
 fn the_examples_are_valid_and_the_defaults_are_those_of_the_parser() {
     let mut draft = nginx();
     draft.files.0.insert("bin/check_database".into(), File { bytes: Vec::new(), executable: true });

@@ -100,6 +100,16 @@ impl Setting {
             "" => text.set(&self.source, self.default),
             value => text.set(&self.source, value),
         }
+        // Other modes refuse the keys of a routed address, and have no fields to remove them.
+        let table = self.key.table;
+        let is_delivery = matches!(
+            (table, self.key.name.as_str()),
+            (TablePath::Listed("vip", _), "mode" | "attract" | "replies")
+        );
+        if is_delivery && text.get(&table.key("mode")) != Some("routed") {
+            text.unset(&table.key("attract"));
+            text.unset(&table.key("replies"));
+        }
     }
 }
 
