@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
-use farm_lab::{BUCKETS, Family, Mode, Place, Status, shell};
+use farm_lab::{BUCKETS, Family, Mode, Place, Routing, Status, shell};
 use farm_tests::farm::{Farm, LIMIT};
 use farm_tests::inner::Inner;
 use farm_tests::talk::{Servers, Talk};
@@ -107,6 +107,25 @@ fn waiting_clients_are_reset_in_flood_mode_and_for_a_standby_module() -> Result<
         let farm = Farm::up("reset-kinds", mode)?;
         let _servers = echo_servers(&farm)?;
         apply(&farm, &format!("kind = '{kind}'\nhold = '0s'"))?;
+        cut_and_check(&farm, open(&farm, services())?, Duration::ZERO).context(kind)?;
+    }
+    Ok(())
+}
+
+/// The router sends some answers to the dead server until BFD has noticed, so these clients need the repetitions.
+#[test]
+#[ignore = "slow"]
+fn waiting_clients_of_a_routed_address_are_reset_across_subnets() -> Result<()> {
+    for kind in ["farm", "standby"] {
+        let farm = Farm::of("reset-routed", 3, |spec| spec.subnets(Routing::Bird))?;
+        let _servers = echo_servers(&farm)?;
+        apply(&farm, &format!("kind = '{kind}'\nhold = '0s'"))?;
+        let nodes: Vec<Place> = farm.nodes().collect();
+        for (vip, router) in VIPS.into_iter().zip(["10.77.0.1", "fd77::1"]) {
+            // The address lies in the client's own subnet.
+            farm.namespace(Place::Client).ip(&format!("route add {vip} via {router}\n"))?;
+            farm.await_next_hops(vip.parse()?, &nodes)?;
+        }
         cut_and_check(&farm, open(&farm, services())?, Duration::ZERO).context(kind)?;
     }
     Ok(())
