@@ -199,6 +199,7 @@ answers! {
     cluster_rename(ClusterRenameRequest) -> Done = DONE;
     module_remove(ModuleRemoveRequest) -> Done = DONE;
     module_set(ModuleSetRequest) -> Done = DONE;
+    module_hold(ModuleHoldRequest) -> Done = DONE;
     node_restart(NodeRestartRequest) -> Done = DONE;
     maintenance_on(MaintenanceOnRequest) -> Done = DONE;
     maintenance_off(MaintenanceOffRequest) -> Done = DONE;
@@ -1146,4 +1147,13 @@ fn a_missing_farm_lab_is_said_with_its_remedy() {
     let text = String::from_utf8(output.stderr).unwrap();
     assert!(text.starts_with("error[program_not_installed]: farm-lab is not installed"), "{text}");
     assert!(text.ends_with("  try: cargo build -p farm-lab\n"), "{text}");
+}
+
+#[tokio::test]
+async fn setting_the_hold_time_leaves_the_drain_timeout() {
+    let daemon = Daemon::start(Answers::Good);
+    let (result, text) = daemon.run("module set web --hold 10s").await;
+    assert_eq!(result.unwrap(), Exit::Done, "{text}");
+    let asked = daemon.asked();
+    assert!(asked.contains("hold_ms: 10000") && !asked.contains("drain_ms"), "{asked}");
 }

@@ -6,7 +6,7 @@ use farm_core::command::{Body, Command, Evidence, ModuleBuckets, Transfer};
 use farm_core::id::{ClusterId, EntryId, Epoch, FeatureLevel, Generation, NodeId};
 use farm_core::mirror::Proposal;
 use farm_core::model::{
-    HashKey, Mode, ModuleKind, ModuleName, Node, Outline, Profile, Readiness, Service, Weight,
+    HashKey, Maintenance, Mode, ModuleKind, ModuleName, Node, Outline, Profile, Readiness, Service, Weight,
 };
 use farm_core::tiebreak::{SelfTest, TieBreak};
 use farm_core::time::{Span, UnixTime};
@@ -135,9 +135,8 @@ fn body_to_wire(body: &Body) -> Proto {
         Body::Standby { module, entry } => Proto::Standby(standby::entry_to_wire(module, *entry)),
         Body::Rolling { module, entry } => Proto::Rolling(rolling::entry_to_wire(module, entry)),
         Body::DrainSet { module, limit } => drain_to_wire(module, *limit),
-        Body::MaintenanceOn { node, maintenance } => Proto::MaintenanceOn(v1::MaintenanceOn {
-            maintenance: Some(maintenance_to_wire(*node, maintenance)),
-        }),
+        Body::HoldSet { module, hold } => hold_to_wire(module, *hold),
+        Body::MaintenanceOn { node, maintenance } => maintenance_on_to_wire(*node, maintenance),
         Body::MaintenanceOff { node, due } => {
             Proto::MaintenanceOff(v1::MaintenanceOff { node: node.0, due_ms: due.map(|d| d.0) })
         }
@@ -200,10 +199,8 @@ fn parse_body(body: Proto) -> Result<Body, WireError> {
         Proto::Mirror(p) => parse_mirror(p)?,
         Proto::Standby(p) => standby::parse_entry(p)?,
         Proto::Rolling(p) => rolling::parse_entry(p)?,
-        Proto::DrainSet(p) => Body::DrainSet {
-            module: text::module("DrainSet.module", p.module)?,
-            limit: Span::millis(p.drain_ms.min(Span::MAX_MILLIS)),
-        },
+        Proto::DrainSet(p) => parse_drain(p)?,
+        Proto::HoldSet(p) => parse_hold(p)?,
         Proto::MaintenanceOn(p) => {
             let p = p.maintenance.ok_or(WireError::Missing { field: "MaintenanceOn.maintenance" })?;
             let (node, maintenance) = parse_maintenance(p)?;
@@ -258,6 +255,24 @@ fn notifications_to_wire(sealed: &[u8]) -> Proto {
 
 fn drain_to_wire(module: &ModuleName, limit: Span) -> Proto {
     Proto::DrainSet(v1::DrainSet { module: module.0.clone(), drain_ms: limit.as_millis() })
+}
+
+fn parse_drain(p: v1::DrainSet) -> Result<Body, WireError> {
+    let limit = Span::millis(p.drain_ms.min(Span::MAX_MILLIS));
+    Ok(Body::DrainSet { module: text::module("DrainSet.module", p.module)?, limit })
+}
+
+fn hold_to_wire(module: &ModuleName, hold: Span) -> Proto {
+    Proto::HoldSet(v1::HoldSet { module: module.0.clone(), hold_ms: hold.as_millis() })
+}
+
+fn parse_hold(p: v1::HoldSet) -> Result<Body, WireError> {
+    let hold = Span::millis(p.hold_ms.min(Span::MAX_MILLIS));
+    Ok(Body::HoldSet { module: text::module("HoldSet.module", p.module)?, hold })
+}
+
+fn maintenance_on_to_wire(node: NodeId, maintenance: &Maintenance) -> Proto {
+    Proto::MaintenanceOn(v1::MaintenanceOn { maintenance: Some(maintenance_to_wire(node, maintenance)) })
 }
 
 fn weights_to_wire(name: &ModuleName, weights: &BTreeMap<NodeId, Weight>) -> Proto {

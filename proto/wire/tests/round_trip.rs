@@ -271,6 +271,8 @@ fn configuration() -> impl Strategy<Value = Body> {
         }),
         (module(), 0..Span::MAX_MILLIS)
             .prop_map(|(module, ms)| Body::DrainSet { module, limit: Span::millis(ms) }),
+        (module(), 0..Span::MAX_MILLIS)
+            .prop_map(|(module, ms)| Body::HoldSet { module, hold: Span::millis(ms) }),
         (module(), btree_map(node_id(), any::<u16>().prop_map(Weight), 0..4))
             .prop_map(|(module, weights)| Body::WeightsSet { module, weights }),
         (module(), proposal()).prop_map(|(module, proposal)| Body::Mirror { module, proposal }),

@@ -201,6 +201,13 @@ pub enum Body {
         /// At most [`crate::limits::DRAIN`]; zero cuts them off at once.
         limit: Span,
     },
+    /// Sets the hold time: how long a failed server may take to return with its connections.
+    HoldSet {
+        /// The module.
+        module: ModuleName,
+        /// At most [`crate::limits::DRAIN`].
+        hold: Span,
+    },
     /// Drains a server and keeps it drained, also across restarts.
     MaintenanceOn {
         /// The server.
@@ -368,7 +375,7 @@ impl Body {
             Self::RestartBegin { .. } => (1, &[Leases, CanWait]),
             Self::RestartEnd { .. } => (1, &[Epoch, Leases]),
             Self::RestartForget { .. } => (1, &[Leases]),
-            Self::NotificationsSet(_) => (5, &[Asked, Repeatable, CanWait]),
+            Self::NotificationsSet(_) | Self::HoldSet { .. } => (5, &[Asked, Repeatable, CanWait]),
             Self::ClusterRename(_) => (2, &[Asked, CanWait]),
             Self::TieBreakSet(_) => (1, &[Asked, CanWait]),
             Self::TieBreakTested { .. } => (1, &[]),

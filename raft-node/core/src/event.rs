@@ -122,6 +122,8 @@ kinds! {
         fact!("weight_set", "weight of {name} for {module} is {weight}", name, module, weight = weight.0);
     DrainSet { module: ModuleName, limit: Span } => EventCode::DrainSet, &module.0,
         fact!("drain_set", "the drain timeout of {module} is {limit}", module, limit);
+    HoldSet { module: ModuleName, hold: Span } => EventCode::HoldSet, &module.0,
+        fact!("hold_set", "the hold time of {module} is {hold}", module, hold);
     MaintenanceOn { name: String, until: Option<UnixTime>, reason: String } => EventCode::MaintenanceOn, name,
         with_end_and_reason(fact!("maintenance_on", "{name} goes into maintenance", name), *until, reason);
     MaintenanceOff { name: String, due: bool } => EventCode::MaintenanceOff, name,

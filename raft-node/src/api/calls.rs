@@ -202,6 +202,10 @@ calls! {
         audit: action(Verb::Set, fact!("object_drain", "the drain timeout of {module}", module = shown(&r.module)))
             .about(&r.module)
         => changes::module_set(&*api.handles()?, r).await;
+    Admin module_hold(r: ModuleHoldRequest) -> Done, dry_run: Offered,
+        audit: action(Verb::Set, fact!("object_hold", "the hold time of {module}", module = shown(&r.module)))
+            .about(&r.module)
+        => changes::module_hold(&*api.handles()?, r).await;
     Admin module_apply(r: ModuleApplyRequest) -> ModuleApplyResponse,
         audit: action(Verb::Apply, shown(&r.module)).about(&r.module).unless(r.dry_run)
         => modules::apply(&*api.handles()?, r).await;

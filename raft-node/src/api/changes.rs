@@ -269,6 +269,14 @@ pub(super) async fn module_set(handles: &Handles, request: v1::ModuleSetRequest)
     propose(handles, Body::DrainSet { module: ModuleName(request.module), limit }).await
 }
 
+pub(super) async fn module_hold(
+    handles: &Handles,
+    request: v1::ModuleHoldRequest,
+) -> Result<v1::Done, Status> {
+    let hold = Span::millis(request.hold_ms.min(Span::MAX_MILLIS));
+    propose(handles, Body::HoldSet { module: ModuleName(request.module), hold }).await
+}
+
 pub(super) async fn profile_set(
     handles: &Handles,
     request: v1::ProfileSetRequest,

@@ -163,8 +163,11 @@ pub enum Module {
         #[arg(value_parser = module_name)]
         module: String,
         /// Drain timeout: open connections that last longer are cut. 30s, 10m, up to 24h
+        #[arg(long, value_parser = drain, value_name = "TIME", required_unless_present = "hold")]
+        drain: Option<Duration>,
+        /// Hold time: the connections of a failed server are reset unless it returns within this time. 0s, 3s, up to 24h
         #[arg(long, value_parser = drain, value_name = "TIME")]
-        drain: Duration,
+        hold: Option<Duration>,
     },
 }
 
@@ -226,7 +229,7 @@ pub(crate) async fn run(command: Module, global: &Global, out: &mut Output<'_>) 
         Module::Log(which) => log::happened(which, global, out).await,
         Module::Applog(which) => log::written(which, global, out).await,
         Module::Weights(args) => set_weights(args, global, out).await,
-        Module::Set { module, drain } => set_drain(module, drain, global, out).await,
+        Module::Set { module, drain, hold } => set_times(&module, drain, hold, global, out).await,
         Module::Weight(args) => set_weight(args, global, out).await,
     }
 }
@@ -265,16 +268,26 @@ async fn set_weights(
     done(out, &answer, &said)
 }
 
-async fn set_drain(
-    module: String,
-    drain: Duration,
+async fn set_times(
+    module: &str,
+    drain: Option<Duration>,
+    hold: Option<Duration>,
     global: &Global,
     out: &mut Output<'_>,
 ) -> Result<Exit, Error> {
-    let said = format!("the drain timeout of {module} is now {}", humantime::format_duration(drain));
     let daemon = Daemon::connect(global).await?;
-    let drain_ms = u64::try_from(drain.as_millis()).unwrap_or(u64::MAX);
-    let request = v1::ModuleSetRequest { module, drain_ms };
-    let answer = daemon.call(ORDINARY, async |mut c| c.module_set(request).await).await?;
-    done(out, &answer, &said)
+    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let (mut answer, mut said) = (v1::Done::default(), Vec::new());
+    // The hold time is first, because some modules and older farms refuse it.
+    if let Some(hold) = hold {
+        let request = v1::ModuleHoldRequest { module: module.to_owned(), hold_ms: millis(hold) };
+        answer = daemon.call(ORDINARY, async |mut c| c.module_hold(request).await).await?;
+        said.push(format!("the hold time of {module} is now {}", humantime::format_duration(hold)));
+    }
+    if let Some(drain) = drain {
+        let request = v1::ModuleSetRequest { module: module.to_owned(), drain_ms: millis(drain) };
+        answer = daemon.call(ORDINARY, async |mut c| c.module_set(request).await).await?;
+        said.push(format!("the drain timeout of {module} is now {}", humantime::format_duration(drain)));
+    }
+    done(out, &answer, &said.join(", and "))
 }

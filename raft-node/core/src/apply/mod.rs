@@ -232,6 +232,7 @@ impl ClusterState {
             Body::WeightSet { module, node, weight } => self.weight_set(module, &[(*node, *weight)].into()),
             Body::WeightsSet { module, weights } => self.weight_set(module, weights),
             Body::DrainSet { module, limit } => self.drain_set(module, *limit),
+            Body::HoldSet { module, hold } => self.hold_set(module, *hold),
             Body::MaintenanceOn { node, maintenance } => self.maintenance_on(*node, maintenance),
             Body::MaintenanceOff { node, due } => self.maintenance_off(*node, *due),
             Body::RestartBegin { node, lease, everybody } => {

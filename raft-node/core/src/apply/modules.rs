@@ -157,6 +157,29 @@ impl ClusterState {
         happened(Kind::DrainSet { module: name.clone(), limit })
     }
 
+    pub(super) fn hold_set(&mut self, name: &ModuleName, hold: Span) -> Done {
+        ensure(hold <= limits::DRAIN, || {
+            let fact = fact!(
+                "hold_too_long",
+                "a hold time of {hold} is too long; the limit is {max}",
+                hold,
+                max = limits::DRAIN
+            );
+            Problem::new("hold_too_long", fact, format!("farmctl module set {name} --hold 24h"))
+        })?;
+        let module = self.modules.get_mut(name).ok_or_else(|| unknown_module(name))?;
+        ensure(module.mirror.is_none() && module.exclusive().is_none(), || {
+            let fact = fact!(
+                "hold_is_zero",
+                "the hold time of {name} is always 0, because a failover ends its application",
+                name
+            );
+            Problem::new("module_kind", fact, format!("farmctl module show {name}"))
+        })?;
+        module.hold = Some(hold);
+        happened(Kind::HoldSet { module: name.clone(), hold })
+    }
+
     fn retire(&mut self, service: ServiceKey, parties: &BTreeSet<NodeId>) {
         if !parties.is_empty() {
             self.retired.insert(service, Retired { unfenced: parties.clone(), pending: Vec::new() });

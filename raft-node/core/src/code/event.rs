@@ -158,6 +158,7 @@ codes! {
     GuardKnown = "guard_known" => NORMAL;
     GuardUnknown = "guard_unknown" => PROBLEM;
     HandOverIncomplete = "hand_over_incomplete" => PROBLEM;
+    HoldSet = "hold_set" => NORMAL;
     HostRefused = "host_refused" => PROBLEM;
     KeeperFailed = "keeper_failed" => PROBLEM.part(Fault(1)).ended_by(&[ModuleOpened]).notifies();
     LeaseLost = "lease_lost" => PROBLEM.part(Fault(2)).ended_by(&[LeaseRegained]).cuts();

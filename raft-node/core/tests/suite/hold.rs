@@ -1,16 +1,17 @@
 //! The hold time: when the connections of a failed server are given up.
 
 use farm_core::apply::LEVEL;
-use farm_core::command::Body;
+use farm_core::command::{Body, Command};
 use farm_core::controller::{Controller, Effect, Input, Observed};
-use farm_core::id::{Incarnation, Leadership, NodeId};
+use farm_core::id::{EntryId, FeatureLevel, Incarnation, Leadership, NodeId};
 use farm_core::lease::{Heard, Timing};
+use farm_core::limits;
 use farm_core::model::{Phase, Profile, Readiness};
 use farm_core::restart::RESTART_LEASE;
 use farm_core::state::ClusterState;
 use farm_core::time::{BootTime, Span};
 
-use crate::world::{Server, World};
+use crate::world::{Server, World, code};
 
 const LEADER: NodeId = NodeId(1);
 const VICTIM: NodeId = NodeId(3);
@@ -70,6 +71,20 @@ fn settles_after(
         let effects = controller.step(now, state, &observed, Input::Tick);
         effects.iter().any(|effect| matches!(effect, Effect::Propose(c) if matches!(c.body, Body::Settle(_))))
     })
+}
+
+#[test]
+fn a_command_sets_the_hold() {
+    let mut state = draining(None).state();
+    let module = state.modules.keys().next().unwrap().clone();
+    let mut set = |hold: Span| {
+        let command = Command::any(Body::HoldSet { module: module.clone(), hold });
+        assert_eq!(command.level, FeatureLevel(5));
+        state.apply(&command, EntryId { index: 100_000, ..EntryId::default() }).unwrap().result.map_err(code)
+    };
+    assert!(set(Span::seconds(5)).is_ok());
+    assert_eq!(set(limits::DRAIN + Span::seconds(1)).err(), Some("hold_too_long"));
+    assert_eq!(settles_after(&state, 1_025, |_| true, |_| true), Some(4_000));
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use farm_core::apply::NewCluster;
+use farm_core::apply::{LEVEL, NewCluster};
 use farm_core::command::{Body, Command};
 use farm_core::id::{ClusterId, Decided, EntryId, FeatureLevel, NodeId};
 use farm_core::keyring::Keyring;
@@ -18,7 +18,7 @@ use farm_core::preview::PlannedAction;
 use farm_core::state::ClusterState;
 use farm_core::tiebreak::TieBreak;
 use farm_core::tiebreak::decide::Kind;
-use farm_core::time::UnixTime;
+use farm_core::time::{Span, UnixTime};
 use farm_core::{drill, survival};
 
 use crate::settled::web;
@@ -504,4 +504,12 @@ fn predictions_count_on_the_secondary_only_while_it_is_fresh() {
         assert_eq!(served_after, [is_fresh, false]);
         enter(&mut state, A, alone(A)).unwrap();
     }
+}
+
+#[test]
+fn the_hold_of_a_mirror_cannot_be_set() {
+    let mut farm = Farm::defined(None);
+    farm.commit(Body::FinalizeLevel(LEVEL));
+    let body = Body::HoldSet { module: web(), hold: Span::seconds(1) };
+    assert_eq!(apply(&mut farm.0.state(), body), Err("module_kind"));
 }

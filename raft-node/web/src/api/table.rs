@@ -146,6 +146,8 @@ routes! {
         require(&["module"]), body_limit(definitions::BODY_BYTES);
     /// Sets the drain timeout.
     PATCH "/modules/{module}" set_module: module_set, require(&["drain_ms"]);
+    /// Sets the hold time: how long a failed server may take to return with its connections.
+    PUT "/modules/{module}/hold" set_hold: module_hold, require(&["hold_ms"]);
     /// Removes a stopped module.
     DELETE "/modules/{module}" remove_module: module_remove;
     /// Returns the shares of a module, and the state of its application on each server.

@@ -73,6 +73,7 @@ fn dry_runs(admin: &Caller) -> Result<()> {
         ("PATCH", "/farm", json!({ "name": "new", "profile": "virtual" })),
         ("PATCH", "/servers/node1", json!({ "room": "north" })),
         ("PATCH", "/modules/web", json!({ "drain_ms": 1000 })),
+        ("PUT", "/modules/web/hold", json!({ "hold_ms": 1000 })),
         ("PUT", "/modules/web/weights", json!({ "node": "node1", "weight": 7 })),
         ("POST", "/modules/dns/services", json!({ "vip": "10.77.0.102", "port": 53, "protocol": "UDP" })),
     ] {
