@@ -6,10 +6,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
-use farm_lab::{BUCKETS, Family, Mode, Place, Routing, Status, shell};
-use farm_tests::farm::{Farm, LIMIT};
+use farm_lab::witness::SynStream;
+use farm_lab::{BUCKETS, Family, Mode, NetNs, Network, Place, Routing, Status, WEB_MODULE, shell};
+use farm_tests::farm::{Farm, LIMIT, Service};
 use farm_tests::inner::Inner;
 use farm_tests::talk::{Servers, Talk};
+use serde_json::Value;
 
 const ONE: Place = Place::Node(1);
 const MODULE: &str = "small1";
@@ -82,14 +84,45 @@ fn all_are_reset(talks: &mut [Talk], limit: Duration) -> Result<()> {
 
 /// Cuts off the node of the first connection.
 fn cut_and_check(farm: &Farm, talks: Vec<Talk>, hold: Duration) -> Result<()> {
+    fail_and_check(talks, hold, |victim| farm.cut(victim))
+}
+
+/// Causes `fault` on the node of the first connection.
+fn fail_and_check(talks: Vec<Talk>, hold: Duration, fault: impl FnOnce(Place) -> Result<()>) -> Result<()> {
     let victim = talks[0].node;
     let (mut lost, mut others) = split(talks, victim)?;
     let before = Instant::now();
-    farm.cut(victim)?;
+    fault(victim)?;
     ensure!(lost[0].is_reset_within(hold + MARGIN)?, "{} still waits", lost[0].client);
     ensure!(before.elapsed() + RENEWAL >= hold, "reset after {:?}, within the hold time", before.elapsed());
     all_are_reset(&mut lost[1..], MARGIN)?;
     others.iter_mut().try_for_each(Talk::round)
+}
+
+fn await_flows(farm: &Farm, service: SocketAddr) -> Result<()> {
+    for node in farm.nodes() {
+        shell::await_value(&format!("the filter of {node} remembers the flows"), LIMIT, || {
+            let mut events = farm.events(node)?.into_iter();
+            Ok(events.find(|e| e.kind == "sockets_elsewhere" && e.resource == format!("{service}/tcp")))
+        })?;
+    }
+    Ok(())
+}
+
+/// The number of connections in the events `clients_reset` of `nodes`.
+fn count_resets(farm: &Farm, nodes: &[Place]) -> Result<usize> {
+    let mut total = 0;
+    for node in nodes {
+        for line in farm.farmctl(*node, &["events", "--last", "2000", "--json"])?.lines() {
+            let event: Value = serde_json::from_str(line)?;
+            if event["kind"] == "clients_reset" {
+                let mut values = event["coded_text"]["values"].as_array().into_iter().flatten();
+                let count = values.find(|value| value["name"] == "count").and_then(|v| v["text"].as_str());
+                total += count.with_context(|| format!("no count in {line}"))?.parse::<usize>()?;
+            }
+        }
+    }
+    Ok(total)
 }
 
 #[test]
@@ -139,12 +172,7 @@ fn waiting_clients_of_a_container_are_reset() -> Result<()> {
     let inner = Inner::behind(&farm, service)?;
     let _servers = Servers::echo_tcp_in(inner.namespaces(), service)?;
     apply(&farm, "kind = 'farm'\nhold = '0s'")?;
-    for node in farm.nodes() {
-        shell::await_value(&format!("the filter of {node} remembers the flows"), LIMIT, || {
-            let mut events = farm.events(node)?.into_iter();
-            Ok(events.find(|e| e.kind == "sockets_elsewhere" && e.resource == format!("{service}/tcp")))
-        })?;
-    }
+    await_flows(&farm, service)?;
     cut_and_check(&farm, open(&farm, [service].into_iter())?, Duration::ZERO)
 }
 
@@ -178,4 +206,88 @@ fn a_daemon_that_is_frozen_for_less_than_the_hold_loses_no_connection() -> Resul
     ensure!(!held[0].is_reset_within(Duration::from_secs(3))?, "{} was reset", held[0].client);
     ensure!(farm.events(leader)?.iter().any(|e| e.kind == "node_silent"), "void: the freeze was not noticed");
     held.iter_mut().chain(&mut others).try_for_each(Talk::round)
+}
+
+#[test]
+#[ignore = "slow"]
+fn waiting_clients_are_reset_when_only_the_service_link_is_dead() -> Result<()> {
+    let farm = Farm::of("reset-link", 3, |spec| spec.second_network().mode(Mode::Directed))?;
+    let _servers = echo_servers(&farm)?;
+    apply(&farm, "kind = 'farm'\nhold = '0s'")?;
+    let talks = open(&farm, services())?;
+    let victim = talks[0].node;
+    fail_and_check(talks, Duration::ZERO, |victim| farm.cut_from(victim, Network::Lan))?;
+    let status = farm.status(farm.others(victim)[0])?;
+    ensure!(status.nodes.iter().all(|node| node.heard), "void: {victim} has also left the cluster network");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_module_without_files_gets_its_hold_from_a_command() -> Result<()> {
+    let farm = Farm::up("reset-set", Mode::Directed)?;
+    let service = services().next().context("a service")?;
+    let _servers = Servers::echo_tcp(&farm, service)?;
+    farm.add_service(Service::tcp(service.ip(), PORT), "source-port")?;
+    farm.farmctl(ONE, &["module", "set", WEB_MODULE, "--hold", "5s"])?;
+    farm.await_applied()?;
+    cut_and_check(&farm, open(&farm, [service].into_iter())?, Duration::from_secs(5))
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_syn_flood_adds_nothing_to_the_lists() -> Result<()> {
+    let farm = Farm::up("reset-syns", Mode::Directed)?;
+    let service = services().next().context("a service")?;
+    let _servers = Servers::echo_tcp(&farm, service)?;
+    apply(&farm, "kind = 'farm'\nhold = '0s'")?;
+    flood_and_check(&farm, service, |victim| Ok(farm.namespace(victim)))
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_syn_flood_of_a_container_adds_nothing_to_the_lists() -> Result<()> {
+    let farm = Farm::up("reset-syns-in", Mode::Directed)?;
+    let service = services().next().context("a service")?;
+    let inner = Inner::behind(&farm, service)?;
+    let _servers = Servers::echo_tcp_in(inner.namespaces(), service)?;
+    apply(&farm, "kind = 'farm'\nhold = '0s'")?;
+    await_flows(&farm, service)?;
+    flood_and_check(&farm, service, |victim| {
+        inner
+            .namespaces()
+            .find_map(|(node, inside)| (node == victim).then_some(inside))
+            .context("a container")
+    })
+}
+
+/// Cuts off a node that has half-open connections in the namespace `listener`. The others must reset only the open ones.
+fn flood_and_check(
+    farm: &Farm,
+    service: SocketAddr,
+    listener: impl Fn(Place) -> Result<NetNs>,
+) -> Result<()> {
+    // The client's kernel would otherwise reset each half-open connection.
+    const IGNORE_ANSWERS: &str = "table inet flood {\nchain in {\ntype filter hook input priority 0\ntcp dport 61000-65000 drop\n}\n}\n";
+    const HALF_OPEN: usize = 50;
+    let talks = open(farm, [service].into_iter())?;
+    let victim = talks[0].node;
+    let (held, listener) = (talks.iter().filter(|talk| talk.node == victim).count(), listener(victim)?);
+    let from = Place::Client;
+    shell::feed(farm.command(from, "nft")?.args(["-f", "-"]), IGNORE_ANSWERS)?;
+    let sources = SynStream::clients(from, Family::V4, 20_000);
+    let flood = SynStream { from, sources, service, rate: 1_000 }.start(farm)?;
+    shell::await_value(&format!("{victim} has {HALF_OPEN} half-open connections"), LIMIT, || {
+        let sockets = shell::run(listener.command("ss")?.args(["-Htn", "state", "syn-recv"]))?;
+        Ok((sockets.lines().count() >= HALF_OPEN).then_some(()))
+    })?;
+    sleep(LISTED);
+    flood.stop()?;
+    cut_and_check(farm, talks, Duration::ZERO)?;
+    let survivors = farm.others(victim);
+    let reset = shell::await_value("the resets are in the journals", LIMIT, || {
+        Ok(Some(count_resets(farm, &survivors)?).filter(|reset| *reset >= held))
+    })?;
+    ensure!(reset == held, "{victim} had {held} open connections, but {reset} were listed");
+    Ok(())
 }
