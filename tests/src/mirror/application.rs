@@ -66,6 +66,16 @@ impl Application {
         Network::Lan.address(100 + self as u8)
     }
 
+    /// The port to which [`Self::client`] connects.
+    pub(super) fn port(self) -> Option<u16> {
+        match self {
+            Self::Ledger => Some(super::ledger::PORT),
+            Self::Postgresql => Some(5432),
+            Self::Mariadb => Some(3306),
+            Self::Samba | Self::Kvm => None,
+        }
+    }
+
     /// Small, because a verification reads all of it in emulation.
     pub(super) fn volume_mib(self) -> u32 {
         match self {

@@ -1,5 +1,7 @@
 //! The faults of a mirror. Each one begins and ends with a redundant mirror, so they can follow each other in any order.
 
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpStream};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -16,7 +18,7 @@ use super::{Guest, Mirror, Roles, name_of};
 pub enum Fault {
     /// The servers swap their roles
     Swap,
-    /// The primary loses power
+    /// The primary loses power, and a client that only waits is reset
     KillPrimary,
     /// The secondary loses power
     KillSecondary,
@@ -68,7 +70,10 @@ impl Fault {
     /// # Errors
     /// A promise is broken, or the mirror does not serve or recover as it should.
     pub fn inject(self, mirror: &Mirror) -> Result<()> {
-        self.cause_and_repair(mirror, mirror.module.await_redundancy()?)?;
+        let roles = mirror.module.await_redundancy()?;
+        let waiting = (self == Self::KillPrimary).then(|| open_waiting_client(mirror)).transpose()?;
+        self.cause_and_repair(mirror, roles)?;
+        waiting.map_or(Ok(()), expect_reset)?;
         mirror.await_recovery().context("after the repair").map(drop)
     }
 
@@ -175,6 +180,29 @@ impl Fault {
 }
 
 type Action<'a> = &'a dyn Fn(&Guest) -> Result<()>;
+
+/// Opens a connection to the primary that never sends, not even a keepalive, so only the next primary can end it.
+fn open_waiting_client(mirror: &Mirror) -> Result<TcpStream> {
+    /// The age from which the peer knows a connection, with a margin for emulated processors.
+    const LISTED: Duration = Duration::from_secs(3);
+    let application = mirror.module.application;
+    let address = SocketAddr::from((application.virtual_ip(), application.port().context("no client")?));
+    let clients = mirror.module.servers.lab.namespace(Place::Client);
+    let stream = eventually("a waiting client connects", || {
+        clients.run(|| Ok(TcpStream::connect_timeout(&address, Duration::from_secs(1))?))
+    })?;
+    std::thread::sleep(LISTED);
+    ensure!(stream.take_error()?.is_none(), "the waiting client was reset while its server was serving");
+    Ok(stream)
+}
+
+fn expect_reset(mut stream: TcpStream) -> Result<()> {
+    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+    // MariaDB sends a greeting first.
+    let end = io::copy(&mut stream, &mut io::sink()).map_err(|error| error.kind());
+    ensure!(end == Err(ErrorKind::ConnectionReset), "the waiting client was not reset: {end:?}");
+    Ok(())
+}
 
 fn signal_daemon(guest: &Guest, signal: &str) -> Result<()> {
     guest.run(&format!("systemctl kill --kill-whom=main --signal={signal} farmd")).map(drop)
