@@ -178,7 +178,7 @@ pub struct Bench {
     /// Only figures of this name, or whose group contains it.
     #[arg(long, value_name = "NAME")]
     pub only: Option<String>,
-    /// How long every core is kept busy for the lease margins.
+    /// How long every core is kept busy, for the lease margins and for false failovers; the latter are counted as long at rest.
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
     pub seconds_busy: u64,
     /// Name of the labs that the bench makes for itself.

@@ -40,8 +40,8 @@ pub fn pages(root: &Path) -> Result<Vec<Page>> {
     let long_tests = long_tests::table(&read("docs/long-tests.toml")?).context("docs/long-tests.toml")?;
     let plot = root.join("docs/failover.svg");
     Ok(vec![
-        page("README.md", &[("headlines", format!("{}\n{}", report.headlines()?, report.origin()))])?,
-        page("docs/figures.md", &[report.excerpts()?, vec![("origin", report.origin())]].concat())?,
+        page("README.md", &[("headlines", report.headlines()?)])?,
+        page("docs/figures.md", &report.excerpts()?)?,
         page("docs/splits.md", &[("splits", splits::table(&splits))])?,
         page("docs/long-tests.md", &[("results", long_tests)])?,
         page(

@@ -65,14 +65,18 @@ const STEADY: &[Row] = &[
     ("keepalived with 10 ms, idle", "steady/vrrp-10ms/idle"),
     ("Farm with `instant`, every core busy", "steady/instant-follower/busy"),
     ("keepalived with 10 ms, every core busy", "steady/vrrp-10ms/busy"),
+    ("duration of each count for Farm", "steady/instant-follower/duration"),
+    ("the same for keepalived", "steady/vrrp-10ms/duration"),
 ];
 const RESETS: &[Row] = &[
     ("5,000: the oldest that is not reset", "resets/5000/age"),
     ("5,000: all older ones are reset after", "resets/5000/all-reset"),
-    ("100,000: the oldest that is not reset", "resets/100000/age"),
-    ("100,000: all older ones are reset after", "resets/100000/all-reset"),
-    ("100,000: CPU time for the list, of one core", "resets/100000/cpu"),
-    ("100,000: memory for the list", "resets/100000/memory"),
+    ("many: their number", "resets/many/connections"),
+    ("many: short ones that open each second", "resets/many/rate"),
+    ("many: the oldest that is not reset", "resets/many/age"),
+    ("many: all older ones are reset after", "resets/many/all-reset"),
+    ("many: CPU time for the list, of one core", "resets/many/cpu"),
+    ("many: memory for the list", "resets/many/memory"),
 ];
 const IDLE: &[Row] = &[
     ("CPU time, of one core", "idle/cpu"),
@@ -121,11 +125,15 @@ impl Report {
     pub fn headlines(&self) -> Result<String> {
         let titles = RIVALS.map(|(title, _)| title).join(" | ");
         let mut table = format!("| median (runs) | {titles} |\n|---|---|---|---|---|\n");
+        let mut figures = Vec::new();
         for (what, group, name) in HEADLINES {
-            let cells = RIVALS.iter().map(|(_, groups)| median(self.figure(&headline(groups[group], name))?));
-            let _ = writeln!(table, "| {what} | {} |", cells.collect::<Result<Vec<_>>>()?.join(" | "));
+            let row = RIVALS.iter().map(|(_, groups)| self.figure(&headline(groups[group], name)));
+            let row = row.collect::<Result<Vec<_>>>()?;
+            let cells = row.iter().copied().map(median).collect::<Result<Vec<_>>>()?;
+            let _ = writeln!(table, "| {what} | {} |", cells.join(" | "));
+            figures.extend(row);
         }
-        Ok(table)
+        Ok(format!("{table}\n{}", self.origin(&figures)?))
     }
 
     /// The blocks of `docs/figures.md`, by name. The block `missed` names the missed budgets that no table shows.
@@ -191,8 +199,8 @@ impl Report {
     fn excerpt(&self, title: &str, rows: &[Row]) -> Result<String> {
         let mut table =
             format!("| {title} | runs | mean | median | highest | budget |\n|---|---|---|---|---|---|\n");
-        for (what, name) in rows {
-            let figure = self.figure(name)?;
+        let figures = rows.iter().map(|(_, name)| self.figure(name)).collect::<Result<Vec<_>>>()?;
+        for ((what, _), figure) in rows.iter().zip(figures.iter().copied()) {
             let values =
                 figure.value.map(|value| [value.mean, value.p50, value.max].map(|n| amount(n, figure)));
             let values = values.map_or("- | - | -".to_owned(), |values| values.join(" | "));
@@ -200,7 +208,7 @@ impl Report {
             let _ =
                 writeln!(table, "| {what} | {} | {values} | {} |", runs(figure), budget.unwrap_or_default());
         }
-        Ok(table)
+        Ok(format!("{table}\n{}", self.origin(&figures)?))
     }
 }
 
@@ -221,7 +229,7 @@ fn median(figure: &Figure) -> Result<String> {
 fn amount(value: f64, figure: &Figure) -> String {
     match figure.unit.as_str() {
         RATIO => format!("{} ×", shown(value, RATIO)),
-        unit @ ("ms" | "ns") => format!("{value:.0} {unit}"),
+        unit @ ("s" | "ms" | "ns") => format!("{value:.0} {unit}"),
         unit @ ("%" | "MiB") => format!("{} {unit}", (value * 10.0).round() / 10.0),
         _ => format!("{}", (value * 10.0).round() / 10.0),
     }

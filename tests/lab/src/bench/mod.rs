@@ -37,7 +37,7 @@ use cluster::Cluster;
 pub use figure::{Budget, Figure};
 use group::Group;
 pub use group::commands;
-pub use report::{Machine, Report};
+pub use report::{Machine, Origin, Report};
 pub use stats::Summary;
 
 /// Two survivors keep a majority when one dies.

@@ -1,6 +1,6 @@
 //! The result of a bench: its figures and where they were measured; as JSON and as tables.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::path::Path;
 use std::process::Command;
@@ -30,10 +30,22 @@ pub struct Report {
     /// The versions and commits that were measured: several if parts were measured again.
     #[serde(default)]
     pub commits: BTreeSet<String>,
-    /// Where.
+    /// Where the latest figures were measured.
     pub machine: Machine,
+    /// The origin of the figures of each command, if parts were measured again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub origins: BTreeMap<String, Origin>,
     /// What.
     pub figures: Vec<Figure>,
+}
+
+/// What may differ between the parts of a report.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// The version and the commit.
+    pub commits: BTreeSet<String>,
+    /// Version of the kernel.
+    pub kernel: String,
 }
 
 /// Where figures were measured.
@@ -75,7 +87,8 @@ impl Report {
         let version = env!("CARGO_PKG_VERSION");
         // Outside of a clone, only the version is known.
         let commit = head.map_or_else(|_| version.to_owned(), |head| format!("{version} ({})", head.trim()));
-        Ok(Self { schema: SCHEMA, commits: [commit].into(), machine: Machine::this()?, figures: Vec::new() })
+        let (commits, machine) = ([commit].into(), Machine::this()?);
+        Ok(Self { schema: SCHEMA, commits, machine, origins: BTreeMap::new(), figures: Vec::new() })
     }
 
     /// Reads what [`Report::write`] wrote.
@@ -95,11 +108,11 @@ impl Report {
     /// Together with what `before` has of other commands, in the order of a whole run.
     ///
     /// # Errors
-    /// It was measured elsewhere: figures of two machines do not stand in one table.
+    /// It was measured with other processors, or with another build profile.
     pub fn over(&self, before: &Self) -> Result<Self> {
         let (machine, other) = (&self.machine, &before.machine);
         ensure!(
-            machine == other,
+            machine.cores == other.cores && machine.profile == other.profile,
             "the figures there are of {other:?}, these are of {machine:?}: name another --out"
         );
         let new: BTreeSet<&str> = self.figures.iter().map(|figure| figure.command.as_str()).collect();
@@ -107,7 +120,17 @@ impl Report {
         let mut figures: Vec<Figure> = kept.chain(&self.figures).cloned().collect();
         let order = commands();
         figures.sort_by_key(|figure| order.iter().position(|command| *command == figure.command));
-        Ok(Self { figures, commits: &self.commits | &before.commits, ..self.clone() })
+        let origin = |figure: &Figure| {
+            let report = if new.contains(figure.command.as_str()) { self } else { before };
+            (figure.command.clone(), report.origin_of(figure))
+        };
+        let origins = figures.iter().map(origin).collect();
+        Ok(Self { figures, origins, commits: &self.commits | &before.commits, ..self.clone() })
+    }
+
+    fn origin_of(&self, figure: &Figure) -> Origin {
+        let whole = || Origin { commits: self.commits.clone(), kernel: self.machine.kernel.clone() };
+        self.origins.get(&figure.command).cloned().unwrap_or_else(whole)
     }
 
     /// Writes it as JSON.
@@ -129,15 +152,27 @@ impl Report {
         })
     }
 
-    /// What was measured and where, in a sentence.
-    #[must_use]
-    pub fn origin(&self) -> String {
-        let Machine { cores, kernel, profile } = &self.machine;
-        let commits = self.commits.iter().map(String::as_str).collect::<Vec<_>>().join(" and ");
-        format!(
+    /// Where the `figures` of one table were measured, in a sentence. Figures of two kernels do not stand in one table.
+    pub(super) fn origin(&self, figures: &[&Figure]) -> Result<String> {
+        let first = figures.first().context("a table without figures")?;
+        let Origin { mut commits, kernel } = self.origin_of(first);
+        for figure in figures {
+            let other = self.origin_of(figure);
+            ensure!(
+                other.kernel == kernel,
+                "one table has figures of Linux {kernel} ({}) and of Linux {} ({}): measure the older ones again",
+                first.command,
+                other.kernel,
+                figure.command
+            );
+            commits.extend(other.commits);
+        }
+        let Machine { cores, profile, .. } = &self.machine;
+        let commits = commits.into_iter().collect::<Vec<_>>().join(" and ");
+        Ok(format!(
             "These figures hold for a {profile} build of {commits}, on Linux {kernel}. Servers, clients and the measurement \
              shared {cores} cores.\n"
-        )
+        ))
     }
 }
 
@@ -212,6 +247,23 @@ mod tests {
         let mut elsewhere = before.clone();
         elsewhere.machine.cores += 1;
         assert!(before.over(&elsewhere).is_err());
+    }
+
+    #[test]
+    fn each_part_keeps_its_origin_and_a_table_has_one_kernel() -> Result<()> {
+        let measured = |group: Group, commit: &str, kernel: &str| -> Result<Report> {
+            let figures = vec![Figure::of(group, "x", "", "ms", &[Some(1.0)])];
+            let machine = Machine { kernel: kernel.into(), ..Machine::this()? };
+            Ok(Report { figures, machine, commits: [commit.to_owned()].into(), ..Report::begin()? })
+        };
+        let both =
+            measured(Group::Idle, "second", "7.3")?.over(&measured(Group::CommitToFlip, "first", "6.18")?)?;
+        let all = measured(Group::Verdict, "third", "7.3")?.over(&both)?;
+        let figures: Vec<&Figure> = all.figures.iter().collect();
+        assert!(all.origin(&figures[..1])?.contains("of first, on Linux 6.18."));
+        assert!(all.origin(&figures[1..])?.contains("of second and third, on Linux 7.3."));
+        assert!(all.origin(&figures).is_err());
+        Ok(())
     }
 
     #[test]

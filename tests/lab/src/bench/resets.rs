@@ -22,8 +22,12 @@ use crate::{BUCKETS, FIRST_VIP, WEB_MODULE, shell};
 pub(super) const NAME: &str = "resets";
 const SERVICE: SocketAddr = SocketAddr::new(FIRST_VIP, 7_005);
 const VICTIM: Place = Place::Node(3);
-/// Each case: the open connections, and the short ones per second.
-const CASES: [(usize, u32); 2] = [(5_000, 0), (100_000, 5_000)];
+/// Up to this many connections, the age has a budget.
+const FEW: usize = 5_000;
+/// The number of connections for which the cost has a budget, and the short ones per second.
+const MANY: (usize, u32) = (100_000, 5_000);
+/// Files that the clients and the echo server need besides the open connections.
+const SPARE_FILES: usize = 1_000;
 /// Over which time the cost is counted.
 const SPAN: Duration = Duration::from_secs(10);
 /// Before the cut, one more connection opens at this interval for [`SPAN`]. They show the age.
@@ -31,13 +35,14 @@ const MARKERS_EVERY: Duration = Duration::from_millis(25);
 /// The hold time, and all repetitions of the ACKs.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Every case, each in a lab by the name `name`.
+/// Every case, each in a lab by the name `name`. The second has fewer connections if a process may not open enough files.
 pub(super) fn measure(name: &LabName) -> Result<Vec<Figure>> {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    ensure!(most > 110_000, "{most} open files are allowed, 110,000 are needed: raise ulimit -Hn");
+    let many = usize::try_from(most)?.saturating_sub(SPARE_FILES).min(MANY.0);
+    ensure!(many > FEW, "only {most} open files are allowed: raise ulimit -Hn");
     setrlimit(Resource::RLIMIT_NOFILE, most, most).context("files for every connection")?;
     let mut figures = Vec::new();
-    for case in CASES {
+    for case in [("5000", FEW, 0), ("many", many, MANY.1)] {
         let lab = up(name)?;
         figures.extend(run(&lab, case)?);
         lab.down()?;
@@ -59,7 +64,7 @@ fn up(name: &LabName) -> Result<Lab> {
     Ok(lab)
 }
 
-fn run(lab: &Lab, (count, rate): (usize, u32)) -> Result<Vec<Figure>> {
+fn run(lab: &Lab, (label, count, rate): (&str, usize, u32)) -> Result<Vec<Figure>> {
     let daemon = lab.farmd(VICTIM)?.context("farmd does not run")?;
     let (idle_from, memory_before) = (processor_time(daemon)?, resident(daemon)?);
     sleep(SPAN);
@@ -94,31 +99,27 @@ fn run(lab: &Lab, (count, rate): (usize, u32)) -> Result<Vec<Figure>> {
     let oldest = markers.iter().find(|(stream, _)| !is_reset(stream, left()));
     let age = oldest.map_or(Duration::ZERO, |(_, opened)| cut - *opened);
 
-    let load = format!(
-        "{count} connections on one server, and {:.0} short ones a second",
-        f64::from(short) / SPAN.as_secs_f64()
-    );
     let figure = |name: &str, what: &str, unit: &str, value: Option<f64>| {
-        Figure::of(Group::Resets, &format!("{count}/{name}"), format!("{what}; {load}"), unit, &[value])
+        Figure::of(Group::Resets, &format!("{label}/{name}"), what, unit, &[value])
     };
     let age =
         figure("age", "age of the oldest connection that was not reset", "ms", Some(age.as_secs_f64() * 1e3));
+    let what = "from the cut until all older connections are reset; the hold is 3 s";
+    let all_reset = figure("all-reset", what, "ms", all_reset);
     let cpu = 100.0 * busy.saturating_sub(idle).as_secs_f64() / SPAN.as_secs_f64();
-    let all_reset = figure(
-        "all-reset",
-        "from the cut until all older connections are reset; the hold is 3 s",
-        "ms",
-        all_reset,
-    );
-    let bounded =
-        |figure: Figure, most| if rate == 0 { figure.within(Budget::at_most(most)) } else { figure };
+    let cpu = figure("cpu", "processor time of its farmd beyond that at rest", "%", Some(cpu));
+    let memory = figure("memory", "growth of the resident set of its farmd", "MiB", Some(memory));
+    let bounded = |figure: Figure, most: f64, at: usize| {
+        if count == at { figure.within(Budget::at_most(most)) } else { figure }
+    };
+    let reached = (f64::from(short) / SPAN.as_secs_f64()).round();
     Ok(vec![
-        bounded(age, 250.0),
-        bounded(all_reset, 3_250.0),
-        figure("cpu", "processor time of its farmd beyond that at rest", "%", Some(cpu))
-            .within(Budget::at_most(5.0)),
-        figure("memory", "growth of the resident set of its farmd", "MiB", Some(memory))
-            .within(Budget::at_most(20.0)),
+        figure("connections", "open connections of the server that dies", "connections", Some(count as f64)),
+        figure("rate", "short connections that open meanwhile", "1/s", Some(reached)),
+        bounded(age, 250.0, FEW),
+        bounded(all_reset, 3_250.0, FEW),
+        bounded(cpu, 5.0, MANY.0),
+        bounded(memory, 20.0, MANY.0),
     ])
 }
 

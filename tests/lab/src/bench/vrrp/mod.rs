@@ -93,6 +93,7 @@ pub(super) fn measure_steadiness(name: &LabName, span: Duration, rival: Rival) -
     Ok(vec![
         figure("idle", after_idle.saturating_sub(at_first)),
         figure("busy", after_busy.saturating_sub(after_idle)),
+        Figure::of(Group::Steady(rival), "duration", "of each count", "s", &[Some(span.as_secs_f64())]),
     ])
 }
 
