@@ -282,8 +282,8 @@ fn a_range_leaves_out_the_port_of_the_hop_only_while_there_is_one() -> Result<()
     let service = ["--module", "range", "--vip", "10.77.0.110", "--protocol", "udp", "--port", "7590-7610"];
     farm.farmctl(ONE, &[&["service", "add"][..], &service].concat())?;
     farm.await_applied()?;
-    let at = format!("10.77.0.110:{HOP_PORT}");
-    let explain = ["explain", "10.77.0.50", &at, "--protocol", "udp"];
+    let at = format!("10.77.0.110:{HOP_PORT}/udp");
+    let explain = ["explain", "10.77.0.50", &at];
     farm.farmctl(ONE, &explain)?;
     apply(&farm, "kind = 'farm'", "", None)?;
     farm.await_applied()?;

@@ -161,7 +161,10 @@ fn a_leaving_server_stays_until_routers_have_followed_unless_it_is_dead() {
         [(Mode::Routed, true, true), (Mode::Directed, true, false), (Mode::Routed, false, false)]
     {
         let (mut world, leaving) = (World::new(3, 4), NodeId(3));
+        world.propose(Body::FinalizeLevel(FeatureLevel::ROUTED));
         world.propose(Body::ServiceAdd { module: web(), service: service(80), mode });
+        // It has no clients to drain, so only the routers can delay the removal.
+        world.weight(leaving, 0);
         world.run(1_000);
         assert!(world.state().modules.contains_key(&web()), "{}", world.tail());
         world.servers.get_mut(&leaving).unwrap().runs = runs;
