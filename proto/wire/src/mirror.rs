@@ -1,7 +1,8 @@
 //! Mirrors: their servers, their record and its entries.
 
 use farm_core::mirror::{
-    Data, Entry, Ledger, Mirror, MirrorGeneration, Pair, Proposal, Reason, Record, Report, Side, VolumeId,
+    Data, Entry, Ledger, Mirror, MirrorGeneration, Pair, Proposal, Reason, Record, Remarks, Report, Side,
+    VolumeId,
 };
 use farm_core::time::UnixTime;
 use farm_proto::v1;
@@ -51,15 +52,39 @@ impl Wire for Report {
     type Proto = v1::MirrorReport;
 
     fn to_wire(&self) -> v1::MirrorReport {
-        let Self { volume, data, ahead, diverged, has_files, promoted, willing, comparable } = *self;
+        let Self { volume, data, ahead, diverged, has_files, promoted, willing, comparable, remarks } = *self;
+        let Remarks { failed, mounted_only } = remarks;
         let (volume, data) = (volume.0, data.to_wire());
-        v1::MirrorReport { volume, data, ahead, diverged, has_files, promoted, willing, comparable }
+        v1::MirrorReport {
+            volume,
+            data,
+            ahead,
+            diverged,
+            has_files,
+            promoted,
+            willing,
+            comparable,
+            failed,
+            mounted_only,
+        }
     }
 
     fn from_wire(p: v1::MirrorReport) -> Result<Self, WireError> {
-        let v1::MirrorReport { volume, data, ahead, diverged, has_files, promoted, willing, comparable } = p;
+        let v1::MirrorReport {
+            volume,
+            data,
+            ahead,
+            diverged,
+            has_files,
+            promoted,
+            willing,
+            comparable,
+            failed,
+            mounted_only,
+        } = p;
+        let remarks = Remarks { failed, mounted_only };
         let (volume, data) = (VolumeId(volume), Data::from_wire(data)?);
-        Ok(Self { volume, data, ahead, diverged, has_files, promoted, willing, comparable })
+        Ok(Self { volume, data, ahead, diverged, has_files, promoted, willing, comparable, remarks })
     }
 }
 

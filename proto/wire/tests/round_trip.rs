@@ -13,7 +13,8 @@ use farm_core::id::{
 use farm_core::keyring::{DataKeys, KeyChange, Keyring, Newcomer, NodeKey, SecretUse, Ticket};
 use farm_core::lease::{Grant, Renewal};
 use farm_core::mirror::{
-    Data, Entry, Ledger, Mirror, MirrorGeneration, Pair, Proposal, Reason, Record, Report, Side, VolumeId,
+    Data, Entry, Ledger, Mirror, MirrorGeneration, Pair, Proposal, Reason, Record, Remarks, Report, Side,
+    VolumeId,
 };
 use farm_core::model::{
     BUCKETS, BucketSet, BucketState, Criterion, Definition, HashKey, Link, Maintenance, Membership, Mode,
@@ -470,9 +471,10 @@ fn mirror_generation() -> impl Strategy<Value = MirrorGeneration> {
 
 fn report() -> impl Strategy<Value = Report> {
     let data = select(vec![Data::Blank, Data::Incomplete, Data::Complete, Data::Failed]);
-    (volume(), data, any::<[bool; 6]>()).prop_map(|(volume, data, flags)| {
-        let [ahead, diverged, has_files, promoted, willing, comparable] = flags;
-        Report { volume, data, ahead, diverged, has_files, promoted, willing, comparable }
+    (volume(), data, any::<[bool; 8]>()).prop_map(|(volume, data, flags)| {
+        let [ahead, diverged, has_files, promoted, willing, comparable, failed, mounted_only] = flags;
+        let remarks = Remarks { failed, mounted_only };
+        Report { volume, data, ahead, diverged, has_files, promoted, willing, comparable, remarks }
     })
 }
 
@@ -884,6 +886,7 @@ fn mirrors_of_feature_level_4_stay_readable() {
         promoted: true,
         willing: true,
         comparable: false,
+        remarks: Remarks::default(),
     };
     for entry in [
         Entry::Report(report),

@@ -8,7 +8,7 @@ use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_view::mirror::{DataState, MirrorServer, MirrorView, is_mounted_only, percent_done};
-use farm_wire::condition;
+use farm_wire::{condition, fact_from_wire};
 
 use super::status::NodeReports;
 
@@ -62,7 +62,8 @@ pub(super) fn conditions(mirror: &MirrorView<'_>, now_ms: u64) -> Vec<v1::Condit
         mounted(mirror),
         versions(mirror),
     ];
-    full(mirror).into_iter().chain(faults).chain(others.into_iter().flatten()).collect()
+    let shared = full(mirror).or_else(|| fails_on_both(mirror));
+    shared.into_iter().chain(faults).chain(others.into_iter().flatten()).collect()
 }
 
 fn show(module: &str) -> String {
@@ -235,6 +236,21 @@ fn full(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
         let is_mounted = mirror.mounted_only().is_some();
         let next = if is_mounted { show(module) } else { format!("farmctl module mount {module}") };
         condition(ConditionCode::MirrorFull, module, cause, &next)
+    })
+}
+
+fn fails_on_both(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
+    let primary = mirror.server(&mirror.agreed.primary)?;
+    let (module, life) = (mirror.name, primary.life?);
+    primary.replica()?.fails_on_both.then(|| {
+        let cause = fact!(
+            "mirror_fails",
+            "{module} fails on both servers, so it stays on {node}: {cause}",
+            module,
+            node = primary.name,
+            cause = fact_from_wire(&life.cause, life.coded_cause.as_ref())
+        );
+        condition(ConditionCode::MirrorFails, module, cause, &format!("farmctl module mount {module}"))
     })
 }
 

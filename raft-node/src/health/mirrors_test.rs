@@ -128,6 +128,18 @@ fn each_risk_has_one_condition() {
             ("mirror_full", red),
             "module mount db",
         ),
+        (
+            Reported::healthy().stopped(1).with(1, |r| r.fails_on_both = true),
+            0,
+            ("mirror_fails", red),
+            "module mount db",
+        ),
+        (
+            Reported::healthy().stopped(1).with(1, |r| (r.full, r.fails_on_both) = (true, true)),
+            0,
+            ("mirror_full", red),
+            "is full",
+        ),
         (Reported::healthy().with(2, |r| r.mounted_only = true), 0, ("mirror_mounted", yellow), "node2"),
         (Reported::healthy().with(2, |r| r.growing = true), 0, ("mirror_growing", yellow), "on node2"),
     ] {

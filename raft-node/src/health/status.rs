@@ -88,6 +88,9 @@ fn all_conditions(
         reported(state, reports, reach).into_iter().chain(unanswered(health, state, reports)).collect();
     let mut conditions = merge_conditions(health.conditions(), from_nodes);
     applications::explain(&mut conditions, state, &super::conditions::absent(health, state), reports);
+    // The other conditions of such a mirror only follow from these.
+    let shared = [ConditionCode::MirrorFull, ConditionCode::MirrorFails];
+    conditions.sort_by_key(|found| !ConditionCode::is_among(&found.code, &shared));
     conditions
 }
 

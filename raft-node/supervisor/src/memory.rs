@@ -30,6 +30,9 @@ pub struct Memory {
     pub waits: bool,
     /// The volume of a mirror is mounted without its application.
     pub mounted_only: bool,
+    /// The application of a mirror has failed here, and has not worked on either server since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub marked_failed: bool,
     /// The place of a mirror or standby module whose scripts may have started processes: PRIM, ALONE or SECOND.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duty: Option<String>,

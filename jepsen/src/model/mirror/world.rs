@@ -3,8 +3,8 @@
 use std::fmt;
 
 use farm_core::mirror::{
-    Application, Data, EngineRole, Entry, Ledger, MirrorGeneration, Observation, Proposal, Reason, Replica,
-    Side, Step, VolumeId, Wait, Wish,
+    Application, Data, EngineRole, Entry, Ledger, MirrorGeneration, Observation, Proposal, Reason, Remarks,
+    Replica, Side, Step, VolumeId, Wait, Wish,
 };
 use farm_core::planted::{Bug, is_planted};
 use farm_core::time::UnixTime;
@@ -156,6 +156,7 @@ impl World {
             ledger,
             engine,
             wish,
+            remarks: Remarks::default(),
             running,
             now: UnixTime(0),
         });

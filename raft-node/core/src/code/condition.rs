@@ -117,6 +117,7 @@ codes! {
     MirrorDiffers = "mirror_differs" => red("The copies of {name} differed", "Les copies de {name} différaient");
     MirrorDisconnected = "mirror_disconnected" => red("The replication of {name} is interrupted", "La réplication de {name} est interrompue");
     MirrorDiskFailed = "mirror_disk_failed" => red("A disk of {name} has failed", "Un disque de {name} est en panne");
+    MirrorFails = "mirror_fails" => red("{name} fails on both servers", "{name} échoue sur les deux serveurs").root();
     MirrorFrozen = "mirror_frozen" => red("{name} cannot write", "{name} ne peut pas écrire");
     MirrorFull = "mirror_full" => red("The volume of {name} is full", "Le volume de {name} est plein").root();
     MirrorGrowing = "mirror_growing" => yellow("The volume of {name} is growing", "Le volume de {name} est en cours d’agrandissement");

@@ -70,7 +70,9 @@ impl View<'_> {
             (None, Some((reason, delay))) | (Some(_), Some((reason @ Reason::Lost, delay))) => {
                 handover(Some(reason), delay)
             }
-            (Some(reason), _) if reason == Reason::Lost || successor.is_none() => handover(None, self.grace()),
+            (Some(reason), _) if reason == Reason::Lost || successor.is_none() => {
+                handover(None, self.grace())
+            }
             (Some(_), _) => handover(Some(Reason::Lost), RELEASE_TIMEOUT),
             (None, None) if record.failbacks > 0 && mirror.pair.prefer == Some(record.primary) => {
                 need(record.primary, Entry::Stable, STABLE)
@@ -110,7 +112,9 @@ impl View<'_> {
             return Some((Reason::Unreached, self.grace()));
         }
         let returns = mirror.pair.prefer == Some(record.primary.peer()) && record.reason != Reason::Swap;
-        (returns && record.failbacks < FAILBACKS_MAX).then_some((Reason::Preferred, FAILBACK_DELAY))
+        let has_failed = mirror.ledger.remarks(record.primary.peer()).failed;
+        (returns && !has_failed && record.failbacks < FAILBACKS_MAX)
+            .then_some((Reason::Preferred, FAILBACK_DELAY))
     }
 
     fn server(&self, mirror: &Mirror, side: Side) -> Option<&Node> {

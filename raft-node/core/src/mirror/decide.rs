@@ -6,7 +6,7 @@
 
 use super::{
     Connection, Data, EngineRole, EngineState, Entry, Ledger, MirrorGeneration, Proposal, Reason, Record,
-    Report, Side, VolumeId,
+    Remarks, Report, Side, VolumeId,
 };
 use crate::time::UnixTime;
 
@@ -35,6 +35,8 @@ pub struct Observation {
     pub engine: EngineState,
     /// What the lifecycle wants.
     pub wish: Wish,
+    /// Passed on in the report. No step depends on them.
+    pub remarks: Remarks,
     /// The application starts, runs or stops, so it may use the volume.
     pub running: bool,
     /// The time, for messages only.
@@ -383,11 +385,15 @@ impl Case<'_> {
     /// Reports this server's state, if it has changed.
     fn report(&self) -> Option<Step> {
         let known = self.ledger.reports[self.seen.side];
-        let willing = self.seen.wish == Wish::Run;
+        let (willing, remarks) = (self.seen.wish == Wish::Run, self.seen.remarks);
         let report = match self.engine.role {
-            EngineRole::Down => {
-                Report { promoted: false, willing: willing && known?.willing, comparable: false, ..known? }
-            }
+            EngineRole::Down => Report {
+                promoted: false,
+                willing: willing && known?.willing,
+                comparable: false,
+                remarks,
+                ..known?
+            },
             EngineRole::Secondary | EngineRole::Primary => Report {
                 volume: self.volume,
                 data: self.engine.data,
@@ -398,6 +404,7 @@ impl Case<'_> {
                 promoted: self.engine.role == EngineRole::Primary,
                 willing,
                 comparable: self.ledger.trusted().is_none(),
+                remarks,
             },
         };
         (known != Some(report)).then(|| self.propose(self.seen.side, Entry::Report(report)))

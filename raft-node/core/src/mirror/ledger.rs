@@ -1,6 +1,6 @@
 //! The record of a mirror, and the entries that change it.
 
-use super::{Data, MirrorGeneration, Proposal, Side, VolumeId};
+use super::{Data, MirrorGeneration, Proposal, Remarks, Side, VolumeId};
 use crate::time::UnixTime;
 
 /// What is agreed about the two volumes of a mirror.
@@ -90,6 +90,8 @@ pub struct Report {
     pub willing: bool,
     /// It knows that a primary has yet to be chosen, so its volume cannot get ahead after this report.
     pub comparable: bool,
+    /// What it says about the application.
+    pub remarks: Remarks,
 }
 
 /// A change of the ledger, about the server [`Proposal::side`].

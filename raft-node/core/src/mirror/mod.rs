@@ -10,6 +10,7 @@ mod engine;
 mod event;
 mod growth;
 mod ledger;
+mod remarks;
 mod request;
 mod suspect;
 mod upgrade;
@@ -22,6 +23,7 @@ pub use decide::{Application, Decision, Observation, Replica, Step, Wait, Wish};
 pub use engine::{Connection, Data, EngineRole, EngineState};
 pub use event::MirrorEvent;
 pub use ledger::{Entry, Ledger, Reason, Record, Report, Void};
+pub use remarks::{Failures, MountFollower, Remarks, Sight};
 pub use upgrade::Excuses;
 
 use crate::command::{Body, Command};

@@ -10,8 +10,8 @@ use farm_core::id::{ClusterId, Decided, EntryId, FeatureLevel, NodeId};
 use farm_core::keyring::Keyring;
 use farm_core::mirror::Side::{A, B};
 use farm_core::mirror::{
-    Application, Connection, Data, Decision, EngineRole, EngineState, Entry, Ledger, Observation, Proposal,
-    Reason, Replica, Report, Side, Step, VolumeId, Wait, Wish,
+    Application, Connection, Data, Decision, EngineRole, EngineState, Entry, Failures, Ledger, Observation,
+    Proposal, Reason, Remarks, Replica, Report, Side, Step, VolumeId, Wait, Wish,
 };
 use farm_core::model::{Mode, ModuleKind, Node, Outline, Readiness, Weight};
 use farm_core::preview::PlannedAction;
@@ -36,6 +36,7 @@ fn ready(side: Side) -> Report {
         promoted: false,
         willing: true,
         comparable: false,
+        remarks: Remarks::default(),
     }
 }
 
@@ -376,6 +377,7 @@ fn decide(state: &ClusterState, side: Side, engine: EngineState) -> Decision {
         ledger: Some(ledger(state)),
         engine: EngineState { volume: Some(VOLUMES[side]), ..engine },
         wish: Wish::Run,
+        remarks: Remarks::default(),
         running: engine.mounted,
         now: UnixTime(60_000),
     })
@@ -386,8 +388,16 @@ fn a_primary_that_must_detach_to_grow_stops_its_application_first_and_needs_a_re
     let engine = EngineState { role: EngineRole::Primary, data: Data::Complete, ..Default::default() };
     let known = Some(ledger(&running()));
     let detaching = |ledger, running, step| {
-        let seen =
-            Observation { side: A, prefer: None, ledger, engine, wish: Wish::Run, running, now: UnixTime(0) };
+        let seen = Observation {
+            side: A,
+            prefer: None,
+            ledger,
+            engine,
+            wish: Wish::Run,
+            remarks: Remarks::default(),
+            running,
+            now: UnixTime(0),
+        };
         let decision = Decision { step, application: Application::Run, wait: None }.detaching(&seen);
         (decision.step, decision.application)
     };
@@ -449,6 +459,29 @@ fn servers_with_the_same_failure_do_not_take_turns() {
         stopped.enter(side, Entry::Report(Report { willing: false, ..ready(side) }));
     }
     assert_eq!((unreached.handover_after(5_000), stopped.handover_after(5_000)), (None, None));
+}
+
+fn failed(side: Side) -> Entry {
+    Entry::Report(Report { remarks: Remarks { failed: true, mounted_only: false }, ..ready(side) })
+}
+
+#[test]
+fn only_a_primary_that_has_failed_after_its_peer_keeps_the_role() {
+    let (mut state, marked) = (running(), Failures::resumed(true));
+    enter(&mut state, A, failed(A)).unwrap();
+    assert!(!ledger(&state).fails_on_both(A, &marked));
+    enter(&mut state, B, failed(B)).unwrap();
+    assert_eq!(Side::BOTH.map(|side| ledger(&state).fails_on_both(side, &marked)), [true, false]);
+    assert!(!ledger(&state).fails_on_both(A, &Failures::default()));
+}
+
+#[test]
+fn a_server_on_which_the_application_has_failed_gets_no_failback_but_replaces_a_lost_primary() {
+    let mut farm = Farm::running(Some("node3"));
+    farm.enter(B, failed(B));
+    assert_eq!(farm.handover_after(12_000), None);
+    farm.server(A).ungranted = true;
+    assert_eq!(farm.handover_after(2_200), Some(Reason::Lost));
 }
 
 #[test]

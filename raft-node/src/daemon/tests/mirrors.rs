@@ -266,6 +266,73 @@ fn a_mount_outlasts_a_failover_and_a_reboot_until_the_unmount() {
     assert!([A, B].iter().all(|node| !trio.calls(*node).contains("start_prim")));
 }
 
+fn fails_on_both(trio: &Trio, node: usize) -> bool {
+    trio.life(node).replica.is_some_and(|replica| replica.fails_on_both)
+}
+
+/// The start fails on `a`, and then on `b`, which reaches its restart limit.
+fn broken_on_both() -> Trio {
+    let mut trio = Trio::running();
+    for (node, flag) in [(A, "fail-start_prim"), (B, "fail-start_prim"), (B, "hold-start_prim")] {
+        trio.set(node, flag, true);
+    }
+    trio.control(Some(A), ModuleAction::Restart);
+    trio.until(|trio| trio.calls(B).ends_with("start_prim"));
+    trio.print(B, "shop.conf: syntax error");
+    trio.set(B, "hold-start_prim", false);
+    trio.until(|trio| trio.life(B).failed && fails_on_both(trio, B));
+    trio.until_in(A, Place::Second);
+    trio
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_application_that_fails_on_both_servers_stays_is_named_first_and_recovers() {
+    let mut trio = broken_on_both();
+    let (calls, failed_at) = (trio.calls(A), Instant::now());
+    trio.until(|trio| {
+        assert!(trio.disks.is_mounted(B));
+        failed_at.elapsed() > 2 * BEYOND_GRACE
+    });
+    let status = trio.call(A, async |api| api.status(local(v1::StatusRequest::default())).await);
+    let first = &status.conditions[0];
+    assert_eq!((&*first.code, &*first.next), ("mirror_fails", "farmctl module mount shop"));
+    assert!(first.cause.ends_with("shop.conf: syntax error"), "{first:?}");
+
+    trio.set(B, "fail-start_prim", false);
+    trio.until_redundant(B);
+    assert_eq!(trio.calls(A), calls);
+
+    // The earlier failure of `a` does not count any more.
+    trio.set(A, "fail-start_prim", false);
+    trio.set(B, "fail-start_prim", true);
+    trio.control(Some(B), ModuleAction::Restart);
+    trio.until_redundant(A);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_failure_on_both_servers_still_fails_over_and_a_returning_server_follows_the_mount() {
+    let mut trio = broken_on_both();
+    trio.lose_power(B);
+    trio.until(|trio| trio.disks.is_mounted(A) && trio.life(A).failed && fails_on_both(trio, A));
+    trio.control(Some(A), ModuleAction::Mount);
+    trio.until_in(A, Place::Wait);
+    assert!(!fails_on_both(&trio, A));
+
+    let starts = trio.calls(B).matches("start_prim").count();
+    trio.set(B, "fail-start_prim", false);
+    trio.start(B);
+    trio.until_in(B, Place::Second);
+    trio.until_all_vote();
+    trio.lose_power(A);
+    trio.until(|trio| trio.disks.is_mounted(B));
+    trio.until_in(B, Place::Wait);
+    assert_eq!(trio.calls(B).matches("start_prim").count(), starts);
+    trio.control(Some(B), ModuleAction::Start);
+    trio.until_in(B, Place::Alone);
+}
+
 /// For `make mirror-bench`. The scripts and the storage take almost no time here.
 #[test]
 #[ignore = "slow"]

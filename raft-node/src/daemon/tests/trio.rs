@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use farm_auth::access::Origin;
+use farm_host::applog;
 use farm_host::cgroup::Cgroup;
 use farm_mirror::fake::Pair;
 use farm_proto::v1::farm_server::Farm;
 use farm_proto::v1::{self, LifeStatus, ModuleAction, Place};
+use farm_supervisor::LOG_LIMITS;
 use nix::sched::{CloneFlags, unshare};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
@@ -253,6 +255,11 @@ impl Trio {
         if on { fs::write(path, "") } else { fs::remove_file(path) }.unwrap();
     }
 
+    /// Logs a line of the application. The test program cannot act as the log writer.
+    pub fn print(&self, node: usize, line: &str) {
+        applog::append(&self.home(node).join("log"), "start_prim", line, &LOG_LIMITS).unwrap();
+    }
+
     /// A package manager runs on `node` until the result is dropped.
     pub fn upgrade(&self, node: usize) -> fs::File {
         farm_mirror::packages::lock(&self.directory.path().join(NAMES[node])).unwrap()
@@ -314,7 +321,7 @@ impl Trio {
     }
 
     #[track_caller]
-    fn until_all_vote(&mut self) {
+    pub fn until_all_vote(&mut self) {
         self.until(|trio| {
             trio.nodes.iter().flatten().all(|node| {
                 let Some(handles) = node.daemon.handles() else { return false };

@@ -53,6 +53,7 @@ impl ActiveKeeper {
     pub(super) fn start_driver(&self) -> Option<Mirroring> {
         let requests = Arc::new(Requests {
             wish: watch::Sender::new(self.wish(false)),
+            remarks: watch::Sender::new(self.remarks()),
             replicate: watch::Sender::new(self.newest.definition.replicate.clone()?),
             verify: false.into(),
             wake: Arc::default(),
@@ -112,7 +113,9 @@ impl ActiveKeeper {
         if let Some(replicate) = &self.newest.definition.replicate {
             mirror.requests.replicate.send_modify(|known| known.clone_from(replicate));
         }
-        if mirror.requests.wish.send_replace(wish) != wish || released {
+        let remarks = self.remarks();
+        let has_news = mirror.requests.remarks.send_replace(remarks) != remarks;
+        if mirror.requests.wish.send_replace(wish) != wish || released || has_news {
             mirror.requests.wake.notify_one();
         }
         self.mirror = Some(mirror);
@@ -122,7 +125,7 @@ impl ActiveKeeper {
         let can_yield = || can_hand_over(&self.keeper.context.cluster, &self.keeper.name);
         match mirror.cycle {
             _ if !self.life.is_wanted() => None,
-            _ if self.fails_for_space() => self.life.is_stopping().then_some(Cycle::Done),
+            _ if self.keeps_role() => self.life.is_stopping().then_some(Cycle::Done),
             None => {
                 self.life.is_stopping().then(|| if can_yield() { Cycle::Yielding } else { Cycle::Detaching })
             }
@@ -138,7 +141,7 @@ impl ActiveKeeper {
         match (self.life.is_wanted(), is_blocked && !self.holding.mounted_only) {
             (true, false) => Wish::Run,
             (true, true) => Wish::Standby,
-            (false, _) if self.fails_for_space() => Wish::Run,
+            (false, _) if self.keeps_role() => Wish::Run,
             // The data stays redundant after the restart limit.
             (false, _) if self.life.has_given_up() => Wish::Standby,
             (false, _) => Wish::Stop,
@@ -205,6 +208,7 @@ impl ActiveKeeper {
             verify: replica.verify.or(asked),
             packages: self.installed_packages(),
             mounted_only: self.holding.mounted_only,
+            fails_on_both: self.fails_on_both(),
             ..replica
         })
     }

@@ -286,6 +286,8 @@ impl ActiveKeeper {
             }
             self.handle(Input::Ask(request, By::Automatism));
         }
+        let due = due.into_iter().chain(self.follow_failures()).min();
+        self.follow_mount();
         self.instruct_driver(gate);
         self.follow_tenure();
         let wait_over = match self.life.step() {
@@ -302,7 +304,7 @@ impl ActiveKeeper {
         let (now, before) = (UnixTime(now_ms()), self.retry_at.take());
         let pause = self.life.retries_after()?;
         // A scheduled retry runs even if another node recovered first, because the common cause of the failure is then gone.
-        if before.is_none() && !self.gate.is_alone() && !self.fails_for_space() {
+        if before.is_none() && !self.gate.is_alone() && !self.keeps_role() {
             return Some(UnixTime(now.0 + PEER_POLL_MS));
         }
         let due = before.unwrap_or(UnixTime(now.0 + pause.as_millis()));
@@ -353,6 +355,7 @@ impl ActiveKeeper {
             }
         };
         if was == Some(Step::Kill) && ended == Ended::Well {
+            self.read_last_output();
             let Keeper { context, name, .. } = &self.keeper;
             // An application that Farm only watches may need the addresses to recover.
             if self.newest.definition.only_watches() && self.life.is_wanted() {
@@ -478,6 +481,7 @@ impl ActiveKeeper {
             token: self.lock_token(),
             asked: self.asked,
             mounted_only: self.holding.mounted_only,
+            marked_failed: self.holding.failures.is_marked(),
             up: self.life.is_open() || self.is_ready_to_take_over(),
             busy: !self.is_stopped(),
             waits: self.life.state().place == Place::Wait && self.life.step().is_none(),

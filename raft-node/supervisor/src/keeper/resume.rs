@@ -50,7 +50,7 @@ impl ActiveKeeper {
         // A start at boot counts as requested, because the definition asks for it.
         let asked = memory.asked || life.is_wanted();
         let why = first_reason(&memory, &life);
-        let holding = Holding { mounted_only: memory.mounted_only && life.is_wanted(), ..Holding::default() };
+        let holding = Holding::resumed(&memory, life.is_wanted());
         let mut kept = Self {
             keeper,
             life,

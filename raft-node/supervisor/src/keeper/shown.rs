@@ -45,11 +45,12 @@ impl ActiveKeeper {
     }
 
     fn cause(&self) -> Fact {
-        match self.obstacle() {
+        let cause = match self.obstacle() {
             Some(obstacle) => obstacle.clone(),
             None if self.has_failed() && !self.life.is_open() => self.with_full_volume(self.last_cause()),
             None => self.last_cause(),
-        }
+        };
+        self.with_last_output(cause)
     }
 
     /// Why the lifecycle last changed its way.

@@ -32,6 +32,7 @@ impl ActiveKeeper {
             self.stop_waiting_for_packages();
             self.restore_files();
             self.time_kill(run);
+            self.holding.on_script(run.script);
         }
         self.update_watchers();
         let is_of_role = matches!(step, Step::Run(run) if run.script.is_of_role()) || step == Step::KillRole;

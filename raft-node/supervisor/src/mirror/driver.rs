@@ -5,9 +5,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use farm_core::code::EventCode;
+use farm_core::id::FeatureLevel;
 use farm_core::mirror::{
-    Application, Connection, Decision, EngineRole, Mirror, Observation, Proposal, Replica, Side, Step, Wait,
-    Wish,
+    Application, Connection, Decision, EngineRole, Mirror, Observation, Proposal, Remarks, Replica, Side,
+    Step, Wait, Wish,
 };
 use farm_core::model::ModuleName;
 use farm_core::state::ClusterState;
@@ -42,6 +43,8 @@ const CONNECT_GRACE: Duration = Duration::from_secs(30);
 pub(crate) struct Requests {
     /// What the lifecycle wants.
     pub wish: watch::Sender<Wish>,
+    /// What the peer should know about the application. It is set before the wish, and read after it.
+    pub remarks: watch::Sender<Remarks>,
     /// The settings of the newest revision.
     pub replicate: watch::Sender<Replicate>,
     /// An operator has asked for a verification, which the view does not show yet.
@@ -238,6 +241,11 @@ impl Driver {
             ledger: mirror.map(|mirror| mirror.ledger).filter(|_| self.catching_up.is_empty()),
             engine: observed.engine,
             wish: *self.requests.wish.borrow(),
+            remarks: if state.level < FeatureLevel::VOLUMES {
+                Remarks::default()
+            } else {
+                *self.requests.remarks.borrow()
+            },
             running: self.is_running(),
             now: UnixTime(now_ms()),
         };
