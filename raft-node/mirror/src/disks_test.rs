@@ -490,12 +490,22 @@ fn a_mounted_volume_grows_and_an_interrupted_growth_is_taken_back() {
     assert!(!copy.is_full() && allocate(80 * MIB).is_err() && copy.is_full());
     copy.set_plan(larger);
     copy.grow().unwrap();
-    let (device, old_metadata) = (File::options().write(true).open(copy.backing.path()).unwrap(), 68 * MIB);
-    device.write_all_at(&[1; 4096], old_metadata).and_then(|()| device.sync_all()).unwrap();
+    let old_metadata = 68 * MIB;
+    let is_marked = match File::options().write(true).open(copy.backing.path()) {
+        // A kernel may forbid writes to a mounted device. The growth then goes on without clearing.
+        Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy => false,
+        device => {
+            let device = device.unwrap();
+            device.write_all_at(&[1; 4096], old_metadata).and_then(|()| device.sync_all()).unwrap();
+            true
+        }
+    };
     let extended = copy.extend_file_system();
-    let mut block = [1; 4096];
-    File::open(copy.volume.image()).unwrap().read_exact_at(&mut block, old_metadata).unwrap();
-    assert!(block == [0; 4096], "{extended:?}");
+    if is_marked {
+        let mut block = [1; 4096];
+        File::open(copy.volume.image()).unwrap().read_exact_at(&mut block, old_metadata).unwrap();
+        assert!(block == [0; 4096], "{extended:?}");
+    }
     if may_resize_online() {
         assert_eq!(extended, Ok(true));
         assert!(!copy.is_full() && allocate(80 * MIB).is_ok());
