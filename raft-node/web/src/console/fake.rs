@@ -19,6 +19,7 @@ const LEVELS: &[(Rpc, Level)] = &[
     (Rpc::password_change, Level::Monitor),
     (Rpc::collect, Level::Control),
     (Rpc::drill, Level::Control),
+    (Rpc::firewall_check, Level::Control),
     (Rpc::maintenance_on, Level::Control),
     (Rpc::maintenance_off, Level::Control),
     (Rpc::module_control, Level::Control),
