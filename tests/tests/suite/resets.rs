@@ -34,9 +34,14 @@ fn services() -> impl Iterator<Item = SocketAddr> {
 fn apply(farm: &Farm, keys: &str) -> Result<()> {
     let app = App::small(1)?;
     std::fs::remove_dir_all(app.directory().join("bin"))?;
-    let vips = VIPS.map(|vip| format!("[[vip]]\naddress = '{vip}'\nmode = '{}'\n", farm.spec().mode.name()));
-    let service = format!("[[service]]\nprotocol = 'tcp'\nport = {PORT}\ncriterion = 'source-port'\n");
-    app.edit("module.toml", |_| format!("{keys}\n{}{service}", vips.concat()))?;
+    let mode = farm.spec().mode.name();
+    let tables = VIPS.map(|vip| {
+        format!(
+            "[[vip]]\naddress = '{vip}'\nmode = '{mode}'\n\
+             [[service]]\nvip = '{vip}'\nprotocol = 'tcp'\nport = {PORT}\ncriterion = 'source-port'\n"
+        )
+    });
+    app.edit("module.toml", |_| format!("{keys}\n{}", tables.concat()))?;
     app.apply(farm, ONE)?;
     let nodes: Vec<Place> = farm.nodes().collect();
     let is_served = |status: &Status| {
