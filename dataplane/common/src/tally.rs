@@ -8,7 +8,7 @@ use core::mem::size_of;
 
 use crate::flow::Kind;
 use crate::judge::by;
-use crate::layout::{NODES, SERVICES, Slot};
+use crate::layout::{HOP_LINK, NODES, SERVICES, Slot};
 use crate::read::Reading;
 use crate::verdict::NodeIndex;
 
@@ -31,7 +31,8 @@ pub struct ServiceCounts {
     pub completions: u64,
 }
 
-/// Clients' packets between this node and one peer.
+/// Clients' packets between this node and one peer. Those for routed addresses do not count: they take the hop, so they cannot
+/// show whether a switch lets a node send with the address of a client.
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PeerCounts {
@@ -95,6 +96,13 @@ impl Default for Tally {
     }
 }
 
+/// 0 for a packet to a routed address, or else 1. It has no branch, because the verifier would follow both ways.
+#[inline(always)]
+fn unless_routed(slot: &Slot, reading: &Reading) -> u64 {
+    const _: () = assert!(HOP_LINK & 1 == 1, "the lowest bit of `via` marks a routed address");
+    u64::from(!reading.vip(slot).via & 1)
+}
+
 impl Tally {
     /// Adds the counters of another CPU.
     pub fn include(&mut self, other: &Self) {
@@ -108,15 +116,15 @@ impl Tally {
 
     /// Counts a packet that is forwarded to `node`.
     #[inline(always)]
-    pub fn count_forwarded(&mut self, node: NodeIndex) {
-        self.peers[usize::from(node.0) & (NODES - 1)].forwarded += 1;
+    pub fn count_forwarded(&mut self, slot: &Slot, reading: &Reading, node: NodeIndex) {
+        self.peers[usize::from(node.0) & (NODES - 1)].forwarded += unless_routed(slot, reading);
     }
 
     /// Counts the packet if a peer has forwarded it.
     #[inline(always)]
     pub fn count_received(&mut self, slot: &Slot, reading: &Reading) {
         if let Some((node, false)) = by(slot, reading.link(), reading.sender, &reading.source()) {
-            self.peers[usize::from(node.0) & (NODES - 1)].received += 1;
+            self.peers[usize::from(node.0) & (NODES - 1)].received += unless_routed(slot, reading);
         }
     }
 

@@ -65,7 +65,7 @@ pub fn farm_filter(ctx: XdpContext) -> u32 {
     }
     let mut next = NodeIndex::NOBODY;
     if let Verdict::Forward { node, .. } = verdict {
-        tally.count_forwarded(node);
+        tally.count_forwarded(slot, reading, node);
         next = node;
     }
     let action = carry_out(&ctx, &verdict, |packet| {

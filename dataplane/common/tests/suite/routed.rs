@@ -8,6 +8,8 @@ use farm_common::image::{Image, SlotBuilder};
 use farm_common::judge::{Ingress, judge};
 use farm_common::layout::{BUCKETS, Entry, HOP_LINK, Node, Port};
 use farm_common::parse::Ethernet;
+use farm_common::read::{First, Reading, read};
+use farm_common::tally::Tally;
 use farm_common::verdict::{Acceptance, BootTime, Course, Criterion, NodeIndex, Reason, Socket, Verdict};
 
 const VIP: [u8; 4] = [203, 0, 113, 10];
@@ -82,4 +84,19 @@ fn arp_is_answered_on_service_links_and_never_forwarded() {
     assert_eq!(verdict(&table(1), 0, &arp(0)), Verdict::Answer);
     assert_eq!(verdict(&table(2), 0, &arp(0)), Verdict::Drop(Reason::NotOwner));
     assert_eq!(verdict(&table(1), HOP_LINK, &arp(HOP_LINK)), Verdict::Drop(Reason::WrongMac));
+}
+
+/// The gateway may send a node's own probe back to it. The owner takes that for no client's packet, so it would seem lost.
+#[test]
+fn packets_on_the_hop_do_not_count_as_forwarded_on_the_link() {
+    let (table, mut tally) = (table(2), Tally::default());
+    for (link, sender) in [(0, ROUTER), (HOP_LINK, mac(HOP_LINK, 3))] {
+        let (frame, mut reading) = (datagram(link, sender), Reading::default());
+        let frame = frame.as_slice();
+        let first = read(&table, link, &Ethernet::parse(frame).unwrap(), frame, &mut reading);
+        assert!(matches!(first, First::Packet));
+        tally.count_forwarded(&table, &reading, NodeIndex(2));
+        tally.count_received(&table, &reading);
+    }
+    assert_eq!(tally.peers, Tally::default().peers);
 }
