@@ -165,7 +165,7 @@ pub(super) async fn recent(health: &Health, status: &v1::StatusResponse) -> Opti
         let is_recent =
             |s: &Story| s.is_open || now_ms().saturating_sub(s.end.unwrap_or(s.cause.at).0) < SHOWN_FOR;
         let story = records.story(health, status, &Question::default()).filter(is_recent);
-        shown().incident = story.as_ref().map(to_wire);
+        shown().incident = story.as_ref().filter(|s| s.is_request() || s.is_failure()).map(to_wire);
     }
     shown().incident.clone()
 }

@@ -30,8 +30,7 @@ type Gap = (Range<u64>, u32);
 #[must_use]
 pub fn days(stories: &[Story], module: &str, since: UnixTime, now: UnixTime) -> Vec<Day> {
     let gaps: Vec<Gap> = stories.iter().flat_map(|story| gaps_of(story, module, now)).collect();
-    let is_failure =
-        |story: &&Story| !story.is_request() && story.resources.iter().any(|name| name == module);
+    let is_failure = |story: &&Story| story.is_failure() && story.resources.iter().any(|name| name == module);
     let failures: Vec<u64> = stories.iter().filter(is_failure).map(|story| story.cause.at.0).collect();
     let day = |number: u64| {
         let from = number * DAY_MS;
@@ -127,6 +126,24 @@ mod tests {
         assert_eq!(last_two(Story { is_open: true, ..story.clone() }, "web")[1].0, 3_600_000);
         assert_eq!(last_two(Story { end: Some(UnixTime(MIDNIGHT + 9)), ..story.clone() }, "web")[1].0, 9);
         assert_eq!(last_two(story, "web")[1].0, 0);
+    }
+
+    #[test]
+    fn the_first_start_of_a_module_or_a_cluster_is_no_failure() {
+        let unfelt = |kind: &str, resource: &str| {
+            let mut story = failure(&[(MIDNIGHT, None, 0)]);
+            story.interruptions.clear();
+            story.cause =
+                Entry { kind: kind.into(), node: "node1".into(), resource: resource.into(), ..story.cause };
+            story
+        };
+        for start in [unfelt("no_owner", "web"), unfelt("node_silent", "node1")] {
+            assert_eq!(last_two(start.clone(), "web")[1], (0, 0));
+            assert!(Story { is_open: true, ..start.clone() }.is_failure());
+            let interruptions = failure(&[(MIDNIGHT, None, 1000)]).interruptions;
+            assert!(Story { interruptions, ..start }.is_failure());
+        }
+        assert_eq!(last_two(unfelt("node_silent", "node2"), "web")[1], (0, 1));
     }
 
     #[test]

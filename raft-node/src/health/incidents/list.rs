@@ -84,10 +84,10 @@ async fn read(health: &Health) -> v1::IncidentsResponse {
     let events = || records.merged.events.iter();
     let by_id: BTreeMap<&str, &(UnixTime, v1::Event)> =
         events().map(|timed| (timed.1.id.as_str(), timed)).collect();
-    // A request is an incident only if clients have felt it.
+    // A request or a first start is an incident only if clients have felt it.
     let is_listed = |story: &&Story| {
         let is_recent = story.is_open || story.end.unwrap_or(story.cause.at).0 >= first;
-        is_recent && !(story.is_request() && story.interruptions.is_empty())
+        is_recent && (story.is_failure() || !story.interruptions.is_empty())
     };
     let report = |story: &Story| {
         let timeline = story.events.iter().filter_map(|event| by_id.get(event.id.as_str()).copied());
