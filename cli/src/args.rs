@@ -89,7 +89,7 @@ pub enum Command {
     ///
     /// farmctl --socket ./farm.sock drill leader --yes
     Drill(cmd::drill::Drill),
-    /// Send a test notification
+    /// Manage the notifications of the farm: set, show, test, off
     #[command(subcommand)]
     Notify(cmd::notify::Notify),
     /// Create an archive for support, from all nodes that respond

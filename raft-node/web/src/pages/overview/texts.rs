@@ -50,7 +50,7 @@ crate::language::texts! {
     show_tie_break = "Show the tie-break", "Voir l’arbitrage";
     backup = "Back up the farm", "Sauvegarder la ferme";
     notifications = "Set up notifications", "Configurer les notifications";
-    notifications_about = "Get a mail when something fails.", "Recevoir un courriel en cas de panne.";
+    notifications_about = "Get a mail when something fails", "Recevoir un courriel en cas de panne";
     backup_about = "A copy of the configuration to keep elsewhere", "Une copie de la configuration à conserver ailleurs";
     support = "Get help", "Obtenir de l’aide";
     support_about = "One file from all servers for your support team", "Un seul fichier pour tous les serveurs, à transmettre au support";
