@@ -13,7 +13,7 @@ use crate::ui::{self, Field, Tone};
 
 texts! {
     title = "Notifications", "Notifications";
-    about = "Farm sends a message when something is not green, and when it is over. These settings apply to all servers.",
+    about = "Farm sends a message when a problem begins, and when it is resolved. These settings apply to all servers.",
         "Farm envoie un message quand un problème survient, puis quand il est résolu. Ces paramètres s’appliquent à tous les serveurs.";
     configured(node) = "{node} also sends to the channels in its farmd.toml.", "{node} envoie aussi par les canaux de son farmd.toml.";
     saved = "The settings were saved. Send a test message to try them.", "Les paramètres ont été enregistrés. Envoyez un message de test pour les essayer.";
@@ -146,13 +146,15 @@ fn form(visit: &Visit, settings: &v1::NotifySettings, problem: Option<&Problem>)
             div.fields {
                 (field("tls", t.tls()).or(or(&settings.tls, "starttls")).select([("starttls", t.starttls()), ("tls", t.implicit()), ("none", t.plain())]))
                 (field("port", t.port()).or(port).text())
+            }
+            div.fields {
                 (field("smtp-user", t.user()).or(&settings.user).text())
                 (field("smtp-password", t.password()).hint(t.password_hint()).password("new-password"))
-                (field("helo-name", t.helo_name()).or(&settings.helo_name).text())
             }
-            h2 { (t.by_program()) }
+            (field("helo-name", t.helo_name()).or(&settings.helo_name).text())
+            h2.part { (t.by_program()) }
             (field("command", t.program()).or(settings.command.join("\n")).hint(t.program_hint()).lines())
-            h2 { (t.when()) }
+            h2.part { (t.when()) }
             div.fields {
                 (field("after", t.after()).or(or(&settings.after, "5s")).text())
                 (field("pause", t.pause()).or(or(&settings.pause, "1m")).text())

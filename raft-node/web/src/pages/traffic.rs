@@ -39,8 +39,8 @@ texts! {
 
 /// The newest incidents that are marked, and the newest changes. More would hide the lines.
 const MARKS_MAX: usize = 30;
-/// The steps that are shown of an hour while the whole history fits into them.
-const YOUNG_STEPS: u64 = 60;
+/// The steps that are shown of an hour while the whole history fits into them. Each number fills the rows of the table evenly.
+const YOUNG_STEPS: [u64; 4] = [12, 24, 60, 120];
 
 /// Whose traffic is shown.
 #[derive(Clone, Copy)]
@@ -147,9 +147,12 @@ impl Past {
 
 /// The first minutes of a farm would be a few pixels at the edge of an hour.
 fn shorten_if_young(history: &mut v1::HistoryResponse) {
-    let from_ms = history.from_ms + history.steps.saturating_sub(YOUNG_STEPS) * history.step_ms;
-    if history.series.iter().all(|series| series.since_ms >= from_ms) {
-        (history.from_ms, history.steps) = (from_ms, history.steps.min(YOUNG_STEPS));
+    for steps in YOUNG_STEPS {
+        let from_ms = history.from_ms + history.steps.saturating_sub(steps) * history.step_ms;
+        if history.series.iter().all(|series| series.since_ms >= from_ms) {
+            (history.from_ms, history.steps) = (from_ms, history.steps.min(steps));
+            return;
+        }
     }
 }
 
@@ -348,7 +351,12 @@ mod tests {
 
     #[test]
     fn only_a_young_history_gets_a_shorter_axis() {
-        for (since_ms, expected) in [(300_000, (300_000, 60)), (299_000, (0, 360))] {
+        for (since_ms, expected) in [
+            (359_000, (348_000, 12)),
+            (300_000, (300_000, 60)),
+            (299_000, (240_000, 120)),
+            (239_000, (0, 360)),
+        ] {
             let mut history = v1::HistoryResponse { steps: 360, ..past(&[("node1", [None; 4])]).history };
             history.series[0].since_ms = since_ms;
             shorten_if_young(&mut history);

@@ -23,7 +23,7 @@ fn text_and_borders_have_enough_contrast_in_both_themes() {
         ("act-ink", "act", 4.5),
         ("edge", "page card well", 3.0),
         ("bar line0", "off-soft", 3.0),
-        ("line0 line1 line2 line3 line4 line5", "card", 3.0),
+        ("line0 line1 line2 line3 line4 line5 amber", "card", 3.0),
     ] {
         for (ink, ground) in
             inks.split(' ').flat_map(|ink| grounds.split(' ').map(move |ground| (ink, ground)))

@@ -44,10 +44,10 @@ fn percent(t: Texts, days: &[v1::AvailabilityDay]) -> String {
     }
 }
 
-/// The colour of a day, and the height of its bar, which says the same.
+/// The colour of a day, and the height of its bar, which says the same. A day without data is pale.
 fn bar(day: v1::AvailabilityDay) -> (Tone, u32) {
     match availability(&[day]) {
-        None => (Tone::Stop, 4),
+        None => (Tone::Stop, 32),
         Some(FULL) if day.incidents == 0 => (Tone::Up, 32),
         Some(LOW..) => (Tone::Wait, 24),
         Some(_) => (Tone::Failed, 14),

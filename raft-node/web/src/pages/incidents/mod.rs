@@ -97,7 +97,7 @@ fn incident(visit: &Visit, report: &v1::IncidentReport, one: &v1::Incident, is_u
         li.report data-key={ (one.code) " " (one.began_ms / 1000) } {
             div.spread {
                 h3.lines { (facts::say(t.0, &one.cause, one.coded_cause.as_ref())) }
-                @if one.open { (ui::badge(Tone::Failed, t.ongoing())) } @else { (ui::badge(Tone::Stop, t.resolved())) }
+                @if one.open { (ui::badge(Tone::Failed, t.ongoing())) } @else { (ui::badge(Tone::Up, t.resolved())) }
             }
             p.small.soft {
                 (ui::time(one.began_ms))
