@@ -210,7 +210,6 @@ impl ClusterState {
             )
         })?;
         self.check_vip(vip)?;
-        self.check_delivery(name, service, mode)?;
         if let Some((owner, module)) = self.module_of(vip) {
             ensure(owner == name, || {
                 let fact = fact!(
@@ -223,6 +222,7 @@ impl ClusterState {
             })?;
             check_same_vip(module, service, mode)?;
         }
+        self.check_delivery(name, service, mode)?;
         self.check_covered(name, service, mode)?;
         self.check_room(vip, mode)?;
         self.check_retired(service)

@@ -56,6 +56,7 @@ fn a_routed_address_needs_no_subnet_but_a_free_link() {
     let mut state = sites();
     assert_eq!(add(&mut state, vip(9), Mode::Directed, None), Some("vip_uncovered"));
     assert_eq!(add(&mut state, vip(9), Mode::Routed, None), None);
+    assert_eq!(add(&mut state, vip(9), Mode::Directed, None), Some("mode_conflict"), "the mode was left out");
     let full = state.nodes.get_mut(&NodeId(3)).unwrap();
     full.links = vec![full.links[0].clone(); 4];
     let reached = state.nodes.values().map(|node| state.modules[&web()].is_reached_by(node));
