@@ -236,7 +236,9 @@ impl Follower {
         }
         let wanted = carried(state, self.me, hosted);
         let tunnel = hop::tunnel(state, self.me, &self.host.view().routing.settings);
-        self.host.want_hop(tunnel).await;
+        if tunnel.is_some() {
+            self.host.want_hop(tunnel).await;
+        }
         // Guard and filter come before the table that opens an address, the address itself comes last.
         let refused = self.make_ready(state, &wanted).await?;
         if !self.resumed {
@@ -248,6 +250,10 @@ impl Follower {
             self.publish(state)?;
             self.published = state.epoch;
             self.reopen();
+        }
+        // The hop goes after the table, because the lease is not renewed until that is in force, and deleting a device is slow.
+        if tunnel.is_none() {
+            self.host.want_hop(None).await;
         }
         if let Some(error) = refused {
             return Err(error);

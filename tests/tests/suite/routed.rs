@@ -289,3 +289,23 @@ fn a_range_leaves_out_the_port_of_the_hop_only_while_there_is_one() -> Result<()
     farm.await_applied()?;
     farm.refuses(ONE, &explain, "unknown_service")
 }
+
+#[test]
+#[ignore = "slow"]
+fn the_hop_goes_with_the_last_routed_address_and_no_lease_lapses() -> Result<()> {
+    let farm = Farm::up("rt-last", Mode::Directed)?;
+    let add = ["service", "add", "--mode", "routed", "--criterion", "source-port"];
+    for last in 111..=116 {
+        let vip = format!("10.77.0.{last}");
+        let service = ["--module", "brief", "--vip", &vip, "--protocol", "tcp", "--port", "80"];
+        farm.farmctl(ONE, &[&add[..], &service].concat())?;
+        await_answering(&farm, Place::Client, vip.parse()?, &ALL)?;
+        farm.farmctl(ONE, &[&["service", "remove"][..], &service].concat())?;
+        shell::await_value("no server has a hop", LIMIT, || {
+            Ok(ALL.into_iter().all(|node| hop_of(&farm, node).is_err()).then_some(()))
+        })?;
+    }
+    let events = farm.farmctl(ONE, &["events", "--last", "1000"])?;
+    ensure!(!events.contains("lease_lost"), "{events}");
+    Ok(())
+}
