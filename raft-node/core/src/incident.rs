@@ -74,6 +74,8 @@ impl Entry {
         match ConditionCode::parse(&self.kind).map(ConditionCode::row) {
             _ if observation.ended => Part::Nothing,
             _ if observation.unserved_permille > 0 => Part::Fault(SYMPTOM + 2),
+            // A retry keeps its incident open, because nothing shows yet that the failure is over.
+            _ if self.kind == ConditionCode::ConnectionsRetried => Part::Fault(4),
             Some(row) if row.follows => Part::Nothing,
             Some(row) if row.colour != Colour::Red => Part::Follows,
             Some(row) if row.root => Part::Fault(0),

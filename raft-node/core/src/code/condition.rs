@@ -99,7 +99,7 @@ codes! {
     CheckOff = "check_off" => chosen("A health check of {name} is disabled", "Un contrôle de santé de {name} est désactivé");
     CheckUnknown = "check_unknown" => yellow("A health check of {name} cannot run", "Un contrôle de santé de {name} ne peut pas s’exécuter");
     ConnectionsFailing = "connections_failing" => red("Connections to {name} fail", "Les connexions à {name} échouent").fails(Fails::Service);
-    ConnectionsRetried = "connections_retried" => yellow("Connections to {name} may still fail", "Les connexions à {name} échouent peut-être encore").follows();
+    ConnectionsRetried = "connections_retried" => yellow("Connections to {name} may still fail", "Les connexions à {name} échouent peut-être encore");
     CopyRefused = "copy_refused" => red("This machine is a copy of {name}", "Cette machine est une copie de {name}");
     DiskFull = "disk_full" => red("The disk of {name} is full", "Le disque de {name} est plein");
     DiskLow = "disk_low" => yellow("The disk of {name} is nearly full", "Le disque de {name} est presque plein");

@@ -272,6 +272,20 @@ fn clients_that_a_failing_server_forwards_are_served() {
 }
 
 #[test]
+fn an_incident_is_not_resolved_while_its_server_is_tried_again() {
+    let mut journals = Journals { has_buckets: true, ..Journals::default() };
+    journals.note(0, ["node1", "process_down", "web"], "nginx runs 0 times");
+    journals.log(4_000, ["module_opened", "web", "node1"], "web is up on node1");
+    journals.open(4_500, ["connections_failing", "web", "node1"], "no connection completes on node1", "");
+    [9_000, 10_000, 20_000].into_iter().for_each(|now| journals.observe(now));
+    journals.open.clear();
+    journals.open(20_200, ["connections_retried", "web", "node1"], "node1 gets clients again", "");
+    let story = journals.ask(&Question::default(), 22_000).expect("an incident");
+    assert!(story.is_open && story.cause.kind.starts_with("connections_"), "{:#?}", story.lines);
+    assert!(!story.interruptions.is_empty(), "{:#?}", story.lines);
+}
+
+#[test]
 fn an_outage_is_not_hidden_by_what_ended_it() {
     let after = |[kind, resource]: [&str; 2], at: Option<u64>| {
         let mut journals = Journals { has_buckets: true, ..Journals::default() };
