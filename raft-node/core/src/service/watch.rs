@@ -168,11 +168,16 @@ impl ServiceWatch {
         (is_confirmed && self.stall.lasts(now)).then_some((fault, self.stall.first))
     }
 
-    /// Whether the application, which has been up for `age`, may still open its port, and no client is failing meanwhile.
+    /// Since when the application, which has been up for `age`, may still open its port. `None` once clients fail.
     #[must_use]
-    pub fn is_starting(&self, now: BootTime, age: Span) -> bool {
-        let Some((Obstacle::NoListener, since)) = self.obstacle(now) else { return false };
-        age < START_MAX && age <= now.since(since) + FIRST_SAMPLE && !self.clients_fail(now)
+    pub fn starting(&self, now: BootTime, age: Span) -> Option<BootTime> {
+        let (obstacle, since) = self.obstacle(now)?;
+        let may_open = match obstacle {
+            Obstacle::NoListener => age < START_MAX,
+            Obstacle::ListensElsewhere(_) => self.fault(now, true).is_none(),
+            Obstacle::PortBlocked | Obstacle::NoRoute => false,
+        };
+        (may_open && age <= now.since(since) + FIRST_SAMPLE && !self.clients_fail(now)).then_some(since)
     }
 
     /// Whether clients fail here, and a second source confirms it. Overload is no reason to move them: it would follow them.

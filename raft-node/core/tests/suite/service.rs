@@ -78,7 +78,7 @@ fn a_closed_port_counts_when_clients_call_unless_they_complete() {
 #[test]
 fn a_slow_application_may_open_its_port_late_unless_clients_fail() {
     let mut server = Server { obstacle: Some(Obstacle::NoListener), ..Server::default() };
-    let is_starting = |server: &Server, age| server.watch.is_starting(server.now, Span::seconds(age));
+    let is_starting = |server: &Server, age| server.watch.starting(server.now, Span::seconds(age)).is_some();
     server.run(60, IDLE);
     assert!(is_starting(&server, 60));
     assert!(!is_starting(&server, 70), "the port was open at first");
@@ -86,6 +86,17 @@ fn a_slow_application_may_open_its_port_late_unless_clients_fail() {
     assert!(!is_starting(&server, 64), "clients fail");
     server.run(56, IDLE);
     assert!(!is_starting(&server, 120), "it takes too long");
+}
+
+#[test]
+fn a_start_is_not_over_while_the_port_is_open_only_at_another_address() {
+    let elsewhere = Obstacle::ListensElsewhere("127.0.0.1:80".parse().unwrap());
+    let mut server = Server { obstacle: Some(elsewhere), ..Server::default() };
+    server.run(1, IDLE);
+    assert!(server.watch.starting(server.now, Span::seconds(1)).is_some());
+    server.run(5, IDLE);
+    assert_eq!(server.watch.starting(server.now, Span::seconds(6)), None);
+    assert_eq!(server.watch.fault(server.now, true).map(|found| found.0), Some(Fault::Obstacle(elsewhere)));
 }
 
 #[test]

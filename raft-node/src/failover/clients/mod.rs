@@ -61,11 +61,21 @@ impl ClientCheck {
             resolution: Resolution::default(),
             turn: 0,
         };
-        let mut has_fault = false;
+        let (mut has_fault, mut checked) = (false, BTreeSet::new());
+        let (me, mut states) = (checker.context.cluster.me(), checker.context.cluster.states());
+        let open = |state: &ClusterState| {
+            state.nodes.get(&me).map(|own| open_services(state, own)).unwrap_or_default()
+        };
         loop {
-            tokio::time::sleep(if has_fault { CHECK_FAULT_EVERY } else { CHECK_EVERY }).await;
+            // A service that opens is checked at once, or the status would be green although nothing may listen.
+            let opened = async { states.wait_for(|new| !open(&new.state).is_subset(&checked)).await.is_ok() };
+            tokio::select! {
+                true = opened => {}
+                () = tokio::time::sleep(if has_fault { CHECK_FAULT_EVERY } else { CHECK_EVERY }) => {}
+            }
             let snapshot = checker.context.cluster.snapshot();
-            if let Some(own) = snapshot.state.nodes.get(&checker.context.cluster.me()) {
+            checked = open(&snapshot.state);
+            if let Some(own) = snapshot.state.nodes.get(&me) {
                 has_fault = checker.check(&snapshot.state, own).await;
             }
         }
@@ -209,15 +219,15 @@ impl Checker {
             let (name, module) = state.module_of(service.0)?;
             // A server without clients gets no new evidence, so the reason for which it gave them up stays.
             let held = self.standings.get(name).and_then(Standing::failure).filter(|held| held.0 == *service);
-            let (fault, since) =
-                watch.fault(now, module.has_application()).or(held.map(|held| (held.1, held.2)))?;
+            let fault = watch.fault(now, module.has_application()).or(held.map(|held| (held.1, held.2)));
             let site = Site { node: &own.name, module: name, service: *service };
-            let life = lives.iter().find(|life| life.module == name.0);
+            let life = lives.iter().find(|life| life.module == name.0 && module.has_application());
             let age =
                 life.map(|life| Span::millis(now_ms().saturating_sub(life.since_ms).min(Span::MAX_MILLIS)));
-            let is_starting = age.is_some_and(|age| watch.is_starting(now, age));
-            let (code, mut cause, next) =
-                if is_starting { site.describe_start() } else { fault.describe(&site) };
+            let ((code, mut cause, next), since) = match age.and_then(|age| watch.starting(now, age)) {
+                Some(since) => (site.describe_start(), since),
+                None => fault.map(|(fault, since)| (fault.describe(&site), since))?,
+            };
             if held.is_some() && !owns(module, own.id) {
                 let moved = fact!(
                     "clients_given_up",
