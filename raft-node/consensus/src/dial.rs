@@ -18,7 +18,9 @@ use tower::service_fn;
 
 /// Bounds the wait for a dead peer. A live one on the same site answers a SYN within a millisecond.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
-/// The same for a join, which no failover waits for.
+/// A call with a long timeout may spend this fraction of it on connecting, because a busy server answers late.
+const CONNECT_SHARE: u32 = 50;
+/// The wait for a join, which no failover waits for.
 const ADMISSION_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time for the first byte and the TLS handshake, on both sides. It allows for a distant witness and a lost segment.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,20 +41,30 @@ pub(crate) enum Authentication {
     Key(TlsKey),
 }
 
-/// A channel to `farm.v1.Peer`. It connects when it is used, and again after a failure.
-pub(crate) fn member(own: &PrivateKey, address: SocketAddr, by: Authentication) -> Channel {
-    let own = own.clone();
+/// A channel to `farm.v1.Peer`. It connects when it is used, and again after a failure. `patience` is the timeout of its calls.
+pub(crate) fn member(
+    own: &PrivateKey,
+    address: SocketAddr,
+    by: Authentication,
+    patience: Duration,
+) -> Channel {
+    let (own, limit) = (own.clone(), (patience / CONNECT_SHARE).clamp(CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT));
     let connector = service_fn(move |_| {
         // In a task, so that the handshake continues after the call that started it has timed out.
-        let connecting = tokio::spawn(connect(own.clone(), address, by));
+        let connecting = tokio::spawn(connect(own.clone(), address, by, limit));
         async { connecting.await?.map(TokioIo::new) }
     });
     let endpoint = endpoint(address).http2_keep_alive_interval(KEEPALIVE).keep_alive_timeout(KEEPALIVE);
     endpoint.keep_alive_while_idle(true).connect_with_connector_lazy(connector)
 }
 
-async fn connect(own: PrivateKey, address: SocketAddr, by: Authentication) -> io::Result<Box<dyn Io>> {
-    let stream = tcp(address, CONNECT_TIMEOUT).await?;
+async fn connect(
+    own: PrivateKey,
+    address: SocketAddr,
+    by: Authentication,
+    limit: Duration,
+) -> io::Result<Box<dyn Io>> {
+    let stream = tcp(address, limit).await?;
     let Authentication::Key(key) = by else { return Ok(Box::new(stream)) };
     let (stream, session) = timeout(HANDSHAKE_TIMEOUT, tls::connect(&own, Alpn::Peer, stream)).await??;
     if session.peer != key {

@@ -150,7 +150,7 @@ impl Link {
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let address = *self.endpoint.0.get(self.at).ok_or(CallError::NoAddress)?;
-        let (by, client) = self.client(address)?;
+        let (by, client) = self.client(address, timeout)?;
         match tokio::time::timeout(timeout, call(client)).await {
             Ok(Ok(response)) => self.accept(address, by, response),
             Ok(Err(status)) => Err(self.failed(address, by, status)),
@@ -162,13 +162,17 @@ impl Link {
     }
 
     /// Reuses the connection, unless the roster now asks for another one.
-    fn client(&mut self, address: SocketAddr) -> Result<(Authentication, Client), CallError> {
+    fn client(
+        &mut self,
+        address: SocketAddr,
+        timeout: Duration,
+    ) -> Result<(Authentication, Client), CallError> {
         let by = self.gate.authentication(self.to);
         self.client.take_if(|(used, _)| Some(*used) != by);
         let by = by.ok_or(CallError::NoKey)?;
         let connect = || {
             self.opened = Instant::now();
-            let channel = dial::member(self.gate.credentials().key(), address, by);
+            let channel = dial::member(self.gate.credentials().key(), address, by, timeout);
             let client =
                 PeerClient::with_interceptor(channel, Stamp { gate: self.gate.clone(), to: self.to });
             (by, client.max_decoding_message_size(MESSAGE_MAX).max_encoding_message_size(MESSAGE_MAX))
