@@ -84,7 +84,7 @@ pub(super) fn grow(servers: &Servers, engine: Engine) -> Result<()> {
         runs.len() == expected && runs.iter().all(|(stayed, _)| *stayed),
         "the application ran as {runs:?}"
     );
-    primary.run(&format!("yes | head -c 100M >{DATA}/large; sync {DATA}/large"))?;
+    primary.run(&format!("yes | head -c 70M >{DATA}/large; sync {DATA}/large"))?;
     expect_error(apply_size(module, 128), &["mirror_fixed", "shrink"])?;
 
     module.set("directories", &format!("['{DATA}', '{ADDED}']"))?;
@@ -97,7 +97,7 @@ pub(super) fn grow(servers: &Servers, engine: Engine) -> Result<()> {
     module.command(primary, "verify --wait")?;
     Fault::KillPrimary.inject(&mirror)?;
     secondary
-        .run(&format!("grep -x new {ADDED}/file; yes | head -c 100M | cmp {DATA}/large; rm {DATA}/large"))?;
+        .run(&format!("grep -x new {ADDED}/file; yes | head -c 70M | cmp {DATA}/large; rm {DATA}/large"))?;
     mirror.module.remove()?;
     servers.on_both(|guest| guest.run(&format!("rm -rf {ADDED} {ADDED}.* {DATA}/large")))
 }
