@@ -1,6 +1,6 @@
 //! The leader's failure detector: missed renewals, missing leases, lag, reachability and flap damping.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Notice, Observed};
 use crate::id::{Epoch, NodeId};
@@ -47,6 +47,8 @@ pub(super) struct Presence {
     nodes: BTreeMap<NodeId, Seen>,
     /// The reachability reports of the nodes that respond.
     said: BTreeMap<NodeId, Reach>,
+    /// The nodes that were reported as not responding. By name, because a server may return under a new id.
+    reported: BTreeSet<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -82,6 +84,7 @@ impl Presence {
             looked: false,
             nodes: BTreeMap::new(),
             said: BTreeMap::new(),
+            reported: BTreeSet::new(),
         }
     }
 
@@ -178,7 +181,16 @@ impl Presence {
         seen.follow(heard.map(|h| h.applied), now, state.epoch, Span(timing.beat().0 * LAG_RENEWALS));
         seen.damp(now, damping);
         let awaited = heard.is_none() && seen.silent_since.is_some();
-        seen.listen(id, now, missed || awaited)
+        let notice = seen.listen(id, now, missed || awaited)?;
+        let is_news = if notice.is_failure() {
+            // The founder of a cluster leads before it sends its first renewal.
+            let is_starting = heard.is_none() && state.nodes.len() == 1;
+            self.reported.extend((!is_starting).then(|| state.name_of(id)));
+            !is_starting
+        } else {
+            self.reported.remove(&state.name_of(id))
+        };
+        is_news.then_some(notice)
     }
 
     /// When `id` was last heard; at the earliest when this leader began to listen.

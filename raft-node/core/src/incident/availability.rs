@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_start_of_a_module_or_a_cluster_is_no_failure() {
+    fn the_first_start_of_a_module_is_no_failure() {
         let unfelt = |kind: &str, resource: &str| {
             let mut story = failure(&[(MIDNIGHT, None, 0)]);
             story.interruptions.clear();
@@ -137,13 +137,14 @@ mod tests {
                 Entry { kind: kind.into(), node: "node1".into(), resource: resource.into(), ..story.cause };
             story
         };
-        for start in [unfelt("no_owner", "web"), unfelt("node_silent", "node1")] {
-            assert_eq!(last_two(start.clone(), "web")[1], (0, 0));
-            assert!(Story { is_open: true, ..start.clone() }.is_failure());
-            let interruptions = failure(&[(MIDNIGHT, None, 1000)]).interruptions;
-            assert!(Story { interruptions, ..start }.is_failure());
+        let start = unfelt("no_owner", "web");
+        assert_eq!(last_two(start.clone(), "web")[1], (0, 0));
+        assert!(Story { is_open: true, ..start.clone() }.is_failure());
+        let interruptions = failure(&[(MIDNIGHT, None, 1000)]).interruptions;
+        assert!(Story { interruptions, ..start }.is_failure());
+        for node in ["node1", "node2"] {
+            assert_eq!(last_two(unfelt("node_silent", node), "web")[1], (0, 1));
         }
-        assert_eq!(last_two(unfelt("node_silent", "node2"), "web")[1], (0, 1));
     }
 
     #[test]

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::merge::{Bound, Incident, Interruption, Period, QUIET, REACH, TOGETHER, merge};
 use super::{ALL_CLIENTS, Entry};
 use crate::code::EventCode::{
-    BucketsActivated, BucketsMoved, CheckDown, KeeperFailed, LeaseLost, NodeSilent, ProcessDown, QuorumLost,
-    ScriptError, ScriptFailed, ServiceRemoved, ServiceResumed, ServiceStopped,
+    BucketsActivated, BucketsMoved, CheckDown, KeeperFailed, LeaseLost, ProcessDown, QuorumLost, ScriptError,
+    ScriptFailed, ServiceRemoved, ServiceResumed, ServiceStopped,
 };
 use crate::code::{ConditionCode, EventRow, Part};
 use crate::observation::percent;
@@ -75,13 +75,10 @@ impl Story {
         self.cause.part() == Part::Asked
     }
 
-    /// Whether something has failed. Two faults are part of a normal start unless they last or clients feel them: a new module has no
-    /// owner yet, and the leader of a new cluster has not received its own first renewal.
+    /// Whether something has failed. A new module has no owner yet, which counts only if it lasts or clients feel it.
     #[must_use]
     pub fn is_failure(&self) -> bool {
-        let cause = &self.cause;
-        let is_start = cause.kind == ConditionCode::NoOwner
-            || (cause.kind == NodeSilent && cause.node == cause.resource);
+        let is_start = self.cause.kind == ConditionCode::NoOwner;
         let is_felt =
             !self.interruptions.is_empty() || self.events.iter().any(|event| event.kind == BucketsMoved);
         !self.is_request() && (!is_start || is_felt || self.is_open)

@@ -16,6 +16,7 @@ mod life;
 mod mirror;
 mod planner;
 mod planted;
+mod presence;
 mod preview;
 mod reconcile;
 mod render;
