@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::code::EventCode;
 use crate::id::NodeId;
 use crate::model::{BucketState, Module, ModuleName, Phase, Readiness};
+use crate::obstacle::Absence;
+use crate::restart::Restart;
 use crate::state::ClusterState;
 use crate::time::{BootTime, Span};
 use crate::{Fact, fact};
@@ -232,6 +234,17 @@ impl ServiceWatch {
     }
 }
 
+/// Whether another node may accept clients. During a planned `restart` its filter serves on the longer lease, while the old
+/// daemon sends nothing and the new one has no lease of its own yet.
+#[must_use]
+pub fn peer_may_accept(absence: Option<Absence>, restart: Option<&Restart>, now: BootTime) -> bool {
+    match absence {
+        None => true,
+        Some(Absence::Idle) => restart.is_some(),
+        Some(Absence::Silent(since)) => restart.is_some_and(|restart| now.since(since) < restart.lease),
+    }
+}
+
 /// Whether new clients of the bucket are accepted, as `farm_common::decide` does it.
 pub(crate) fn is_served(
     module: &Module,
@@ -256,7 +269,7 @@ mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
     use super::*;
-    use crate::id::Epoch;
+    use crate::id::{EntryId, Epoch};
     use crate::model::{Criterion, Definition, ModuleKind, Protocol};
 
     fn at(ms: u64) -> BootTime {
@@ -343,6 +356,19 @@ mod tests {
         assert_eq!(served(Readiness::Closing, |_| true), [true; 5]);
         assert_eq!(served(Readiness::Closed, |_| true), [false, false, true, true, true]);
         assert_eq!(served(Readiness::Open, |node| node == NodeId(2)), [false, false, false, true, true]);
+    }
+
+    #[test]
+    fn a_planned_restart_is_no_outage_until_its_lease_ends() {
+        let restart =
+            Restart { entry: EntryId::default(), lease: Span::seconds(10), everybody: false, over: None };
+        let silent = Some(Absence::Silent(at(0)));
+        for absence in [silent, Some(Absence::Idle)] {
+            assert!(peer_may_accept(absence, Some(&restart), at(3_000)));
+            assert!(!peer_may_accept(absence, None, at(3_000)));
+        }
+        assert!(!peer_may_accept(silent, Some(&restart), at(10_000)));
+        assert!(peer_may_accept(None, None, at(0)));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use farm_core::code::EventCode;
 use farm_core::id::NodeId;
 use farm_core::lease::Timing;
 use farm_core::model::ModuleName;
-use farm_core::outage::{Change, LeaseWatch, Look, ServiceWatch};
+use farm_core::outage::{Change, LeaseWatch, Look, ServiceWatch, peer_may_accept};
 use farm_core::state::ClusterState;
 use farm_core::time::BootTime;
 use farm_lease::LeaseHandle;
@@ -110,7 +110,7 @@ impl Outages {
         if node == self.cluster.me() {
             return self.lease.is_valid() && self.host.attached() && self.host.sound();
         }
-        self.cluster.absence_in(state, node).is_none()
+        peer_may_accept(self.cluster.absence_in(state, node), state.restarting(node), farm_lease::now())
     }
 
     fn record_change(&self, time_unix_ms: u64, change: &Change, leased: bool, cause: &str) -> String {
