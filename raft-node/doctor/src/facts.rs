@@ -154,6 +154,8 @@ pub struct Clients {
     pub reached: bool,
     /// Requests that the filter accepted while this was looked at.
     pub accepted: u64,
+    /// The UDP port of the tunnel, if all requests take it and the service links are up.
+    pub tunnel: Option<u16>,
 }
 
 /// Another node on one network.

@@ -70,7 +70,7 @@ impl Doctor {
         let peers = peers(&state, self.me);
         let sealer = Sealer::new(state.cluster, self.me, self.credentials.lease_keys());
         facts.pairs = join_all(peers.iter().map(|(id, peer)| self.pair(*id, peer, &sealer, &facts))).await;
-        facts.clients = self.clients(self.accepted().saturating_sub(accepted), timing.silence());
+        facts.clients = self.clients(&state, self.accepted().saturating_sub(accepted), timing.silence());
         let mut findings = farm_doctor::judge(&facts);
         findings.extend(self.module_files(&state));
         let (vault, name) = (self.credentials.vault(), state.name_of(self.me));
@@ -161,16 +161,20 @@ impl Doctor {
 
     /// Whether clients reach this node, according to the servers' recent renewals, which only an elector receives. `accepted`
     /// is ignored while a link is down, because those frames may have arrived on another link.
-    fn clients(&self, accepted: u64, silence: Span) -> Option<Clients> {
+    fn clients(&self, state: &ClusterState, accepted: u64, silence: Span) -> Option<Clients> {
         let now = farm_lease::now();
         let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         let heard = heard.values().filter(|o| now.since(o.heard.at) < silence);
         let probes: BTreeMap<NodeId, Reach> =
             heard.filter_map(|o| Some((o.node, o.aside.reach.clone()?))).collect();
-        let accepted = if probes.get(&self.me).is_some_and(|own| own.down) { 0 } else { accepted };
+        let is_down = probes.get(&self.me).is_some_and(|own| own.down);
+        let accepted = if is_down { 0 } else { accepted };
+        let mut modes = state.modules.values().flat_map(|module| module.vips.values());
+        let is_tunnelled = state.needs_hop() && modes.all(|mode| *mode == Mode::Routed);
+        let tunnel = (is_tunnelled && !is_down).then_some(self.config.hop.port);
         match judge(self.me, &probes) {
             Reachability::Unknown => None,
-            found => Some(Clients { reached: found == Reachability::Reached, accepted }),
+            found => Some(Clients { reached: found == Reachability::Reached, accepted, tunnel }),
         }
     }
 

@@ -24,6 +24,19 @@ fn clients(found: Clients) -> Finding {
             resource,
             fact!("doctor_reached", "the other servers can reach this one as clients do"),
         ),
+        Clients { accepted: 0, tunnel: Some(port), .. } => {
+            let fact = fact!(
+                "doctor_tunnel_blocked",
+                "no request of another server arrives through the tunnel on UDP port {port}",
+                port
+            );
+            let remedy = fact!(
+                "doctor_open_tunnel",
+                "allow UDP port {port} between the servers, also in security groups; on each server: farmctl firewall open",
+                port
+            );
+            Finding::new(check, Level::Fault, resource, fact, remedy)
+        }
         Clients { accepted: 0, .. } => {
             let fact = fact!(
                 "doctor_nothing_arrives",
