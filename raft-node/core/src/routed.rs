@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 pub use farm_common::layout::HOP_LINK;
 
 use crate::id::NodeId;
-use crate::model::{Link, Mode, Module, Node, Readiness, Role, Service, VirtualIp};
+use crate::model::{Link, Mode, Module, Node, Protocol, Readiness, Role, Service, ServiceKey, VirtualIp};
 use crate::reach::Reach;
 use crate::state::ClusterState;
 use crate::time::Span;
+use crate::{Problem, fact};
 
 /// How long a node keeps forwarding after it has withdrawn its routes, so that routers can follow.
 pub const LINGER: Span = Span::seconds(5);
@@ -136,6 +137,33 @@ impl ClusterState {
     #[must_use]
     pub fn needs_hop(&self) -> bool {
         self.modules.values().any(|module| module.vips.keys().any(|vip| module.needs_hop(*vip)))
+    }
+
+    /// Refuses the change from `before` to this state if a service and the hop then need the same UDP `port`. The log cannot
+    /// decide this, because the port is in the configuration of each node.
+    ///
+    /// # Errors
+    /// `hop_port_taken`.
+    pub fn ensure_hop_port_free(&self, before: &Self, port: u16) -> Result<(), Problem> {
+        let known = before.hop_conflicts(port);
+        let Some((vip, ..)) = self.hop_conflicts(port).into_iter().find(|key| !known.contains(key)) else {
+            return Ok(());
+        };
+        let fact = fact!(
+            "hop_port_taken",
+            "the service at {vip} and the tunnel of routed addresses cannot both use UDP port {port}: give the service \
+             another port, or set another [hop] port in farmd.toml on all servers",
+            vip,
+            port
+        );
+        Err(Problem::new("hop_port_taken", fact, "farmctl service list"))
+    }
+
+    /// The services whose packets the hop drops. A range is none of them, because it leaves the port out.
+    fn hop_conflicts(&self, port: u16) -> Vec<ServiceKey> {
+        let is_needed = self.needs_hop();
+        let services = self.modules.values().flat_map(|module| module.services.keys().copied());
+        services.filter(|key| is_needed && key.1 == Protocol::Udp && key.2.single() == Some(port)).collect()
     }
 
     /// The servers that are on the hop; none while no address needs it.

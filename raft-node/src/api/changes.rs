@@ -9,8 +9,9 @@ use farm_core::command::{Body, Command};
 use farm_core::id::{Epoch, NodeId};
 use farm_core::model::{Maintenance, Mode, ModuleName, Node, Profile, Readiness, VirtualIp, Weight};
 use farm_core::restart::RESTART_LEASE;
+use farm_core::state::ClusterState;
 use farm_core::time::{Span, UnixTime};
-use farm_core::{Fact, fact};
+use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_wire::{Wire, WireError};
@@ -50,6 +51,17 @@ pub(super) async fn submit(handles: &Handles, command: Command) -> Result<Propos
         });
     }
     handles.proposer.propose_and_learn(command).await.map_err(|e| refuse::not_proposed(&e))
+}
+
+/// Applies `commands` to a copy of `state`, and refuses what the cluster or the settings of this node do not allow.
+pub(super) fn try_commands(
+    handles: &Handles,
+    state: &ClusterState,
+    commands: impl IntoIterator<Item = Command>,
+) -> Result<(), Problem> {
+    let mut after = state.clone();
+    commands.into_iter().try_for_each(|command| after.suppose(&command))?;
+    after.ensure_hop_port_free(state, handles.host.routing.settings.port)
 }
 
 /// Refuses a virtual IP in flood mode if this server could not serve it. `doctor` checks the other servers.
@@ -317,7 +329,7 @@ pub(super) async fn check_vip_available(
         );
         return Err(status(
             tonic::Code::FailedPrecondition,
-            &farm_core::Problem::new("vip_uncovered", fact, "farmctl node list"),
+            &Problem::new("vip_uncovered", fact, "farmctl node list"),
         ));
     }
     let holder = handles.host.holder_of(vip, location.ip, PROBE_WAIT).await.map_err(|error| {

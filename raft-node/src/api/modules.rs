@@ -22,7 +22,9 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use tonic::{Code, Status};
 
-use super::changes::{catch_up, check_vip_available, done, named_or_all, propose_current, submit};
+use super::changes::{
+    catch_up, check_vip_available, done, named_or_all, propose_current, submit, try_commands,
+};
 use super::refuse::{self, invalid, status};
 use super::{drafts, exposure, files, mirrors, standby};
 use crate::handles::Handles;
@@ -138,7 +140,7 @@ async fn propose_files(
         Command::any(Body::ModuleApply { module: name.clone(), outline: outline.clone(), content })
     };
     definition.ensure_supported(snapshot.state.level).map_err(refused)?;
-    snapshot.state.dry_run(&command()).map_err(refused)?;
+    try_commands(handles, &snapshot.state, [command()]).map_err(refused)?;
     before
         .iter()
         .try_for_each(|before| definition.ensure_can_replace(before, snapshot.state.level))

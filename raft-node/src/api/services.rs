@@ -7,7 +7,7 @@ use farm_proto::v1;
 use farm_wire::{Wire, WireError};
 use tonic::Status;
 
-use super::changes::{check_vip_available, parsed, propose};
+use super::changes::{check_vip_available, parsed, propose, try_commands};
 use super::refuse::{invalid, refused, status};
 use crate::handles::Handles;
 
@@ -83,8 +83,7 @@ fn parse_services(service: Option<v1::Service>, cure: &str) -> Result<Vec<Servic
 
 /// Each service is an entry of its own, so a list is tried first: a mistake in it must change nothing.
 fn try_all(handles: &Handles, bodies: &[Body]) -> Result<(), farm_core::Problem> {
-    let mut state = handles.cluster.snapshot().state.clone();
-    bodies.iter().try_for_each(|body| state.suppose(&Command::any(body.clone())))
+    try_commands(handles, &handles.cluster.snapshot().state, bodies.iter().cloned().map(Command::any))
 }
 
 async fn propose_all(handles: &Handles, bodies: Vec<Body>) -> Result<v1::Done, Status> {

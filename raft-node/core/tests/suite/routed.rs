@@ -6,7 +6,9 @@ use std::net::IpAddr;
 use farm_common::flow::Address;
 use farm_core::command::{Body, Command};
 use farm_core::id::{EntryId, FeatureLevel, NodeId};
-use farm_core::model::{BucketState, Link, Mode, ModuleName, Node, Service, VirtualIp, Vlan, Weight};
+use farm_core::model::{
+    BucketState, Link, Mode, ModuleName, Node, Protocol, Service, VirtualIp, Vlan, Weight,
+};
 use farm_core::planner::{Claim, plan};
 use farm_core::reach::Reach;
 use farm_core::routed::{Attract, HOP_LINK, LINGER, Replies, Routing, is_cut_off};
@@ -175,4 +177,31 @@ fn a_leaving_server_stays_until_routers_have_followed_unless_it_is_dead() {
         world.run(2_000);
         assert!(!world.state().nodes.contains_key(&leaving), "{mode:?} {runs}: {}", world.tail());
     }
+}
+
+#[test]
+fn a_service_and_the_hop_cannot_share_a_udp_port() {
+    let with = |before: &ClusterState, service: Service, mode: Mode| {
+        let mut state = before.clone();
+        state.suppose(&Command::any(Body::ServiceAdd { module: web(), service, mode })).unwrap();
+        state
+    };
+    let refusal = |before: &ClusterState, service: Service, mode: Mode| {
+        with(before, service, mode).ensure_hop_port_free(before, 7602).err().map(code)
+    };
+    let mut empty = World::new(1, 4).state();
+    empty.level = FeatureLevel::ROUTED;
+    empty.modules.clear();
+    let udp = Service { protocol: Protocol::Udp, ..service(7602) };
+    let routed = Service { vip: vip(9), ..service(80) };
+    assert_eq!(refusal(&empty, udp, Mode::Directed), None, "there is no hop");
+    let served = with(&empty, udp, Mode::Directed);
+    assert_eq!(refusal(&served, routed, Mode::Routed), Some("hop_port_taken"));
+    let tunnelled = with(&empty, routed, Mode::Routed);
+    assert_eq!(refusal(&tunnelled, udp, Mode::Directed), Some("hop_port_taken"));
+    for other in [service(7602), Service { port: "7600-7610".parse().unwrap(), ..udp }] {
+        assert_eq!(refusal(&tunnelled, other, Mode::Directed), None);
+    }
+    let both = with(&served, routed, Mode::Routed);
+    assert_eq!(refusal(&both, service(81), Mode::Directed), None, "the conflict is not new");
 }
