@@ -18,6 +18,7 @@ texts! {
     start(module) = "Start {module}…", "Démarrer {module}…";
     stop(module) = "Stop {module}…", "Arrêter {module}…";
     restart(module) = "Restart {module}…", "Redémarrer {module}…";
+    mount(module) = "Mount the data of {module}…", "Monter les données de {module}…";
     edit(module) = "Edit {module}", "Modifier {module}";
     versions(module) = "See the versions of {module}", "Voir les versions de {module}";
     remove(name) = "Remove {name}…", "Retirer {name}…";
@@ -105,6 +106,7 @@ impl Step {
             "start" => (Some(Rpc::module_control), control, t.start(module)),
             "stop" => (Some(Rpc::module_control), control, t.stop(module)),
             "restart" | "stopstart" => (Some(Rpc::module_control), control, t.restart(module)),
+            "mount" => (Some(Rpc::module_control), url(&["modules", module], &[]), t.mount(module)),
             "apply" => (Some(Rpc::module_apply), below("edit"), t.edit(module)),
             "rollback" => (Some(Rpc::module_apply), below("versions"), t.versions(module)),
             "remove" => (Some(Rpc::module_apply), below("remove"), t.remove(module)),
@@ -177,6 +179,7 @@ mod tests {
             ("farmctl module start shop --node node2", "/modules/shop/on/node2"),
             ("farmctl module stop shop --wait", "/modules/shop/everywhere"),
             ("farmctl module rollback shop --revision 7 --rolling", "/modules/shop"),
+            ("farmctl module mount shop", "/modules/shop"),
             ("farmctl node maintenance off node2", "/servers/node2"),
             ("farmctl firewall open --module shop", "/firewall?module=shop"),
             ("farmctl access close", "/access#reading"),

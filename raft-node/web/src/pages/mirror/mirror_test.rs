@@ -10,7 +10,11 @@ use crate::language::Language::{self, English, French};
 /// node1 is the primary of `booking`. node2 is up to date, unless it is being resynchronized.
 fn visit(language: Language, role: UserRole, resync: Option<v1::ReplicaProgress>) -> Visit {
     let path = [("module", "booking"), ("node", "node2")].into_iter().collect();
-    let levels = &[(Rpc::module_prim, Level::Control), (Rpc::module_verify, Level::Control)];
+    let levels = &[
+        (Rpc::module_prim, Level::Control),
+        (Rpc::module_verify, Level::Control),
+        (Rpc::module_control, Level::Control),
+    ];
     let mut visit = Visit { path, levels, ..fake::visit(language, role) };
     let module = &mut fake::status(&mut visit).modules[0];
     let servers = vec!["node1".to_owned(), "node2".to_owned()];
@@ -82,4 +86,26 @@ fn only_a_form_that_shows_the_loss_can_force() {
         "Force the start on node2",
     ];
     assert!(parts.map(|part| force.find(part).expect(part)).is_sorted(), "{force}");
+}
+
+#[test]
+fn a_mount_is_offered_while_the_application_stays_down() {
+    for (role, wanted, fails_on_both, mounted_only, expected) in [
+        (UserRole::Control, true, false, false, None),
+        (UserRole::Control, false, false, false, Some("mount")),
+        (UserRole::Control, true, true, false, Some("mount")),
+        (UserRole::Control, true, false, true, Some("unmount")),
+        (UserRole::Monitor, false, false, false, None),
+    ] {
+        let mut visit = visit(English, role, None);
+        for life in &mut fake::status(&mut visit).modules[0].lives {
+            life.set_place(Place::Wait);
+            life.wanted = wanted;
+            life.replica = Some(v1::Replica { fails_on_both, mounted_only, ..Default::default() });
+        }
+        let html = card(&visit);
+        let offered =
+            ["mount", "unmount"].into_iter().find(|action| html.contains(&format!("value=\"{action}\"")));
+        assert_eq!(offered, expected, "{html}");
+    }
 }

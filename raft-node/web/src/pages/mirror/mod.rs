@@ -7,11 +7,12 @@ mod texts;
 
 use axum::Router;
 use farm_proto::{Rpc, v1};
-use farm_view::mirror::{DataState, MirrorServer, MirrorView, percent_done};
+use farm_view::mirror::{DataState, MirrorServer, MirrorView, is_mounted_only, percent_done};
 use farm_view::traffic::{Measure, total};
 use maud::{Markup, html};
 use texts::Texts;
 
+use super::module::control_url;
 use crate::client::{Client, rpc};
 use crate::console::{Answer, Visit, redirect, show, submit, url};
 use crate::ui::{self, Tone};
@@ -53,6 +54,7 @@ pub(super) fn section(visit: &Visit, status: &v1::ModuleStatus) -> Markup {
                 (verification(t, &mirror))
                 @for (node, file) in mirror.kept() { p { (t.kept(node)) " " code { (file) } } }
                 (buttons(visit, &mirror))
+                @if visit.may(Rpc::module_control) { (mount(t, &mirror)) }
             }
         }
     }
@@ -118,6 +120,28 @@ fn buttons(visit: &Visit, mirror: &MirrorView) -> Markup {
                     @if server.is_started() || mirror.data(server) == DataState::New { (link(server, t.make_primary(server.name))) }
                 }
             }
+        }
+    }
+}
+
+/// A mount is not offered during a start or a failover, because it would keep the application from starting.
+fn mount(t: Texts, mirror: &MirrorView) -> Markup {
+    let any = |is: fn(MirrorServer) -> bool| mirror.servers.into_iter().any(is);
+    let is_stuck =
+        mirror.is_full() || any(|server| server.replica().is_some_and(|replica| replica.fails_on_both));
+    let stays_down = (is_stuck || !any(|server| server.is_started()))
+        && !mirror.active().is_some_and(MirrorServer::is_ready);
+    let (action, label, about) = if any(|server| server.life.is_some_and(is_mounted_only)) {
+        ("unmount", t.unmount(), t.unmount_about())
+    } else if stays_down && !mirror.agreed.primary.is_empty() {
+        ("mount", t.mount(), t.mount_about())
+    } else {
+        return Markup::default();
+    };
+    html! {
+        form.buttons method="post" action=(control_url(mirror.name, None)) {
+            button.button name="do" value=(action) { (label) }
+            span.small.soft { (about) }
         }
     }
 }

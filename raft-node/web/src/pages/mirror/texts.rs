@@ -17,6 +17,12 @@ texts! {
     write_rate(rate) = "Write rate: {rate}.", "Débit d’écriture : {rate}.";
     mounted(node) = "The data is mounted on {node} without the application. Start the module when you have finished.",
         "Les données sont montées sur {node} sans l’application. Démarrez le module lorsque vous avez terminé.";
+    mount = "Mount the data", "Monter les données";
+    mount_about = "The primary mounts the data without starting the application.",
+        "Le primaire monte les données sans démarrer l’application.";
+    unmount = "Unmount the data", "Démonter les données";
+    unmount_about = "Processes that still use the data are killed, and the module is stopped.",
+        "Les processus qui utilisent encore les données sont tués, et le module est arrêté.";
     kept(node) = "An earlier copy is kept on {node} until you delete it:",
         "Une ancienne copie est conservée sur {node} tant que vous ne la supprimez pas :";
 

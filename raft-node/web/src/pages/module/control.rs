@@ -93,6 +93,8 @@ fn request(visit: &Visit) -> Result<v1::ModuleControlRequest> {
         "start" => ModuleAction::Start,
         "stop" | "cut" => ModuleAction::Stop,
         "restart" => ModuleAction::Restart,
+        "mount" => ModuleAction::Mount,
+        "unmount" => ModuleAction::Unmount,
         "enable" => ModuleAction::CheckOn,
         "disable" => {
             request.until_ms = checks::until_ms(&visit.form);
