@@ -63,6 +63,16 @@ pub(crate) fn status(visit: &mut Visit) -> &mut v1::StatusResponse {
     Arc::make_mut(&mut visit.status)
 }
 
+/// A fact as the daemon sends it.
+pub(crate) fn coded(fact: &farm_core::Fact) -> v1::Fact {
+    let values = fact.values.iter().cloned().map(|value| v1::FactValue {
+        name: value.name,
+        text: value.text,
+        code: value.code,
+    });
+    v1::Fact { code: fact.code.clone(), values: values.collect() }
+}
+
 pub(crate) fn node(id: u64) -> v1::NodeStatus {
     let node = v1::Node {
         id,

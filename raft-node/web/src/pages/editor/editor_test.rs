@@ -1,5 +1,6 @@
 //! The form and the pages, without a daemon.
 
+use farm_core::fact;
 use farm_module::draft::SettingsText;
 use farm_module::{Definition, File, Files, MIRROR_TEMPLATES, SETTINGS, TEMPLATES, template};
 use farm_proto::v1;
@@ -7,6 +8,7 @@ use farm_proto::v1;
 use super::draft::{Draft, Encoding};
 use super::fields::{Fields, KINDS};
 use super::review::{Conflict, Review};
+use super::sections::what_to_type;
 use super::texts::Texts;
 use super::{import, page, upload, versions};
 use crate::console::fake::{self, HOSTILE};
@@ -188,4 +190,24 @@ fn the_fields_alone_complete_a_mirror_in_a_farm_of_three() {
     let mirror = Definition::parse("booking", send(&draft, &typed).files).unwrap().replicate.unwrap();
     assert!(["/srv/my data", "/srv/logs"].iter().all(|path| mirror.directories.contains(&path.into())));
     assert_eq!((mirror.size, mirror.nodes), (1 << 30, Some(["node1".into(), "node3".into()])));
+}
+
+#[test]
+fn the_error_of_a_field_says_what_to_type_without_toml() {
+    let remedy = fact!("write_as", "write it as {example}", example = "drain = \"5m\"");
+    for (why, expected) in [
+        (fact!("value_without_unit", "has no unit"), "This has no unit. Enter a value such as 5m."),
+        (
+            fact!("value_out_of_range", "is not {least} to {most}", least = "0s", most = "1day"),
+            "Enter a value from 0s to 1day.",
+        ),
+    ] {
+        let fact = fact!("value_wrong", "{key} = {value} {why}", key = "drain", value = "\"90000\"", why);
+        let finding = v1::Finding {
+            coded_fact: Some(fake::coded(&fact)),
+            coded_remedy: Some(fake::coded(&remedy)),
+            ..Default::default()
+        };
+        assert_eq!(what_to_type(Texts(Language::English), &finding).as_deref(), Some(expected));
+    }
 }

@@ -6,6 +6,7 @@ use farm_proto::v1;
 use maud::{Markup, html};
 
 use super::fields::{KINDS, Row, Setting};
+use super::texts::Texts;
 use super::{Action, View};
 use crate::console::Form;
 use crate::facts;
@@ -143,7 +144,10 @@ impl View<'_> {
             }
             (Some(finding), "address") if has_code(finding, "address_invalid") => self.t.not_an_address(),
             (Some(finding), "port") if has_code(finding, "value_wrong") => self.t.not_a_port(),
-            (Some(finding), _) => return Some(ui::fact(self.t.0, &facts::finding(self.t.0, finding))),
+            (Some(finding), _) => match what_to_type(self.t, finding) {
+                Some(text) => text,
+                None => return Some(ui::fact(self.t.0, &facts::finding(self.t.0, finding))),
+            },
             (None, _) => {
                 self.refused_vip().filter(|vip| vip.key == setting.key)?;
                 facts::problem(self.t.0, self.review.problem.as_ref()?).text
@@ -175,6 +179,18 @@ impl View<'_> {
             .filter_map(|row| row.first())
             .find(|vip| fact.values.iter().any(|value| value.text == vip.value))
     }
+}
+
+/// The error of a wrong value without the syntax of TOML, which a field does not accept.
+pub(super) fn what_to_type(t: Texts, finding: &v1::Finding) -> Option<String> {
+    let (why, coded) = finding.coded_fact.as_ref().filter(|fact| fact.code == "value_wrong")?.value("why")?;
+    if let Some(range) = coded.as_ref().filter(|why| why.code == "value_out_of_range") {
+        return Some(t.enter_between(range.value("least")?.0, range.value("most")?.0));
+    }
+    let (line, _) =
+        finding.coded_remedy.as_ref().filter(|remedy| remedy.code == "write_as")?.value("example")?;
+    let example = line.split_once(" = ")?.1.replace(['"', '[', ']'], "");
+    Some(t.enter_like(facts::clause(t.0, why, coded.as_ref()), example))
 }
 
 pub(super) fn has_code(finding: &v1::Finding, code: &str) -> bool {

@@ -53,6 +53,8 @@ crate::language::texts! {
         "Un port, une plage comme 30000-30999, plusieurs séparés par des virgules, ou all.";
     not_a_port = "Enter ports from 1 to 65535, and the lower one of a range first.",
         "Saisissez des ports de 1 à 65535, en commençant une plage par le plus petit.";
+    enter_between(least, most) = "Enter a value from {least} to {most}.", "Saisissez une valeur de {least} à {most}.";
+    enter_like(why, example) = "This {why}. Enter a value such as {example}.", "Ce texte {why}. Saisissez par exemple {example}.";
     whole_address = "Without a port, the active server gets all TCP and UDP ports, except those of Farm.",
         "Sans port, le serveur actif reçoit tous les ports TCP et UDP, sauf ceux de Farm.";
     port_exposed(port, nodes) = "Clients can reach another program on port {port} on {nodes}.",
