@@ -1,5 +1,8 @@
 //! What a browser shows instead of text that was written for a terminal.
 
+use farm_proto::v1;
+
+use super::clause;
 use crate::language::Language;
 
 /// The next step after a refusal of what a user has typed, by the code of the problem.
@@ -37,6 +40,32 @@ pub(super) fn remedy(language: Language, code: &str) -> Option<String> {
         _ => return None,
     };
     Some(language.fill(language.pick(english, french), &[]))
+}
+
+/// The cause of a condition that counts buckets, reworded to speak of clients.
+pub(super) fn without_buckets(language: Language, cause: &v1::Fact) -> Option<String> {
+    let (english, french) = match &*cause.code {
+        "buckets_closed" => (
+            "clients are being moved to other servers; some new connections wait until the previous server has stopped accepting them",
+            "des clients sont en cours de déplacement vers d’autres serveurs ; certaines nouvelles connexions attendent que l’ancien serveur ne les accepte plus",
+        ),
+        "buckets_left" => {
+            ("{cause}; its clients are not served yet", "{cause} ; ses clients ne sont pas encore servis")
+        }
+        "buckets_moving" => (
+            "clients are being moved to other servers",
+            "des clients sont en cours de déplacement vers d’autres serveurs",
+        ),
+        "partly_served" => {
+            ("clients of {name} are not served: {why}", "des clients de {name} ne sont pas servis : {why}")
+        }
+        _ => return None,
+    };
+    let value = |name: &str| {
+        cause.value(name).map(|(text, coded)| clause(language, text, coded.as_ref())).unwrap_or_default()
+    };
+    let [inner, name, why] = ["cause", "name", "why"].map(value);
+    Some(language.fill(language.pick(english, french), &[("cause", &inner), ("name", &name), ("why", &why)]))
 }
 
 /// Removes the control sequences of a terminal (ECMA-48), such as colours. Application logs have U+FFFD for their escape character.

@@ -4,7 +4,7 @@ use farm_core::code::ConditionCode;
 use farm_proto::v1;
 use farm_view::{Open, State};
 
-use super::{Fact, uppercase_first, with_full_stop};
+use super::{Fact, browser, capitalize, uppercase_first, with_full_stop};
 use crate::language::Language;
 
 /// A heading for something that is not green.
@@ -27,12 +27,11 @@ pub(crate) fn condition(language: Language, status: &v1::StatusResponse, open: &
         Fact { text: with_full_stop(uppercase_first(&cause)), ..Fact::default() }
     } else {
         let reported = status.conditions.iter().find(|condition| Open::from(*condition) == *open);
-        Fact::new(
-            language,
-            &open.cause,
-            reported.and_then(|condition| condition.coded_cause.as_ref()),
-            "cause indiquée par le démon :",
-        )
+        let coded = reported.and_then(|condition| condition.coded_cause.as_ref());
+        match coded.and_then(|cause| browser::without_buckets(language, cause)) {
+            Some(cause) => Fact { text: with_full_stop(capitalize(&cause, coded)), ..Fact::default() },
+            None => Fact::new(language, &open.cause, coded, "cause indiquée par le démon :"),
+        }
     };
     fact.with_remedy(language, &open.next, None)
 }

@@ -137,3 +137,23 @@ fn text_without_a_code_is_quoted_even_if_it_reads_like_a_fact() {
         "Vérification impossible~: «~db does not respond~»"
     );
 }
+
+#[test]
+fn the_cause_of_a_condition_names_no_buckets() {
+    let silent =
+        [["cause", "beta does not respond", "node_silent"], ["cause.name", "beta", ""], ["left", "9", ""]];
+    let partly = [["buckets", "9", ""], ["name", "web", ""], ["why", "they wait", "not_assigned"]];
+    for (cause, expected) in [
+        (coded("buckets_left", &silent), "beta does not respond; its clients are not served yet."),
+        (coded("partly_served", &partly), "Clients of web are not served: they wait."),
+        (coded("buckets_moving", &[["buckets", "9", ""]]), "Clients are being moved to other servers."),
+    ] {
+        let reported =
+            v1::Condition { code: "no_owner".into(), coded_cause: Some(cause), ..Default::default() };
+        let open = Open::from(&reported);
+        let status = v1::StatusResponse { conditions: vec![reported], ..Default::default() };
+        assert_eq!(condition(English, &status, &open).text, expected);
+        let french = condition(French, &status, &open).text;
+        assert!(french.contains("clients") && !french.contains("groupe"), "{french}");
+    }
+}
