@@ -98,6 +98,11 @@ pub(in crate::pages) fn is_technical(event: &v1::Event) -> bool {
     }
 }
 
+/// Whether a short list of the latest events shows it. The audit would repeat each change, and add refused forms.
+pub(in crate::pages) fn is_notable(event: &v1::Event) -> bool {
+    event.kind != EventCode::Audit && EventRow::of(&event.kind).severity != Severity::Routine
+}
+
 /// The text of an event. Those of scripts and health checks do not name their module and server, so these are added.
 pub(in crate::pages) fn describe(visit: &Visit, event: &v1::Event) -> String {
     let (text, module) = (facts::event(visit.language, event), &event.resource);

@@ -4,7 +4,7 @@ mod summary;
 mod texts;
 
 use axum::Router;
-use farm_core::code::{ConditionCode, EventRow, Severity};
+use farm_core::code::ConditionCode;
 use farm_proto::{Rpc, v1};
 use farm_telemetry::journal::KEPT;
 use farm_view::{Level, State};
@@ -185,9 +185,7 @@ fn server(visit: &Visit, node: &v1::Node, status: &v1::NodeStatus) -> Markup {
 
 fn events(visit: &Visit, events: &[v1::Event]) -> Markup {
     let t = Texts(visit.language);
-    let notable = events.iter().rev().filter(|event| {
-        EventRow::of(&event.kind).severity != Severity::Routine && !timeline::is_technical(event)
-    });
+    let notable = events.iter().rev().filter(|event| timeline::is_notable(event));
     html! {
         section #events .card data-live {
             h2 { (t.events()) }
@@ -310,6 +308,15 @@ mod tests {
             Some(v1::Incident { cause: HOSTILE.into(), clients, ..Default::default() });
         let html = render(&visit);
         assert!(html.contains("Latest incident") && html.contains("waited up to 0.140 s"), "{html}");
+    }
+
+    #[test]
+    fn the_latest_events_leave_out_the_audit() {
+        let visit = fake::visit(Language::English, UserRole::Monitor);
+        let all = [("api_token_created", "ci was created"), ("audit", "anne created ci")]
+            .map(|(kind, text)| v1::Event { kind: kind.into(), text: text.into(), ..Default::default() });
+        let html = events(&visit, &all).into_string();
+        assert!(html.contains("ci was created") && !html.contains("anne"), "{html}");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! One server or witness.
 
-use farm_core::code::{ConditionCode, EventCode, EventRow, Severity};
+use farm_core::code::ConditionCode;
 use farm_proto::{Rpc, v1};
 use farm_view::Open;
 use maud::{Markup, html};
@@ -149,11 +149,7 @@ fn state(visit: &Visit, node: &v1::Node, status: &v1::NodeStatus) -> Markup {
 }
 
 fn events(t: Texts, node: &v1::Node, all: &[v1::Event]) -> Markup {
-    let is_notable = |event: &&v1::Event| {
-        event.resource == node.name
-            && event.kind != EventCode::Audit
-            && EventRow::of(&event.kind).severity != Severity::Routine
-    };
+    let is_notable = |event: &&v1::Event| event.resource == node.name && timeline::is_notable(event);
     html! {
         section #events .card data-live {
             h2 { (t.events()) }
