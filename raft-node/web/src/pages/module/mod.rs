@@ -116,7 +116,10 @@ fn page(visit: &Visit, background: &Background, outcome: &weights::Outcome) -> R
                 p.soft role="status" {
                     @if has_application(module) && status.mirror.is_none() && status.standby.is_none() { (t.runs_on(instances.iter().filter(|one| one.is_up()).count(), instances.len())) " " }
                     @if !module.services.is_empty() { (t.address()) " " (links(module)) ". " }
-                    @if let Some(owner) = background.owner { (t.your_server(visit.node_name(owner))) }
+                    @if let Some(owner) = background.owner { (t.your_server(visit.node_name(owner))) " " }
+                    @if visit.may(Rpc::firewall_check) && !module.services.is_empty() {
+                        a.small href=(url(&["firewall"], &[("module", &module.name)])) { (t.firewalls()) }
+                    }
                 }
             }
             (super::editor::applied(visit, module, status))
@@ -127,9 +130,6 @@ fn page(visit: &Visit, background: &Background, outcome: &weights::Outcome) -> R
                 h2 { (t.servers()) }
                 (servers(t, &instances))
                 (standby::priorities(visit, module))
-                @if visit.may(Rpc::firewall_check) && !module.services.is_empty() {
-                    p.foot.small { a href=(url(&["firewall"], &[("module", &module.name)])) { (t.firewalls()) } }
-                }
             }
             (draining(t, status))
             @if let Some((node, lines)) = &background.failure { (output(t, &t.failed_on(node), &module.name, node, lines)) }

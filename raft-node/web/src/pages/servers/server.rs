@@ -96,12 +96,13 @@ pub(super) fn page(visit: &Visit, background: &Background, problem: Option<&Prob
         div.two {
             div.sections {
                 (state(visit, node, status))
-                @if visit.may(Rpc::maintenance_on) && node.role() != v1::NodeRole::Witness {
-                    (maintenance::form(visit, &node.name, status, &background.maintenance, problem))
-                }
+                (background.traffic)
                 (events(t, node, &background.events))
             }
             div.sections {
+                @if visit.may(Rpc::maintenance_on) && node.role() != v1::NodeRole::Witness {
+                    (maintenance::form(visit, &node.name, status, &background.maintenance, problem))
+                }
                 @if visit.may(Rpc::node_restart) { (daemon(visit, problem)) }
                 @if visit.may(Rpc::node_set) { (room(visit, node, problem)) }
                 @if visit.may(Rpc::leave) {
@@ -109,7 +110,6 @@ pub(super) fn page(visit: &Visit, background: &Background, problem: Option<&Prob
                 }
             }
         }
-        (background.traffic)
     };
     Ok(Page::new(Section::Servers, &node.name, content).with_problem(problem))
 }
