@@ -96,10 +96,16 @@ impl Fact {
         if reason.is_empty() { self } else { fact!("with_reason", "{state}: {reason}", state = self, reason) }
     }
 
-    /// Joins names with "and".
+    /// Joins names as in "a, b and c". The names lose their codes, so they must not be sentences.
     pub fn all_of(names: impl IntoIterator<Item = impl Into<Self>>) -> Self {
-        let join = |first: Self, second: Self| fact!("list_and", "{first} and {second}", first, second);
-        join_in_halves(names.into_iter().map(Into::into).collect(), join)
+        let names: Vec<Self> = names.into_iter().map(Into::into).collect();
+        let texts: Vec<&str> = names.iter().map(|name| name.text.as_str()).collect();
+        match texts.as_slice() {
+            [others @ .., last] if !others.is_empty() => {
+                fact!("list_and", "{first} and {second}", first = others.join(", "), second = last)
+            }
+            _ => texts.concat().into(),
+        }
     }
 
     /// Joins names with "or".
@@ -201,6 +207,13 @@ impl PartialEq<&str> for Fact {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_last_name_of_a_list_follows_and() {
+        let lists = [0, 1, 2, 4].map(|count| Fact::all_of(["a", "b", "c", "d"].into_iter().take(count)));
+        assert_eq!(lists, ["", "a", "a and b", "a, b, c and d"]);
+        assert!(lists[3].code == "list_and" && lists[3].values.iter().all(|value| value.code.is_empty()));
+    }
 
     #[test]
     fn a_long_list_is_not_nested_deeply() {

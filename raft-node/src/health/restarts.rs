@@ -66,13 +66,11 @@ fn pending(state: &ClusterState, name: &ModuleName, reports: &NodeReports) -> Op
     } else {
         format!("farmctl module restart {name} --node {first}")
     };
-    let (last, others) = outdated.split_last()?;
-    let others = (!others.is_empty()).then(|| others.join(", "));
     let fact = fact!(
         "restart_pending",
         "a restart is pending: {name} still runs with the previous files on {nodes}",
         name,
-        nodes = Fact::all_of(others.iter().chain([last]))
+        nodes = Fact::all_of(&outdated)
     );
     Some(condition(ConditionCode::RestartPending, &name.0, fact, &next))
 }

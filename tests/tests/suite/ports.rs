@@ -180,7 +180,7 @@ fn passive_ftp_and_tftp_work_on_ranges_and_on_all_ports() -> Result<()> {
     let said = apply(&all)?;
     let exposed: Vec<&str> = said.lines().filter(|line| line.contains("reachable")).collect();
     ensure!(
-        matches!(exposed[..], [line] if line.contains("80/tcp (nginx) on node1 and node2 and node3")),
+        matches!(exposed[..], [line] if line.contains("80/tcp (nginx) on node1, node2 and node3")),
         "{said}"
     );
     farm.await_applied()?;
