@@ -8,6 +8,7 @@ use super::words::Names;
 use super::{module::place, status::shares};
 use crate::view::State;
 use crate::view::mirror::MirrorView;
+use crate::view::traffic::Measure;
 
 /// The differences between `last` and `next`, one line each; without `last`, everything.
 #[must_use]
@@ -22,6 +23,24 @@ pub fn changes(last: Option<&v1::StatusResponse>, next: &v1::StatusResponse) -> 
     });
     let gone = before.keys().filter(|key| !after.contains_key(*key));
     came.chain(gone.map(|key| format!("{prefix}  {key}: gone"))).collect()
+}
+
+/// One line for each module on each server that reports its traffic.
+#[must_use]
+pub fn rates(status: &v1::StatusResponse) -> Vec<String> {
+    let names = Names::of(status);
+    let line = |recent: &v1::RecentTraffic| {
+        let traffic = recent.traffic.as_ref()?;
+        let values: Vec<_> = Measure::ALL
+            .into_iter()
+            .zip(["new", "open", "received", "written", "free"])
+            .filter_map(|(measure, label)| Some(format!("{label} {}", measure.text(measure.of(traffic)?))))
+            .collect();
+        let place = format!("{} on {}", recent.module, names.name(recent.node));
+        (!values.is_empty())
+            .then(|| format!("epoch {}  traffic {place}: {}", status.epoch, values.join(", ")))
+    };
+    status.modules.iter().flat_map(|module| &module.traffic).filter_map(line).collect()
 }
 
 /// The facts that are reported when they change. Times and indexes are not among them.

@@ -25,7 +25,7 @@ mod words;
 use farm_proto::v1;
 
 pub use access::{access, console, password_link, setup_link, token_created, tokens, user_role, users};
-pub use changes::changes;
+pub use changes::{changes, rates};
 pub use counters::counters;
 pub use draft::{history, imported, probed};
 pub use explain::explain;

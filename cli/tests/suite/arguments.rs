@@ -58,6 +58,7 @@ fn every_command_parses() {
         "farmctl explain [2001:db8::7]:4711 [2001:db8::100]:80/tcp",
         "farmctl watch",
         "farmctl watch --plain",
+        "farmctl watch --plain --rates",
         "farmctl events --follow --last 5",
         "farmctl lab up --nodes 3 --mode flood",
         "farmctl lab exec node1 -- farmctl cluster status --json",

@@ -71,6 +71,10 @@ fn rates_are_shown_for_the_servers_that_report_them() {
     };
     let mut status = green();
     status.modules[0].traffic = [(1, 480), (3, 2)].map(recent).into();
+    assert_eq!(
+        farmctl::render::rates(&status)[0],
+        "epoch 42  traffic web on node1: new 120/s, open 7, received 1.5 KiB/s"
+    );
     let expected = [
         "TRAFFIC       NEW    OPEN  RECEIVED",
         "web on node1  120/s  7     1.5 KiB/s",

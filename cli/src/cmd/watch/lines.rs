@@ -1,6 +1,7 @@
 //! `farmctl watch` without a terminal: one line per change, or one JSON object per state.
 
 use std::convert::Infallible;
+use std::time::{Duration, Instant};
 
 use farm_proto::v1;
 
@@ -12,11 +13,14 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::render;
 
-pub(super) async fn run(global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
+/// The time that a rate covers.
+const RATES_INTERVAL: Duration = Duration::from_secs(6);
+
+pub(super) async fn run(with_rates: bool, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let mut last = None;
     let mut opened = open(global).await?;
     loop {
-        let Err(error) = show_all(opened, &mut last, out).await;
+        let Err(error) = show_all(opened, &mut last, with_rates && !out.json, out).await;
         let problem = connection_lost(error)?;
         say(&problem, out)?;
         opened = reconnect(global).await?;
@@ -40,10 +44,16 @@ fn say(problem: &Problem, out: &mut Output<'_>) -> Result<(), Error> {
 async fn show_all(
     (mut stream, mut next): Opened,
     last: &mut Option<v1::StatusResponse>,
+    with_rates: bool,
     out: &mut Output<'_>,
 ) -> Result<Infallible, Error> {
+    let mut rates_due = Instant::now();
     loop {
         show(last.as_ref(), &next, out)?;
+        if with_rates && Instant::now() >= rates_due {
+            rates_due = Instant::now() + RATES_INTERVAL;
+            render::rates(&next).iter().try_for_each(|line| out.line(line))?;
+        }
         *last = Some(next);
         next = follow(&mut stream).await?;
     }
