@@ -106,6 +106,6 @@ fn a_mount_is_offered_while_the_application_stays_down() {
         let html = card(&visit);
         let offered =
             ["mount", "unmount"].into_iter().find(|action| html.contains(&format!("value=\"{action}\"")));
-        assert_eq!(offered, expected, "{html}");
+        assert_eq!((offered, html.contains("Start the application")), (expected, mounted_only), "{html}");
     }
 }

@@ -140,6 +140,7 @@ fn mount(t: Texts, mirror: &MirrorView) -> Markup {
     };
     html! {
         form.buttons method="post" action=(control_url(mirror.name, None)) {
+            @if action == "unmount" { button.button.first name="do" value="start" { (t.start()) } }
             button.button name="do" value=(action) { (label) }
             span.small.soft { (about) }
         }

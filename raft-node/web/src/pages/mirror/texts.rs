@@ -20,9 +20,10 @@ texts! {
     mount = "Mount the data", "Monter les données";
     mount_about = "The primary mounts the data without starting the application.",
         "Le primaire monte les données sans démarrer l’application.";
+    start = "Start the application", "Démarrer l’application";
     unmount = "Unmount the data", "Démonter les données";
-    unmount_about = "Processes that still use the data are killed, and the module is stopped.",
-        "Les processus qui utilisent encore les données sont tués, et le module est arrêté.";
+    unmount_about = "An unmount kills the processes that still use the data, and stops the module.",
+        "Le démontage tue les processus qui utilisent encore les données et arrête le module.";
     kept(node) = "An earlier copy is kept on {node} until you delete it:",
         "Une ancienne copie est conservée sur {node} tant que vous ne la supprimez pas :";
 
