@@ -133,6 +133,7 @@ fn sample(schema: &Value) -> Value {
         Some("integer") => json!(1),
         Some("boolean") => json!(false),
         Some("array") => json!([]),
+        None if schema["anyOf"][0]["$ref"].is_string() => json!({}),
         _ => schema["x-extensible-enum"].get(0).cloned().unwrap_or(json!("no-such")),
     }
 }
