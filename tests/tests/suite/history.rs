@@ -1,5 +1,7 @@
 //! The rates, the history and the incidents that Farm reports agree with what a client has done.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use farm_lab::demo::{Load, Plan};
 use farm_lab::{FIRST_VIP, Mode, Place, WEB_MODULE, shell};
@@ -14,6 +16,12 @@ const RATE: u32 = 60;
 
 pub(crate) fn clients(farm: &Farm) -> Result<Load> {
     Load::start(farm, Plan { rate: RATE, ..Plan::new(FIRST_VIP) })
+}
+
+/// Answers a second in the last `seconds`. On a busy machine the client sends fewer requests than [`RATE`].
+fn answered(load: &Load, seconds: u64) -> u64 {
+    let recent = load.ended_since(load.now().saturating_sub(Duration::from_secs(seconds)));
+    recent.iter().filter(|request| request.by.is_some()).count() as u64 / seconds
 }
 
 fn monitor(farm: &Farm) -> Result<Caller<'_>> {
@@ -48,7 +56,7 @@ fn the_rates_are_those_of_the_client_and_a_failure_is_listed() -> Result<()> {
         let rates: Vec<u64> = all
             .map(|traffic| 1000 * number(&traffic["connections"]) / number(&traffic["measured_ms"]).max(1))
             .collect();
-        rates.len() == 3 && !rates.contains(&0) && rates.iter().sum::<u64>().abs_diff(RATE.into()) <= 10
+        rates.len() == 3 && !rates.contains(&0) && rates.iter().sum::<u64>().abs_diff(answered(&load, 6)) <= 5
     })?;
     await_answer(&caller, "/history", "each server has a step", |history| {
         farm.nodes().all(|node| !steps(history, node).is_empty())
@@ -84,9 +92,9 @@ fn the_history_outlasts_a_power_cut_which_is_a_gap_in_it() -> Result<()> {
     farm.power_off(TWO)?;
     let is_half = |step: &Value| {
         let (connections, ms) = (number(&step["connections"]), number(&step["measured_ms"]));
-        ms >= 8000 && (1000 * connections / ms).abs_diff((RATE / 2).into()) <= 4
+        ms >= 8000 && (1000 * connections / ms).abs_diff(answered(&load, 10) / 2) <= 4
     };
-    await_answer(&caller, "/history", "node1 takes over", |h| steps(h, ONE).iter().any(is_half))?;
+    await_answer(&caller, "/history", "node1 takes over", |h| steps(h, ONE).last().is_some_and(is_half))?;
     let count = steps(&caller.get("/history")?, ONE).len();
     let during = await_answer(&caller, "/history", "a step passes", |h| steps(h, ONE).len() > count)?;
     let gap = number(&steps(&during, ONE).last().context("a step")?["at_ms"]);
