@@ -446,6 +446,10 @@ const APPLICATIONS: &[Incident] = &[
         cause: "node2",
         why: "a program that it calls is missing",
         next: "no-such-server: not found",
-        end: End::Mend(|farm| start_with(farm, "")),
+        end: End::Mend(|farm| {
+            // The other servers would keep the old script, with a restart pending.
+            farm.farmctl(ONE, &["module", "stop", "small1", "--wait"])?;
+            start_with(farm, "")
+        }),
     },
 ];
