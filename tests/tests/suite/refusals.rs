@@ -180,6 +180,9 @@ fn agreed(farm: &Farm) -> Result<serde_json::Value> {
     let mut status: serde_json::Value = farm.farmctl_json(ONE, &["cluster", "status"])?;
     let nodes = status["nodes"].as_array().context("nodes")?;
     let nodes: Vec<serde_json::Value> = nodes.iter().map(|node| node["node"].clone()).collect();
+    for module in status["modules"].as_array_mut().context("modules")? {
+        module["traffic"].take();
+    }
     let agreed =
         ["epoch", "modules", "name", "profile"].map(|field| (field.to_owned(), status[field].take()));
     let agreed = agreed.into_iter().chain([("nodes".to_owned(), nodes.into())]);
