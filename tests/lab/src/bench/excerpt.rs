@@ -19,19 +19,15 @@ const APPLICATION: Row = ("the application crashes", "failover/directed/applicat
 
 const GAP: &str = "gap for the clients of the failed server";
 /// The columns of the README: the title, and the groups in which a follower and the leader fail.
-const RIVALS: [(&str, [&str; 2]); 4] = [
-    ("Farm, `instant`", ["instant-follower", "instant-leader"]),
+const RIVALS: [(&str, [&str; 2]); 3] = [
     ("Farm, `fast`", ["farm-follower", "farm-leader"]),
     ("keepalived, 10 ms", ["vrrp-10ms"; 2]),
     ("keepalived, 1 s", ["vrrp-1s"; 2]),
 ];
 /// Its rows: the description, which of those groups, and the figure.
-const HEADLINES: [(&str, usize, &str); 7] = [
+const HEADLINES: [(&str, usize, &str); 4] = [
     ("a server dies: gap for new connections", 0, "node-cut/gap"),
     ("the same if it is Farm's leader", 1, "node-cut/gap"),
-    ("a server dies: a waiting client is reset after", 0, "node-cut/reset"),
-    ("a planned move: gap for new connections", 0, "planned-move/gap"),
-    ("a planned move: open connections that are lost", 0, "planned-move/lost"),
     ("the daemon freezes: gap for new connections", 0, "daemon-frozen/gap"),
     ("the daemon freezes: servers that accept the same client", 0, "daemon-frozen/holders-frozen"),
 ];
@@ -60,29 +56,6 @@ const KEEPALIVED: &[Row] = &[
     ("keepalived is frozen: holders", "against-keepalived/vrrp-10ms/daemon-frozen/holders-frozen"),
     ("farmd is frozen: holders", "against-keepalived/farm-follower/daemon-frozen/holders-frozen"),
 ];
-const STEADY: &[Row] = &[
-    ("Farm with `instant`, idle", "steady/instant-follower/idle"),
-    ("keepalived with 10 ms, idle", "steady/vrrp-10ms/idle"),
-    ("Farm with `instant`, every core busy", "steady/instant-follower/busy"),
-    ("keepalived with 10 ms, every core busy", "steady/vrrp-10ms/busy"),
-    ("duration of each count for Farm", "steady/instant-follower/duration"),
-    ("the same for keepalived", "steady/vrrp-10ms/duration"),
-];
-const RESETS: &[Row] = &[
-    ("5,000: the oldest that is not reset", "resets/5000/age"),
-    ("5,000: all older ones are reset after", "resets/5000/all-reset"),
-    ("many: their number", "resets/many/connections"),
-    ("many: short ones that open each second", "resets/many/rate"),
-    ("many: the oldest that is not reset", "resets/many/age"),
-    ("many: all older ones are reset after", "resets/many/all-reset"),
-    ("many: CPU time for the list, of one core", "resets/many/cpu"),
-    ("many: memory for the list", "resets/many/memory"),
-];
-const IDLE: &[Row] = &[
-    ("CPU time, of one core", "idle/cpu"),
-    ("resident memory", "idle/memory"),
-    ("the same with 32 modules and 249 services", "idle/memory-when-large"),
-];
 const LOAD: &[Row] = &[
     ("open connections that end while all daemons restart", "flows/rolling-restart/ended"),
     ("longest stall of a connection during that restart", "flows/rolling-restart/stall"),
@@ -97,13 +70,10 @@ const COST: &[Row] = &[
     ("the same, through HAProxy instead of Farm", "http/haproxy-keep-alive/to-direct"),
 ];
 /// The tables of `docs/figures.md`: the name of the block, the title of the first column, and the rows.
-const TABLES: [(&str, &str, &[Row]); 8] = [
+const TABLES: [(&str, &str, &[Row]); 5] = [
     ("failovers", GAP, FAILOVERS),
     ("other-clients", "gap for the clients of a healthy server", OTHER_CLIENTS),
     ("keepalived", "keepalived", KEEPALIVED),
-    ("steady", "false failovers", STEADY),
-    ("resets", "open connections", RESETS),
-    ("idle", "each node", IDLE),
     ("load", "under load", LOAD),
     ("cost", "cost", COST),
 ];
@@ -124,7 +94,7 @@ impl Report {
     /// One of its figures was not measured.
     pub fn headlines(&self) -> Result<String> {
         let titles = RIVALS.map(|(title, _)| title).join(" | ");
-        let mut table = format!("| median (runs) | {titles} |\n|---|---|---|---|---|\n");
+        let mut table = format!("| median (runs) | {titles} |\n|---|---|---|---|\n");
         let mut figures = Vec::new();
         for (what, group, name) in HEADLINES {
             let row = RIVALS.iter().map(|(_, groups)| self.figure(&headline(groups[group], name)));
@@ -271,12 +241,9 @@ mod tests {
     #[test]
     fn the_headlines_show_farm_beside_keepalived() -> Result<()> {
         let mut report = report(&[Some(3_010.0)])?;
-        report.figures.insert(0, figure("against-keepalived/vrrp-10ms/node-cut/reset", &[None, None]));
+        report.figures.insert(0, figure("against-keepalived/vrrp-10ms/daemon-frozen/gap", &[None, None]));
         let table = report.headlines()?;
-        assert!(
-            table.contains("reset after | 3010 ms (1) | 3010 ms (1) | never (2) | 3010 ms (1) |"),
-            "{table}"
-        );
+        assert!(table.contains("new connections | 3010 ms (1) | never (2) | 3010 ms (1) |"), "{table}");
         Ok(())
     }
 
