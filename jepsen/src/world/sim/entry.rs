@@ -26,6 +26,7 @@ impl Members {
 
 /// What an entry says.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly every entry is a command")]
 pub enum Payload {
     /// Nothing: a new leader commits what it found.
     Blank,
