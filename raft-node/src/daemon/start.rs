@@ -155,11 +155,8 @@ impl Member {
         });
         h.peers.answer_with(&peer_api);
         raft.serve(listeners, peer_api).await.map_err(|e| {
-            Problem::new(
-                "bind_failed",
-                fact!("peers_not_served", "cannot answer peers: {error}", error = e),
-                "farmctl cluster status",
-            )
+            let fact = fact!("peers_not_served", "cannot answer peers: {error}", error = e);
+            Problem::new("bind_failed", fact, "farmctl cluster status")
         })?;
 
         let stop = watch::Sender::new(false);
