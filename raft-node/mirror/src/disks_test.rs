@@ -491,17 +491,14 @@ fn a_mounted_volume_grows_and_an_interrupted_growth_is_taken_back() {
     copy.set_plan(larger);
     copy.grow().unwrap();
     let old_metadata = 68 * MIB;
-    let is_marked = match File::options().write(true).open(copy.backing.path()) {
-        // A kernel may forbid writes to a mounted device. The growth then goes on without clearing.
-        Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy => false,
-        device => {
-            let device = device.unwrap();
-            device.write_all_at(&[1; 4096], old_metadata).and_then(|()| device.sync_all()).unwrap();
-            true
-        }
-    };
+    let device = File::options().write(true).open(copy.backing.path());
+    let marked =
+        device.and_then(|device| device.write_all_at(&[1; 4096], old_metadata).and(device.sync_all()));
+    // A kernel may forbid writes to a mounted device. The growth then goes on without clearing.
+    let is_marked = !marked.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::ResourceBusy);
     let extended = copy.extend_file_system();
     if is_marked {
+        marked.unwrap();
         let mut block = [1; 4096];
         File::open(copy.volume.image()).unwrap().read_exact_at(&mut block, old_metadata).unwrap();
         assert!(block == [0; 4096], "{extended:?}");
