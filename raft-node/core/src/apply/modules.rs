@@ -307,7 +307,7 @@ impl ClusterState {
             if cells > modes().count() {
                 let fact = fact!(
                     "too_many_routed",
-                    "there is no room for {vip}: the limit is {limit} virtual IPs, and a routed address counts as {each}",
+                    "there is no place for {vip}: the limit is {limit} virtual IPs, and a routed address counts as {each}",
                     vip,
                     limit = limits::VIPS,
                     each = limits::LINKS
