@@ -101,7 +101,7 @@ fn judge_packet(
         (Some((_, true)), Kind::Echo) if flow.client_port == PROBE_ID => Sender::Prober,
         _ => sender(by, is_marked(reading.class())),
     };
-    match decided(slot, ingress, vip, (&flow, reading.service()), from, dst, env)? {
+    match decided::<false>(slot, ingress, vip, (&flow, reading.service()), from, dst, env)? {
         Verdict::Forward { .. } if reading.hops() < HOPS_LEFT => Err(Reason::HopLimit),
         verdict => Ok(verdict),
     }
@@ -122,7 +122,7 @@ fn judge_solicitation(
     env: &impl Env,
 ) -> Result<Verdict, Reason> {
     let target = Solicitation::target(frame, ethernet.payload()).ok_or(Reason::Malformed)?;
-    let vip = slot.vip(ingress.link, &target).ok_or(Reason::BadTable)?;
+    let vip = asked_for(slot, ingress, &target)?;
     let solicitation = Solicitation::parse(frame, ethernet.payload(), target)?;
     if solicitation.source == target {
         return Ok(Verdict::Pass);
@@ -135,8 +135,7 @@ fn judge_solicitation(
     // RFC 2464 §7.
     let group = ethernet.destination & 0xffff == 0x3333;
     let dst = if group { Dst::Broadcast } else { dst(ethernet.destination, ingress.port, vip) };
-    decided(slot, ingress, vip, (&solicitation.flow(), None), sender(by, false), dst, env)
-        .and_then(|verdict| outside_hop(vip, verdict))
+    decided::<true>(slot, ingress, vip, (&solicitation.flow(), None), sender(by, false), dst, env)
 }
 
 /// What a node asks itself names the MAC that it comes from; what it sends on names the asker's.
@@ -149,28 +148,25 @@ fn judge_arp(
     env: &impl Env,
 ) -> Result<Verdict, Reason> {
     let arp = Arp::parse(frame, ethernet.payload()).ok_or(Reason::Malformed)?;
-    let vip = slot.vip(ingress.link, &Address::v4(arp.target)).ok_or(Reason::BadTable)?;
+    let vip = asked_for(slot, ingress, &Address::v4(arp.target))?;
     if arp.sender_mac & 1 != 0 {
         return Err(Reason::Malformed);
     }
     let by = slot.owner_of_mac(ethernet.source).map(|node| (node, arp.sender_mac == ethernet.source));
     let dst = dst(ethernet.destination, ingress.port, vip);
-    decided(slot, ingress, vip, (&arp.flow(), None), sender(by, false), dst, env)
-        .and_then(|verdict| outside_hop(vip, verdict))
+    decided::<true>(slot, ingress, vip, (&arp.flow(), None), sender(by, false), dst, env)
 }
 
-/// Requests for a routed address never take the hop, and are not answered there. The requester broadcasts its next one.
+/// The virtual IP of a request. None is answered on the hop. That is checked first, where it costs the verifier least.
 #[inline(always)]
-fn outside_hop(vip: &Vip, verdict: Verdict) -> Result<Verdict, Reason> {
-    match verdict {
-        Verdict::Forward { .. } if vip.via != 0 => Err(Reason::NotOwner),
-        Verdict::Answer if vip.is_on_hop() => Err(Reason::WrongMac),
-        verdict => Ok(verdict),
-    }
+fn asked_for<'s>(slot: &'s Slot, ingress: &Ingress<'_>, target: &Address) -> Result<&'s Vip, Reason> {
+    let vip = slot.vip(ingress.link, target).ok_or(Reason::BadTable)?;
+    if vip.is_on_hop() { Err(Reason::WrongMac) } else { Ok(vip) }
 }
 
+/// A request for a routed address never takes the hop. The requester broadcasts its next one.
 #[inline(always)]
-fn decided(
+fn decided<const IS_REQUEST: bool>(
     slot: &Slot,
     ingress: &Ingress<'_>,
     vip: &Vip,
@@ -190,6 +186,7 @@ fn decided(
         deadline: BootTime(slot.head.deadline),
     };
     match decide(&question, env) {
+        Verdict::Forward { .. } if IS_REQUEST && vip.via != 0 => Err(Reason::NotOwner),
         Verdict::Forward { node, .. } if mac_number(&slot.node(ingress.link | vip.via, node).mac) == 0 => {
             Err(Reason::NoPeer)
         }
