@@ -52,6 +52,8 @@ pub struct FilterHost {
     tunnel: Option<Tunnel>,
     /// Whether the state has said so yet. Until then, the hop of a previous daemon stays.
     is_tunnel_known: bool,
+    /// Deleting the device takes tenths of a second on a busy server. The next table must not wait for it, or the lease lapses.
+    hop_deletion: Option<tokio::task::JoinHandle<bool>>,
 }
 
 impl FilterHost {
@@ -76,6 +78,7 @@ impl FilterHost {
             pinned: Epoch(0),
             tunnel: None,
             is_tunnel_known: false,
+            hop_deletion: None,
         })
     }
 

@@ -251,14 +251,15 @@ impl Follower {
             self.published = state.epoch;
             self.reopen();
         }
-        // The hop goes after the table, because the lease is not renewed until that is in force, and deleting a device is slow.
+        let applied = match refused {
+            Some(error) => Err(error),
+            None => self.host.apply_addresses(&self.carried, &wanted).await,
+        };
+        // The hop goes last, because its deletion delays every other change of the host.
         if tunnel.is_none() {
             self.host.want_hop(None).await;
         }
-        if let Some(error) = refused {
-            return Err(error);
-        }
-        self.host.apply_addresses(&self.carried, &wanted).await?;
+        applied?;
         self.carried = wanted;
         self.stand_in(state);
         self.announce_as_only_owner(state);

@@ -1,13 +1,16 @@
 //! The device of the hop, as a link of the filter. A failure here affects only routed addresses.
 
 use std::collections::BTreeMap;
+use std::io;
 
 use farm_common::layout::HOP_LINK;
 use farm_core::model::{Mode, Role, VirtualIp};
 use farm_dataplane::attach::{self, Filter, PortConfig};
 use farm_dataplane::hop::DEVICE;
 use farm_host::tunnel::Tunnel;
-use farm_host::{export, links};
+use farm_host::{Netlink, export, links};
+use tokio::runtime;
+use tokio::task::spawn_blocking;
 
 use super::{FilterHost, removed};
 use crate::desired::Carried;
@@ -31,26 +34,35 @@ impl FilterHost {
     }
 
     async fn sync_hop(&mut self) {
-        let device = self.sync_device().await.map_err(HostError::from);
-        // Also after a failure, because the filter must not keep a link that is gone.
-        let port = self.sync_port().await;
-        self.view
-            .routing
-            .set_trouble(RoutingPart::Device, device.and(port).err().map(|error| error.to_fact()));
+        self.await_deletion().await;
+        let synced = match self.tunnel {
+            Some(tunnel) => self.create_hop(tunnel).await,
+            None => self.remove_hop().await,
+        };
+        self.view.routing.set_trouble(RoutingPart::Device, synced.err().map(|error| error.to_fact()));
     }
 
-    async fn sync_device(&self) -> Result<(), farm_host::Error> {
-        if let Some(tunnel) = self.tunnel {
-            return tunnel.create(&self.view.netlink).await;
-        }
-        if self.hop_port().await?.is_some() {
-            links::delete(&self.view.netlink, DEVICE).await?;
-        }
+    async fn create_hop(&mut self, tunnel: Tunnel) -> Result<(), HostError> {
+        let created = tunnel.create(&self.view.netlink).await.map_err(HostError::from);
+        // Also after a failure, because the filter must not keep a link that is gone.
+        let hop = self.hop_port().await?;
+        created.and(self.set_hop_port(hop))
+    }
+
+    async fn remove_hop(&mut self) -> Result<(), HostError> {
+        let is_own = self.hop_port().await?.is_some();
+        self.set_hop_port(None)?;
+        self.hop_deletion = is_own.then(|| spawn_blocking(|| removed(DEVICE, delete_device())));
         Ok(())
     }
 
-    async fn sync_port(&mut self) -> Result<(), HostError> {
-        let hop = self.hop_port().await?;
+    async fn await_deletion(&mut self) {
+        if let Some(deletion) = self.hop_deletion.take() {
+            removed(DEVICE, deletion.await.map(drop));
+        }
+    }
+
+    fn set_hop_port(&mut self, hop: Option<PortConfig>) -> Result<(), HostError> {
         let ports = |filter: &Filter| filter.ports().iter().map(|port| port.config.clone()).collect();
         let attached: Option<Vec<PortConfig>> = self.view.filter().as_ref().map(ports);
         let Some(attached) = attached else { return Ok(()) };
@@ -75,7 +87,8 @@ impl FilterHost {
     }
 
     /// Removes the devices of routed addresses.
-    pub(super) async fn remove_devices(&self, carried: &BTreeMap<VirtualIp, Carried>) {
+    pub(super) async fn remove_devices(&mut self, carried: &BTreeMap<VirtualIp, Carried>) {
+        self.await_deletion().await;
         if carried.values().any(|carried| carried.mode == Mode::Routed) {
             removed(export::DEVICE, export::close(&self.view.netlink).await);
         }
@@ -83,4 +96,10 @@ impl FilterHost {
             removed(DEVICE, links::delete(&self.view.netlink, DEVICE).await);
         }
     }
+}
+
+/// Uses its own socket and runtime, because the kernel blocks the sending thread until the device is gone.
+fn delete_device() -> io::Result<()> {
+    let delete = async { links::delete(&Netlink::open()?, DEVICE).await };
+    runtime::Builder::new_current_thread().enable_io().build()?.block_on(delete).map_err(io::Error::other)
 }
