@@ -17,9 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
 /// Bounds the wait for a dead peer. A live one on the same site answers a SYN within a millisecond.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
-/// A call with a long timeout may spend this fraction of it on connecting, because a busy server answers late.
-const CONNECT_SHARE: u32 = 50;
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 /// The wait for a join, which no failover waits for.
 const ADMISSION_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time for the first byte and the TLS handshake, on both sides. It allows for a distant witness and a lost segment.
@@ -41,14 +39,9 @@ pub(crate) enum Authentication {
     Key(TlsKey),
 }
 
-/// A channel to `farm.v1.Peer`. It connects when it is used, and again after a failure. `patience` is the timeout of its calls.
-pub(crate) fn member(
-    own: &PrivateKey,
-    address: SocketAddr,
-    by: Authentication,
-    patience: Duration,
-) -> Channel {
-    let (own, limit) = (own.clone(), (patience / CONNECT_SHARE).clamp(CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT));
+/// A channel to `farm.v1.Peer`. It connects when it is used, and again after a failure. `limit` bounds each attempt.
+pub(crate) fn member(own: &PrivateKey, address: SocketAddr, by: Authentication, limit: Duration) -> Channel {
+    let own = own.clone();
     let connector = service_fn(move |_| {
         // In a task, so that the handshake continues after the call that started it has timed out.
         let connecting = tokio::spawn(connect(own.clone(), address, by, limit));

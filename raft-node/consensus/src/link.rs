@@ -118,6 +118,7 @@ pub struct Link {
     at: usize,
     timeouts: u32,
     opened: Instant,
+    connect_timeout: Duration,
     client: Option<(Authentication, Client)>,
 }
 
@@ -125,7 +126,13 @@ impl Link {
     /// Creates an unconnected link to the node `to`, or to any node at `endpoint` if it is `None`.
     #[must_use]
     pub fn new(gate: Gate, to: Option<NodeId>, endpoint: Endpoint) -> Self {
-        Self { gate, to, endpoint, at: 0, timeouts: 0, opened: Instant::now(), client: None }
+        let (opened, connect_timeout) = (Instant::now(), dial::CONNECT_TIMEOUT);
+        Self { gate, to, endpoint, at: 0, timeouts: 0, opened, connect_timeout, client: None }
+    }
+
+    /// The same link, which waits for `connect_timeout` before it takes an address for unreachable.
+    pub(crate) fn connecting_within(self, connect_timeout: Duration) -> Self {
+        Self { connect_timeout, ..self }
     }
 
     /// This node's credentials.
@@ -136,7 +143,8 @@ impl Link {
     /// From the next call on the peer is at `endpoint`.
     pub fn redirect(&mut self, endpoint: &Endpoint) {
         if self.endpoint != *endpoint {
-            *self = Self::new(self.gate.clone(), self.to, endpoint.clone());
+            *self = Self::new(self.gate.clone(), self.to, endpoint.clone())
+                .connecting_within(self.connect_timeout);
         }
     }
 
@@ -150,7 +158,7 @@ impl Link {
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let address = *self.endpoint.0.get(self.at).ok_or(CallError::NoAddress)?;
-        let (by, client) = self.client(address, timeout)?;
+        let (by, client) = self.client(address)?;
         match tokio::time::timeout(timeout, call(client)).await {
             Ok(Ok(response)) => self.accept(address, by, response),
             Ok(Err(status)) => Err(self.failed(address, by, status)),
@@ -162,17 +170,13 @@ impl Link {
     }
 
     /// Reuses the connection, unless the roster now asks for another one.
-    fn client(
-        &mut self,
-        address: SocketAddr,
-        timeout: Duration,
-    ) -> Result<(Authentication, Client), CallError> {
+    fn client(&mut self, address: SocketAddr) -> Result<(Authentication, Client), CallError> {
         let by = self.gate.authentication(self.to);
         self.client.take_if(|(used, _)| Some(*used) != by);
         let by = by.ok_or(CallError::NoKey)?;
         let connect = || {
             self.opened = Instant::now();
-            let channel = dial::member(self.gate.credentials().key(), address, by, timeout);
+            let channel = dial::member(self.gate.credentials().key(), address, by, self.connect_timeout);
             let client =
                 PeerClient::with_interceptor(channel, Stamp { gate: self.gate.clone(), to: self.to });
             (by, client.max_decoding_message_size(MESSAGE_MAX).max_encoding_message_size(MESSAGE_MAX))

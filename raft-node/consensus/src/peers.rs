@@ -125,6 +125,17 @@ enum Purpose {
     Lists,
 }
 
+impl Purpose {
+    /// A person waits for probes and examinations, and a busy server answers late. Other calls must not wait for a dead one.
+    fn connect_timeout(self) -> Duration {
+        if matches!(self, Self::Probe | Self::Examine) {
+            Duration::from_secs(1)
+        } else {
+            crate::dial::CONNECT_TIMEOUT
+        }
+    }
+}
+
 /// Calls any node of the cluster. A question to this node goes straight to its own [`PeerHandler`]. Connections to other
 /// nodes are opened when they are first used.
 #[derive(Clone)]
@@ -199,7 +210,10 @@ impl Peers {
     fn link(&self, to: (NodeId, Purpose)) -> Arc<tokio::sync::Mutex<Link>> {
         // Poisoning is harmless: the map is always consistent.
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-        let link = || Link::new(self.gate.clone(), Some(to.0), Endpoint::default());
+        let link = || {
+            Link::new(self.gate.clone(), Some(to.0), Endpoint::default())
+                .connecting_within(to.1.connect_timeout())
+        };
         let fresh = || Arc::new(tokio::sync::Mutex::new(link()));
         links.entry(to).or_insert_with(fresh).clone()
     }
