@@ -15,7 +15,7 @@ use crate::code::EventCode::{
     NodeHeard, NodeIdle, NodeLeased, NodeReached, NodeSilent, NodeUnreached, ServiceResumed, ServiceStopped,
     VipDuplicate,
 };
-use crate::code::{Colour, ConditionCode, EventCode, EventRow, Part};
+use crate::code::{ConditionCode, EventCode, EventRow, Part};
 use crate::time::UnixTime;
 
 /// All clients of a module, in thousandths.
@@ -74,10 +74,8 @@ impl Entry {
         match ConditionCode::parse(&self.kind).map(ConditionCode::row) {
             _ if observation.ended => Part::Nothing,
             _ if observation.unserved_permille > 0 => Part::Fault(SYMPTOM + 2),
-            // A retry keeps its incident open, because nothing shows yet that the failure is over.
-            _ if self.kind == ConditionCode::ConnectionsRetried => Part::Fault(4),
             Some(row) if row.follows => Part::Nothing,
-            Some(row) if row.colour != Colour::Red => Part::Follows,
+            Some(row) if !row.fault => Part::Follows,
             Some(row) if row.root => Part::Fault(0),
             Some(row) if row.symptom => Part::Fault(SYMPTOM),
             _ => Part::Fault(4),

@@ -35,6 +35,8 @@ pub struct ConditionRow {
     pub french: &'static str,
     /// It only follows from something else, so it never begins an incident.
     pub follows: bool,
+    /// It begins an incident, and keeps it open.
+    pub fault: bool,
     /// It shows the effect of a fault, so it is the cause of an incident only if no fault is known.
     pub symptom: bool,
     /// It causes other faults, so it is the cause of their incident.
@@ -49,6 +51,7 @@ const fn red(english: &'static str, french: &'static str) -> ConditionRow {
         english,
         french,
         follows: false,
+        fault: true,
         symptom: false,
         root: false,
         fails: Fails::None,
@@ -56,16 +59,20 @@ const fn red(english: &'static str, french: &'static str) -> ConditionRow {
 }
 
 const fn yellow(english: &'static str, french: &'static str) -> ConditionRow {
-    ConditionRow { colour: Colour::Yellow, ..red(english, french) }
+    ConditionRow { colour: Colour::Yellow, fault: false, ..red(english, french) }
 }
 
 const fn chosen(english: &'static str, french: &'static str) -> ConditionRow {
-    ConditionRow { colour: Colour::Chosen, ..red(english, french) }
+    ConditionRow { colour: Colour::Chosen, ..yellow(english, french) }
 }
 
 impl ConditionRow {
     const fn follows(self) -> Self {
         Self { follows: true, ..self }
+    }
+
+    const fn fault(self) -> Self {
+        Self { fault: true, ..self }
     }
 
     const fn symptom(self) -> Self {
@@ -99,7 +106,7 @@ codes! {
     CheckOff = "check_off" => chosen("A health check of {name} is disabled", "Un contrôle de santé de {name} est désactivé");
     CheckUnknown = "check_unknown" => yellow("A health check of {name} cannot run", "Un contrôle de santé de {name} ne peut pas s’exécuter");
     ConnectionsFailing = "connections_failing" => red("Connections to {name} fail", "Les connexions à {name} échouent").fails(Fails::Service);
-    ConnectionsRetried = "connections_retried" => yellow("Connections to {name} may still fail", "Les connexions à {name} échouent peut-être encore");
+    ConnectionsRetried = "connections_retried" => yellow("Connections to {name} may still fail", "Les connexions à {name} échouent peut-être encore").fault();
     CopyRefused = "copy_refused" => red("This machine is a copy of {name}", "Cette machine est une copie de {name}");
     DiskFull = "disk_full" => red("The disk of {name} is full", "Le disque de {name} est plein");
     DiskLow = "disk_low" => yellow("The disk of {name} is nearly full", "Le disque de {name} est presque plein");
