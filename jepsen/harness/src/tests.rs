@@ -63,15 +63,7 @@ fn a_routed_address_keeps_its_promises_under_faults() {
         .at(0, 0, Fault::Pause(Target::Leader, Threads::All, lasts))
         .at(1, 0, Fault::Isolate(Target::Leader, lasts))
         .at(2, 0, Fault::Restart(Target::Machine(1), lasts));
-    let folder = tempfile::tempdir().unwrap();
-    let round = Round::play(&plan, folder.path());
-    assert_eq!(
-        round.judgement.verdict(),
-        Verdict::Passed,
-        "{}\n{}",
-        round.summary(),
-        folder.keep().display()
-    );
+    let round = play_and_pass(&plan);
     let reached = [Situation::OwnerPausedPastLease, Situation::ConnectionSurvived];
     assert_eq!(round.judgement.coverage.missing(&reached), []);
 }
