@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Entry;
+use crate::code::ConditionCode::{ConnectionsFailing, ConnectionsRetried};
 use crate::code::EventCode::{
     BucketsMoved, CheckDown, KeeperFailed, LeaseLost, ModuleUnusable, NodeAway, NodeIdle, NodeLeaving,
     NodeSilent, QuorumLost, ScriptFailed,
@@ -59,6 +60,17 @@ pub struct Interruption {
     pub view_of: String,
     /// The resources whose incidents share it.
     pub(super) concerns: Vec<String>,
+}
+
+impl Interruption {
+    /// Whether one of the two ends about when the other begins, for as many clients of the same module.
+    pub(super) fn borders_on(&self, other: &Self) -> bool {
+        let precedes = |a: &Self, b: &Self| {
+            a.from.0 + TOGETHER < b.from.0 && a.to.is_some_and(|to| to.0.abs_diff(b.from.0) <= TOGETHER)
+        };
+        (&self.module, self.permille) == (&other.module, other.permille)
+            && (precedes(self, other) || precedes(other, self))
+    }
 }
 
 /// One incident.
@@ -233,6 +245,14 @@ impl<'r> Incident<'r> {
         if is_symptom {
             let follows = self.modules.contains(entry.resource.as_str()) || entry.also.iter().any(|n| has(n));
             return (is_about || (follows && !entry.is_isolated())) && lasts();
+        }
+        // A retry belongs to the failure before it, whichever of the failing servers it names.
+        let is_retried = |fault: &Period<'_>| {
+            fault.entry.kind == ConnectionsFailing && fault.entry.resource == entry.resource
+        };
+        let is_retry = entry.kind == ConnectionsRetried && at <= self.until.saturating_add(TOGETHER);
+        if is_retry && self.faults.iter().any(is_retried) {
+            return true;
         }
         if !is_about || self.cause.is_symptom() || !(is_together || self.is_at(entry.place())) {
             return false;

@@ -202,7 +202,8 @@ fn newer_warning<'r>(
         .map(|entry| Incident::new(Period { entry, end: None, is_live: false }))
 }
 
-/// The interruptions of `incident`, and those of other incidents that concerned its resources at the same time.
+/// The interruptions of `incident`, and those of other incidents that concerned its resources at the same time. One that
+/// borders on an interruption with another cause is a lower bound, because clients may have felt the two as one.
 fn interruptions(all: &[Incident<'_>], incident: &Incident<'_>) -> Vec<Interruption> {
     let until = incident.end().map_or(incident.until, |end| end.0);
     let mut found = incident.interruptions.clone();
@@ -211,6 +212,11 @@ fn interruptions(all: &[Incident<'_>], incident: &Incident<'_>) -> Vec<Interrupt
             let overlaps = gap.from.0 <= until && gap.to.map_or(other.is_open(), |to| to > incident.cause.at);
             overlaps && gap.concerns.iter().any(|name| incident.resources.contains(name.as_str()))
         });
+        for gap in &mut found {
+            if gap.bound == Bound::Exact && other.interruptions.iter().any(|next| next.borders_on(gap)) {
+                gap.bound = Bound::AtLeast;
+            }
+        }
         found.extend(shared.cloned());
     }
     found.sort_by_key(|gap| gap.from);

@@ -339,3 +339,35 @@ fn a_share_begins_when_its_buckets_come_to_a_failing_server() {
     let share = journals.told.last().expect("the share");
     assert_eq!((share.kind.as_str(), share.at.0 - START), ("clients_unserved", 9_000));
 }
+
+#[test]
+fn an_outage_that_another_one_continues_is_a_lower_bound() {
+    for (second, is_bound) in [(20_500, true), (26_000, false)] {
+        let mut journals = Journals { has_buckets: true, ..Journals::default() };
+        journals.observe(0);
+        journals.log(900, ["weight_set", "web", "node1"], "weight of node1 for web is 0");
+        journals.log(1_000, ["service_stopped", "web", "-"], "no node serves web");
+        journals.log(20_000, ["service_resumed", "web", "-"], "web is served again");
+        journals.observe(second - 100);
+        journals.open(second, ["no_listener", "web", "node1"], "it fails on node1, node2, node3", "");
+        [second + 3_000, second + 4_000].into_iter().for_each(|now| journals.observe(now));
+        let question = Question { at: Some(UnixTime(START + 10_000)), ..Question::default() };
+        let clients = journals.ask(&question, 40_000).expect("an incident").clients.text;
+        assert_eq!(clients.contains("at least"), is_bound, "{clients}");
+    }
+}
+
+#[test]
+fn a_retry_does_not_hide_the_outage_before_it() {
+    let mut journals = Journals { has_buckets: true, ..Journals::default() };
+    journals.observe(0);
+    journals.open(500, ["connections_failing", "web", "node1"], "none completes on node1, node2, node3", "");
+    [4_000, 5_000, 51_000].into_iter().for_each(|now| journals.observe(now));
+    journals.open.clear();
+    journals.open(51_200, ["connections_retried", "web", "node3"], "node3 gets clients again", "");
+    [51_500, 52_000, 55_000].into_iter().for_each(|now| journals.observe(now));
+    journals.open.clear();
+    journals.observe(55_500);
+    let answer = journals.answer(&["why"]);
+    assert!(answer.contains("Clients: web not served for 50"), "{answer}");
+}
