@@ -75,7 +75,10 @@ impl Standing {
             .find_map(|(key, watch)| watch.fault(now, false).map(|(fault, since)| (*key, fault, since)));
         if found.is_some() && self.failure.is_none() {
             self.failures = if now.since(self.last) < FORGIVEN { self.failures } else { 0 };
-            self.retry_at = now + Span(PAUSE.0 << self.failures.min(DOUBLINGS_MAX));
+            // The server sees when an obstacle is removed, and must not go on reporting it.
+            let is_blind = found.is_some_and(|(_, fault, _)| fault == Fault::Unanswered);
+            let doublings = if is_blind { self.failures.min(DOUBLINGS_MAX) } else { 0 };
+            self.retry_at = now + Span(PAUSE.0 << doublings);
             self.failures = self.failures.saturating_add(1);
         }
         let is_obstructed =

@@ -211,3 +211,22 @@ fn a_retry_is_reported_until_clients_decide_it() {
         assert_eq!((1..=30).find(|_| !second(&mut standing, counts)), Some(seconds));
     }
 }
+
+#[test]
+fn an_obstacle_that_is_removed_is_not_reported_for_ever_longer() {
+    let (mut server, mut standing) = (Server::default(), Standing::default());
+    for round in 0..5 {
+        for (obstacle, seconds) in [(Some(Obstacle::PortBlocked), 6), (None, 10)] {
+            server.obstacle = obstacle;
+            for _ in 0..seconds {
+                let owns = standing.failure().is_none();
+                server.run(1, if owns && obstacle.is_some() { FAILING } else { IDLE });
+                if !owns {
+                    server.watch.forget_attempts();
+                }
+                standing.update(server.now, &BTreeMap::from([(service(80).key(), &server.watch)]), owns);
+            }
+            assert_eq!(standing.failure().is_some(), obstacle.is_some(), "round {round}");
+        }
+    }
+}
