@@ -41,20 +41,22 @@ fn variable(alternative: &str) -> Option<(&str, &str)> {
 }
 
 impl Definition {
-    /// The alternatives of each entry of `requires`. One that begins with a variable is left out if that is empty.
+    /// The alternatives of each entry of `requires`. One that begins with a variable is left out if that is empty. Otherwise
+    /// it is the only one, because the scripts use what the user has set.
     #[must_use]
     pub fn requirements(&self) -> Vec<Vec<String>> {
-        let expand = |alternative: &str| match variable(alternative) {
-            Some((name, rest)) => {
-                self.env.get(name).filter(|value| !value.is_empty()).map(|value| format!("{value}{rest}"))
-            }
-            None => Some(alternative.to_owned()),
+        let expand = |alternative: &str| {
+            let (name, rest) = variable(alternative)?;
+            self.env.get(name).filter(|value| !value.is_empty()).map(|value| format!("{value}{rest}"))
         };
-        let all = self
-            .requires
-            .iter()
-            .map(|entry| entry.split('|').map(str::trim).filter_map(expand).collect::<Vec<_>>());
-        all.filter(|alternatives| !alternatives.is_empty()).collect()
+        let alternatives = |entry: &String| -> Vec<String> {
+            let all = entry.split('|').map(str::trim);
+            match all.clone().find_map(expand) {
+                Some(chosen) => vec![chosen],
+                None => all.filter(|alternative| variable(alternative).is_none()).map(String::from).collect(),
+            }
+        };
+        self.requires.iter().map(alternatives).filter(|all| !all.is_empty()).collect()
     }
 }
 
@@ -77,6 +79,12 @@ mod tests {
         let definition = parse(r#"["$JAVA/bin/java | java", "$HOME/a.jar", "$JAVA"]"#).unwrap();
         assert_eq!(definition.requirements(), [["java"], ["/opt/a/a.jar"]]);
         assert_eq!(definition.ensure_supported(FeatureLevel(4)).unwrap_err().code, "level_not_final");
+    }
+
+    #[test]
+    fn a_variable_that_is_set_rules_out_the_other_alternatives() {
+        let definition = parse(r#"["/usr/share/a.jar | $HOME/a.jar | a"]"#).unwrap();
+        assert_eq!(definition.requirements(), [["/opt/a/a.jar"]]);
     }
 
     #[test]
