@@ -18,6 +18,7 @@ texts! {
     start(module) = "Start {module}…", "Démarrer {module}…";
     stop(module) = "Stop {module}…", "Arrêter {module}…";
     restart(module) = "Restart {module}…", "Redémarrer {module}…";
+    roll_back(module) = "Roll back {module}…", "Revenir à la version précédente de {module}…";
     mount(module) = "Mount the data of {module}…", "Monter les données de {module}…";
     edit(module) = "Edit {module}", "Modifier {module}";
     versions(module) = "See the versions of {module}", "Voir les versions de {module}";
@@ -63,8 +64,9 @@ impl Step {
             ["doctor" | "notify", ..] => page(Some(Rpc::doctor), "/doctor", t.doctor()),
             ["module", "new", ..] => page(Some(Rpc::module_apply), "/new-module", t.add_module()),
             // The page of the module has the buttons for both.
-            ["module", "restart" | "rollback", module, ..] if all.contains(&"--rolling") => {
-                page(Some(Rpc::module_control), &url(&["modules", module], &[]), t.restart(module))
+            ["module", verb @ ("restart" | "rollback"), module, ..] if all.contains(&"--rolling") => {
+                let label = if verb == "restart" { t.restart(module) } else { t.roll_back(module) };
+                page(Some(Rpc::module_control), &url(&["modules", module], &[]), label)
             }
             ["module", verb, module, ..] => Self::of_module(t, verb, module, option("--node")),
             ["checker", _, module, ..] => Self::of_module(t, "show", module, None),
@@ -191,6 +193,12 @@ mod tests {
             );
         }
         assert_eq!(advice(UserRole::Admin, "farmctl status"), "", "it is the page that is open");
+    }
+
+    #[test]
+    fn a_rolling_rollback_is_not_called_a_restart() {
+        assert!(advice(UserRole::Admin, "farmctl module rollback shop --rolling").contains("Roll back shop"));
+        assert!(advice(UserRole::Admin, "farmctl module restart shop --rolling").contains("Restart shop"));
     }
 
     #[test]
