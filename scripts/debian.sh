@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints the directory of a minimal Debian system with systemd, for the containers and guests of the lab. The system is installed on first
-# use, and again when the list of packages changes.
+# use, and again when the list of packages or drivers changes.
 #
 #   debian.sh bookworm|trixie
 #   debian.sh bookworm-mirror|trixie-mirror   the same with storage drivers, their tools, and the servers of the mirror modules
@@ -12,6 +12,8 @@ packages=systemd-sysv,dbus,linux-image-amd64,initramfs-tools,openssh-server,ipro
 # Firewalls, the RPM and Ansible are tested on one release only.
 [ "$release" != bookworm ] || packages+=,libpam-systemd,ufw,firewalld,rpm,python3-apt
 [[ $release != *-mirror ]] || packages=drbd-utils,mdadm,tcpdump,e2fsprogs,acl,attr,postgresql,mariadb-server,samba,smbclient,qemu-system-x86,qemu-utils,libvirt-daemon-system,libvirt-clients
+drivers=
+[[ $release != *-mirror ]] || drivers=block,md,dax,net/tun,net/vxlan,net/wireguard
 cache=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debian/$release
 root=$cache/root
 
@@ -21,7 +23,7 @@ tidy() {
     # Tests start the services that they need.
     rm -f "$root"/etc/systemd/system/{multi-user.target.wants/{firewalld,nginx,postgresql,mariadb,smbd,nmbd,samba-ad-dc}.service,timers.target.wants/*}
     rm -rf "$root"/{var/cache/apt/archives/*.deb,var/lib/apt/lists/*,usr/share/{doc,locale}/*}
-    echo "$packages" >"$cache/packages"
+    echo "$packages$drivers" >"$cache/packages"
 }
 
 bootstrap() {
@@ -44,7 +46,7 @@ extend() {
     rm -rf --one-file-system "$cache"
     mkdir -p "$cache"
     cp -a "$minimal" "$root"
-    write etc/dpkg/dpkg.cfg.d/storage path-include=\*/kernel/drivers/{block,md,dax,net/tun,net/wireguard}\* path-exclude=/usr/share/{doc,locale}/\*
+    write etc/dpkg/dpkg.cfg.d/storage "$(tr , '\n' <<<"$drivers" | sed 's|.*|path-include=*/kernel/drivers/&*|')" path-exclude=/usr/share/{doc,locale}/\*
     # The initial RAM disk is complete, and the hook of mdadm would add the arrays of this machine.
     write etc/initramfs-tools/update-initramfs.conf update_initramfs=no
     printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$root/usr/sbin/policy-rc.d"
@@ -60,5 +62,5 @@ extend() {
     tidy
 }
 
-[ "$(cat "$cache/packages" 2>/dev/null)" = "$packages" ] || if [[ $release = *-mirror ]]; then extend; else bootstrap; fi >&2
+[ "$(cat "$cache/packages" 2>/dev/null)" = "$packages$drivers" ] || if [[ $release = *-mirror ]]; then extend; else bootstrap; fi >&2
 echo "$root"

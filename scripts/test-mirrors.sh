@@ -56,7 +56,7 @@ all() {
             lab $release $engine postgresql kill-primary freeze-primary blackout-secondary-first swap remove mariadb kill-primary swap remove share virtual-machine
             lab $release $engine old-data busy-resync upgrade-postgresql upgrade-mariadb upgrade-samba
             lab $release $engine full-volume grow interrupted-growth encryption
-            lab $release $engine two-mirrors farm-client replace-secondary
+            lab $release $engine two-mirrors farm-client replace-secondary routed
             lab $release $engine router tie-break ledger kill-primary cut-from-peer isolate-primary blackout-outdated-first verify remove
         done
     done

@@ -10,6 +10,7 @@ mod operate;
 mod outdated;
 mod planted;
 mod refusals;
+mod routed;
 mod templates;
 mod upgrade;
 mod volume;
@@ -67,6 +68,8 @@ pub enum Scenario {
     FarmClient,
     /// The secondary is replaced by a new server, twice
     ReplaceSecondary,
+    /// Clients reach a mirror on a routed address through either server
+    Routed,
     /// Measures failover, swap and throughput of PostgreSQL
     Bench,
 }
@@ -101,6 +104,7 @@ impl Scenario {
             Self::TwoMirrors => neighbours::two_mirrors(servers, engine),
             Self::FarmClient => neighbours::farm_client(servers, engine),
             Self::ReplaceSecondary => neighbours::replace_secondary(servers, engine),
+            Self::Routed => routed::run(servers, engine),
             Self::Bench => bench::run(servers, engine),
         }
     }
