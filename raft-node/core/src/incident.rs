@@ -15,7 +15,7 @@ use crate::code::EventCode::{
     NodeHeard, NodeIdle, NodeLeased, NodeReached, NodeSilent, NodeUnreached, ServiceResumed, ServiceStopped,
     VipDuplicate,
 };
-use crate::code::{ConditionCode, EventCode, EventRow, Part};
+use crate::code::{ConditionCode, EventCode, EventRow, Fails, Part};
 use crate::time::UnixTime;
 
 /// All clients of a module, in thousandths.
@@ -80,6 +80,11 @@ impl Entry {
             Some(row) if row.symptom => Part::Fault(SYMPTOM),
             _ => Part::Fault(4),
         }
+    }
+
+    /// Whose clients a condition with its code fails.
+    pub(crate) fn fails(&self) -> Fails {
+        ConditionCode::parse(&self.kind).map_or(Fails::None, |code| code.row().fails)
     }
 
     fn is_symptom(&self) -> bool {

@@ -4,7 +4,7 @@
 use core::ops::Range;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::code::{ConditionCode, Fails, Part};
+use crate::code::{Fails, Part};
 use crate::event::protocol_name;
 use crate::fact;
 use crate::id::NodeId;
@@ -22,6 +22,8 @@ const LASTING: u64 = 400;
 const LASTING_ISOLATED: u64 = 3_000;
 /// The age in ms of a fault of a service when its server confirms it. Its clients may move at once then.
 const CONFIRMED: Range<u64> = 2_000..15_000;
+/// Servers that fail together confirm it within this many ms of each other.
+const CONFIRMED_TOGETHER: u64 = 3_000;
 
 /// The name of a module, its virtual IPs and its services.
 #[must_use]
@@ -85,10 +87,9 @@ fn share(
     conditions: &[&Entry],
     observer: &Entry,
 ) -> Option<Entry> {
-    let reach = |c: &Entry| ConditionCode::parse(&c.kind).map_or(Fails::None, |code| code.row().fails);
     let fails = |condition: &Entry, node: NodeId| {
-        match reach(condition) {
-            Fails::None => false,
+        match condition.fails() {
+            Fails::None | Fails::Uncounted => false,
             Fails::Server | Fails::Service => {
                 // A condition of a module names all servers that have that fault.
                 let server = state.name_of(node);
@@ -103,7 +104,7 @@ fn share(
     for node in state.nodes.keys().copied() {
         let oldest = conditions.iter().copied().filter(|c| fails(c, node)).min_by_key(|c| c.at);
         failing.extend(oldest.map(|condition| (node, condition)));
-        if conditions.iter().any(|c| fails(c, node) && reach(c) != Fails::Service) {
+        if conditions.iter().any(|c| fails(c, node) && c.fails() != Fails::Service) {
             cut_off.insert(node);
         }
     }
@@ -143,11 +144,31 @@ fn key(entry: &Entry) -> Key {
     (kind, resource, entry.place().to_owned(), entry.unserved_permille(), entry.isolated)
 }
 
+/// An observation that lasts.
+#[derive(Debug)]
+struct Open {
+    entry: Entry,
+    /// When it was first observed.
+    seen: UnixTime,
+    is_recorded: bool,
+}
+
+impl Open {
+    /// Whether `now` is the same condition, which may name other servers than before.
+    fn continues_as(&self, now: &Entry) -> bool {
+        let known = &self.entry;
+        let names =
+            |a: &Entry, b: &Entry| a.place() == b.place() || a.names.iter().any(|name| name == b.place());
+        (&known.kind, &known.resource, known.isolated) == (&now.kind, &now.resource, now.isolated)
+            && (names(now, known) || names(known, now))
+    }
+}
+
 /// Compares each observation with the previous one.
 #[derive(Debug, Default)]
 pub struct Recorder {
-    /// What was observed last, with the time at which it was first observed. That is `None` once it is recorded.
-    open: BTreeMap<Key, (Entry, Option<UnixTime>)>,
+    /// What was observed last.
+    open: BTreeMap<Key, Open>,
     /// The time of the previous observation, if the node has observed without a pause.
     last: Option<UnixTime>,
 }
@@ -170,9 +191,17 @@ impl Recorder {
         let last = std::mem::replace(&mut self.last, observes.then_some(now));
         let (found, mut entries) = (found.unwrap_or_default(), Vec::new());
         let is_isolated = found.iter().any(|entry| entry.isolated);
-        let is_old = |e: &Entry| before.get(&key(e)).is_some_and(|(known, _)| known.names == e.names);
-        let new_causes: Vec<UnixTime> =
-            found.iter().filter(|e| e.unserved_permille() == 0 && !is_old(e)).map(|e| e.at).collect();
+        let (mut new_causes, mut spread) = (Vec::new(), Vec::new());
+        for condition in found.iter().filter(|entry| entry.unserved_permille() == 0) {
+            match before.values().find(|known| known.continues_as(condition)) {
+                Some(known) if known.entry.names == condition.names => {}
+                // It has the age of its first server, so the start on a later one is unknown.
+                Some(known) if now.0.abs_diff(known.seen.0) > CONFIRMED_TOGETHER => {
+                    spread.extend((condition.names.len() > known.entry.names.len()).then_some(condition.at));
+                }
+                _ => new_causes.push(condition.at),
+            }
+        }
         // An isolated node knows only its own conditions.
         let is_known = |e: &Entry| !e.isolated || e.resource == e.node || e.unserved_permille() > 0;
         for entry in found.into_iter().filter(|e| matches!(e.part(), Part::Fault(_)) && is_known(e)) {
@@ -180,27 +209,30 @@ impl Recorder {
             if self.open.contains_key(&key) {
                 continue;
             }
-            let (entry, mut seen) = before.remove(&key).unwrap_or_else(|| {
+            let names = entry.names.clone();
+            let mut open = before.remove(&key).unwrap_or_else(|| {
                 let id = format!("{}-{:x}-{}", entry.node, now.0, self.open.len());
                 // Buckets that came to a server with an old fault were served until they moved.
                 let at = last
                     .filter(|_| !new_causes.contains(&entry.at))
                     .map_or(entry.at, |last| last.max(entry.at));
-                (Entry { at, id, inexact: last.is_none(), ..entry }, Some(now))
+                let inexact = last.is_none() || spread.contains(&entry.at);
+                Open { entry: Entry { at, id, inexact, ..entry }, seen: now, is_recorded: false }
             });
-            let lasting = if entry.isolated { LASTING_ISOLATED } else { LASTING };
-            if seen
-                .take_if(|seen| now.0.abs_diff(seen.0) >= lasting || is_just_confirmed(&entry, now))
-                .is_some()
-            {
-                entries.push(entry.clone());
+            let lasting = if open.entry.isolated { LASTING_ISOLATED } else { LASTING };
+            let is_due = now.0.abs_diff(open.seen.0) >= lasting || is_just_confirmed(&open.entry, now);
+            if is_due && !std::mem::replace(&mut open.is_recorded, true) {
+                entries.push(open.entry.clone());
             }
-            self.open.insert(key, (entry, seen));
+            if open.is_recorded {
+                open.entry.names = names;
+            }
+            self.open.insert(key, open);
         }
-        let recorded = before.values().filter(|(_, seen)| seen.is_none());
+        let recorded = before.values().filter(|open| open.is_recorded).map(|open| &open.entry);
         // A node that stops observing for the farm does not see the end.
         let is_unseen = |entry: &Entry| !observes || (is_isolated && !entry.isolated);
-        entries.extend(recorded.map(|(entry, _)| end(entry, last.unwrap_or(now), is_unseen(entry))));
+        entries.extend(recorded.map(|entry| end(entry, last.unwrap_or(now), is_unseen(entry))));
         entries
     }
 }

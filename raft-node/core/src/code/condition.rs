@@ -22,6 +22,8 @@ pub enum Fails {
     Service,
     /// The clients of all servers.
     All,
+    /// Some clients, which Farm cannot count.
+    Uncounted,
 }
 
 /// What the code of a condition means.
@@ -99,7 +101,7 @@ codes! {
     ApplicationStopping = "application_stopping" => yellow("{name} is stopping", "{name} est en cours d’arrêt");
     ApplicationWaits = "application_waits" => red("{name} is waiting for a resource", "{name} attend une ressource");
     ArpBlocked = "arp_blocked" => red("Clients cannot resolve {name}", "Les clients ne peuvent pas résoudre {name}").fails(Fails::All);
-    AttractFailed = "attract_failed" => red("{name} cannot be moved to its holder", "{name} ne peut pas être déplacée vers son détenteur");
+    AttractFailed = "attract_failed" => red("{name} cannot be moved to its holder", "{name} ne peut pas être déplacée vers son détenteur").fails(Fails::Uncounted);
     Attracting = "attracting" => yellow("{name} is being moved to its holder", "{name} est en cours de déplacement vers son détenteur").follows();
     CertificateExpiring = "certificate_expiring" => red("The certificate of {name} must be renewed", "Le certificat de {name} doit être renouvelé");
     ChangeOpen = "change_open" => yellow("Clients of {name} are being moved", "Des clients de {name} changent de serveur").follows();
@@ -114,11 +116,11 @@ codes! {
     FilterLost = "filter_lost" => red("This server has lost its filter", "Ce serveur a perdu son filtre").fails(Fails::Server);
     FlowsUnknown = "flows_unknown" => red("{name} cannot drain some connections", "{name} ne peut pas drainer certaines connexions");
     FormerMember = "former_member" => yellow("{name} is no longer a member of its farm", "{name} ne fait plus partie de sa ferme");
-    ForwardingBlocked = "forwarding_blocked" => red("Packets that {name} forwards are lost", "Les paquets que {name} retransmet sont perdus");
+    ForwardingBlocked = "forwarding_blocked" => red("Packets that {name} forwards are lost", "Les paquets que {name} retransmet sont perdus").fails(Fails::Uncounted);
     GuardUnknown = "guard_unknown" => red("The nftables guard cannot be verified", "La protection nftables ne peut pas être vérifiée");
-    HopBlocked = "hop_blocked" => red("The tunnel for {name} is blocked", "Le tunnel de {name} est bloqué").root();
-    HopFailed = "hop_failed" => red("{name} cannot set up routed addresses", "{name} ne peut pas configurer les adresses routées").root();
-    HopMtu = "hop_mtu" => red("The tunnel for {name} loses large packets", "Le tunnel de {name} perd les grands paquets");
+    HopBlocked = "hop_blocked" => red("The tunnel for {name} is blocked", "Le tunnel de {name} est bloqué").root().fails(Fails::Uncounted);
+    HopFailed = "hop_failed" => red("{name} cannot set up routed addresses", "{name} ne peut pas configurer les adresses routées").root().fails(Fails::Uncounted);
+    HopMtu = "hop_mtu" => red("The tunnel for {name} loses large packets", "Le tunnel de {name} perd les grands paquets").fails(Fails::Uncounted);
     HttpClosed = "http_closed" => red("The console is unavailable on {name}", "La console est indisponible sur {name}");
     MirrorDegraded = "mirror_degraded" => yellow("{name} has no up-to-date secondary", "{name} n’a pas de secondaire à jour");
     MirrorDiffers = "mirror_differs" => red("The copies of {name} differed", "Les copies de {name} différaient");
@@ -172,5 +174,5 @@ codes! {
     TieBreakLonely = "tie_break_lonely" => chosen("A server may start alone", "Un serveur peut démarrer seul");
     TieBreakPlain = "tie_break_plain" => chosen("The tie-break allows a split brain", "L’arbitrage n’exclut pas un split-brain");
     Unsteady = "unsteady" => yellow("A problem keeps returning", "Un problème se répète");
-    VipDuplicate = "vip_duplicate" => red("Another host uses {name}", "Une autre machine utilise {name}");
+    VipDuplicate = "vip_duplicate" => red("Another host uses {name}", "Une autre machine utilise {name}").fails(Fails::Uncounted);
 }

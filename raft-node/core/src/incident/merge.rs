@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Entry;
 use crate::code::ConditionCode::{ConnectionsFailing, ConnectionsRetried};
 use crate::code::EventCode::{
-    BucketsMoved, CheckDown, KeeperFailed, LeaseLost, ModuleUnusable, NodeAway, NodeIdle, NodeLeaving,
-    NodeSilent, QuorumLost, ScriptFailed,
+    BucketsMoved, CheckDown, KeeperFailed, LeaseLost, ModuleOpened, ModuleUnusable, NodeAway, NodeIdle,
+    NodeLeaving, NodeSilent, QuorumLost, ScriptFailed,
 };
 use crate::code::{EventRow, Part};
 use crate::time::UnixTime;
@@ -229,7 +229,7 @@ impl<'r> Incident<'r> {
         let (at, is_event) = (entry.at.0, entry.observation.is_none());
         let (is_recent, is_together) = (at <= self.last + QUIET, at <= self.last + TOGETHER);
         if is_event && !is_recent {
-            return false;
+            return self.is_repeated_by(entry);
         }
         let has = |name: &str| self.resources.contains(name);
         let (is_about, is_symptom) = (entry.subjects().any(has), entry.is_symptom());
@@ -269,6 +269,25 @@ impl<'r> Incident<'r> {
         lasts() || (!is_event && at <= self.last + REACH && self.faults.iter().all(awaits_end))
     }
 
+    /// Whether `event` is a further failure of an application that has not recovered since the last one.
+    fn is_repeated_by(&self, event: &Entry) -> bool {
+        let is_unended = |fault: &Period<'_>| {
+            (&fault.entry.kind, fault.entry.place()) == (&event.kind, event.place())
+                && fault.end.is_none_or(|end| end.at > event.at)
+        };
+        event.at.0 <= self.last + REACH
+            && self.resources.contains(event.resource.as_str())
+            && EventRow::of(&event.kind).ended_by.contains(&ModuleOpened)
+            && self.faults.iter().rev().take(CANDIDATES).any(is_unended)
+    }
+
+    /// Whether other nodes have taken the clients of `node`, which they can do only with a quorum.
+    fn has_replaced(&self, node: &str) -> bool {
+        self.events
+            .iter()
+            .any(|event| event.kind == BucketsMoved && event.subjects().any(|name| name == node))
+    }
+
     /// Whether an event is an action or a consequence of this incident.
     fn leads_to(&self, entry: &Entry) -> bool {
         let (at, has) = (entry.at.0, |name: &str| self.resources.contains(name));
@@ -302,20 +321,21 @@ impl<'r> Incident<'r> {
             let counts = !is_open || fault.end.is_none() || fault.entry.kind == first.kind;
             counts && fault.entry.at.0.abs_diff(first.at.0) <= TOGETHER
         });
-        near.min_by_key(|fault| (fault.entry.part(), !fault.is_live)).map_or(self.cause, |fault| fault.entry)
+        // A node that was cut off blames the others.
+        let is_view = |entry: &Entry| entry.kind == QuorumLost && self.has_replaced(&entry.node);
+        let best = near.min_by_key(|fault| (is_view(fault.entry), fault.entry.part(), !fault.is_live));
+        best.map_or(self.cause, |fault| fault.entry)
     }
 
     /// The view of an isolated node does not count if other nodes had a quorum: they took its clients, or recorded its failure.
     fn unserved(&self, with_quorum: &[&Period<'_>]) -> Vec<Interruption> {
         let is_refuted = |view: &Entry| {
-            let is_taken =
-                |event: &&Entry| event.kind == BucketsMoved && event.subjects().any(|n| n == view.node);
             let is_missed = |other: &&Period<'_>| {
                 let overlaps =
                     other.entry.at.0 <= view.at.0 + TOGETHER && other.end.is_none_or(|e| e.at >= view.at);
                 other.entry.resource == view.node && other.entry.node != view.node && overlaps
             };
-            view.is_isolated() && (self.events.iter().any(is_taken) || with_quorum.iter().any(is_missed))
+            view.is_isolated() && (self.has_replaced(&view.node) || with_quorum.iter().any(is_missed))
         };
         let missing = self.faults.iter().filter(|f| f.entry.kind == QuorumLost).flat_map(|f| &f.entry.also);
         let failed: Vec<String> =

@@ -9,7 +9,7 @@ use crate::code::EventCode::{
     BucketsActivated, BucketsMoved, CheckDown, KeeperFailed, LeaseLost, ProcessDown, QuorumLost, ScriptError,
     ScriptFailed, ServiceRemoved, ServiceResumed, ServiceStopped,
 };
-use crate::code::{ConditionCode, EventRow, Part};
+use crate::code::{ConditionCode, EventRow, Fails, Part};
 use crate::observation::percent;
 use crate::time::UnixTime;
 use crate::{Fact, fact};
@@ -207,16 +207,17 @@ fn newer_warning<'r>(
 fn interruptions(all: &[Incident<'_>], incident: &Incident<'_>) -> Vec<Interruption> {
     let until = incident.end().map_or(incident.until, |end| end.0);
     let mut found = incident.interruptions.clone();
-    for other in all.iter().filter(|other| other.faults[0].entry.id != incident.faults[0].entry.id) {
+    let others = || all.iter().filter(|other| other.faults[0].entry.id != incident.faults[0].entry.id);
+    for gap in found.iter_mut().filter(|gap| gap.bound == Bound::Exact) {
+        if others().flat_map(|other| &other.interruptions).any(|next| next.borders_on(gap)) {
+            gap.bound = Bound::AtLeast;
+        }
+    }
+    for other in others() {
         let shared = other.interruptions.iter().filter(|gap| {
             let overlaps = gap.from.0 <= until && gap.to.map_or(other.is_open(), |to| to > incident.cause.at);
             overlaps && gap.concerns.iter().any(|name| incident.resources.contains(name.as_str()))
         });
-        for gap in &mut found {
-            if gap.bound == Bound::Exact && other.interruptions.iter().any(|next| next.borders_on(gap)) {
-                gap.bound = Bound::AtLeast;
-            }
-        }
         found.extend(shared.cloned());
     }
     found.sort_by_key(|gap| gap.from);
@@ -230,7 +231,13 @@ fn clients(incident: &Incident<'_>, interruptions: &[Interruption], known: &Know
     let failover = if is_over { failover(incident) } else { None };
     let all =
         Fact::sequence([unserved(&whole, known), unserved(&partial, known), failover].into_iter().flatten());
-    if all.is_empty() { fact!("clients_unaffected", "no interruption is recorded") } else { all }
+    if !all.is_empty() {
+        all
+    } else if incident.faults.iter().any(|fault| fault.entry.fails() == Fails::Uncounted) {
+        fact!("clients_uncounted", "some may not have been served; Farm cannot count them")
+    } else {
+        fact!("clients_unaffected", "no interruption is recorded")
+    }
 }
 
 /// `gaps` are in order. Several nodes may have recorded the same time, which counts once.

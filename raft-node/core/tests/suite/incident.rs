@@ -371,3 +371,57 @@ fn a_retry_does_not_hide_the_outage_before_it() {
     let answer = journals.answer(&["why"]);
     assert!(answer.contains("Clients: web not served for 50"), "{answer}");
 }
+
+#[test]
+fn an_outage_does_not_begin_with_the_first_server_that_had_its_fault() {
+    for (first, spreads_at, (from, is_bound)) in [
+        ("node1", 30_000, (29_500, true)),
+        ("node3", 30_000, (29_500, true)),
+        ("node1", 5_000, (1_000, false)),
+    ] {
+        let mut journals = Journals { has_buckets: true, ..Journals::default() };
+        journals.observe(3_500);
+        journals.open(1_000, ["port_blocked", "web", first], &format!("blocked on {first}"), "");
+        [4_000, spreads_at - 500].into_iter().for_each(|now| journals.observe(now));
+        journals.open.clear();
+        journals.open(1_000, ["port_blocked", "web", "node1"], "blocked on node1, node2, node3", "");
+        [spreads_at, spreads_at + 500].into_iter().for_each(|now| journals.observe(now));
+        let is_total =
+            |entry: &&Entry| entry.observation.as_ref().is_some_and(|o| o.unserved_permille == 1000);
+        let total = journals.told.iter().find(is_total).expect("the outage");
+        assert_eq!((total.at.0 - START, total.inexact), (from, is_bound), "{first} {spreads_at}");
+    }
+}
+
+#[test]
+fn a_loss_that_cannot_be_counted_is_not_denied() {
+    for condition in [["forwarding_blocked", "node1", "-"], ["vip_duplicate", "192.0.2.1", "-"]] {
+        let mut journals = Journals { has_buckets: true, ..Journals::default() };
+        journals.open(1_000, condition, "it fails", "");
+        let answer = journals.answer(&["why"]);
+        assert!(answer.contains("Clients: some may not have been served"), "{answer}");
+    }
+}
+
+#[test]
+fn the_cause_of_a_cut_is_what_the_quorum_saw() {
+    let mut journals = Journals::default();
+    journals.add("node1-loses-quorum", 20_000, &[]);
+    journals.add("silent", 20_100, &["node1", "by", "node2"]);
+    journals.add("taken", 20_400, &["node1", "shop"]);
+    let answer = journals.answer(&["why"]);
+    assert!(answer.starts_with("Cause: node1 does not respond"), "{answer}");
+}
+
+#[test]
+fn failed_starts_are_one_incident_until_one_succeeds() {
+    for (opened, began) in [(None, 0), (Some(100_000), 200_000)] {
+        let mut journals = Journals::default();
+        [0, 60_000, 200_000].into_iter().for_each(|at| journals.add("unstartable", at, &["node2", "shop"]));
+        opened
+            .into_iter()
+            .for_each(|at| _ = journals.log(at, ["module_opened", "shop", "node2"], "it is up"));
+        let cause = journals.ask(&Question::default(), 210_000).expect("an incident").cause;
+        assert_eq!(cause.at.0 - START, began);
+    }
+}
