@@ -7,7 +7,8 @@ use crate::view;
 /// `farmctl firewall check`.
 #[must_use]
 pub fn firewalls(answer: &v1::FirewallCheckResponse) -> String {
-    let blocked: String = answer.blocked.iter().map(blocked).collect();
+    let faults = answer.faults.iter().map(|fault| format!("{}\n", fault.cause));
+    let blocked: String = faults.chain(answer.blocked.iter().map(blocked)).collect();
     let nodes: String = answer.nodes.iter().map(node).collect();
     format!(
         "{}{nodes}",

@@ -158,6 +158,7 @@ pub(super) fn module_state(
     let application = module.definition.as_ref().is_some_and(|d| d.application);
     let up = status.lives.iter().filter(|life| life.status() == LifeStatus::Ready).count();
     let worst = status.lives.iter().map(life_level).max().unwrap_or(Level::Green);
+    let has_fault = cluster.conditions.iter().any(|found| found.resource == module.name && !found.passing);
     match (application, served) {
         (_, false) if owned > 0 => (Level::Red, format!("{} not served", percent(BUCKETS - owned))),
         (true, _) if up == 0 && status.lives.iter().all(|l| l.place() == Place::Stop && !l.failed) => {
@@ -168,6 +169,7 @@ pub(super) fn module_state(
             let summary = MirrorView::of(cluster, status).as_ref().and_then(mirror::summary);
             summary.unwrap_or_else(|| (worst.max(Level::Yellow), "not up".into()))
         }
+        _ if has_fault && worst < Level::Red => (Level::Red, "has a fault".into()),
         (_, true) if status.standby.as_ref().is_some_and(|standby| !standby.active.is_empty()) => {
             (worst, status.standby.as_ref().map(standby::summary).unwrap_or_default())
         }

@@ -1,12 +1,14 @@
 //! What the rules of nftables do with a packet for a port of Farm or of a service, as far as they can be read. What is not known of
 //! a rule makes the answer unknown: then only trying tells.
 
+mod walk;
+
 use std::net::IpAddr;
 
+use farm_core::service::Refused;
 use serde_json::Value;
 
-/// Chains that are followed into each other, at most.
-const DEPTH: usize = 16;
+use self::walk::{Matches, Sent, Walk};
 
 /// TCP or UDP.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,15 +81,15 @@ pub struct Arrival {
 pub struct ServiceRules {
     /// A rule may send them to another address or port, for example to a container.
     pub translated: bool,
-    /// They are dropped or rejected, whatever their source.
-    pub dropped: bool,
+    /// Which of their packets are dropped or rejected.
+    pub refused: Refused,
     /// Only some sources, or only a limited rate, may be accepted. One failed attempt then says nothing about others.
     pub selective: bool,
 }
 
 impl ServiceRules {
     /// The assumption for rules that cannot be read.
-    pub const UNKNOWN: Self = Self { translated: true, dropped: false, selective: true };
+    pub const UNKNOWN: Self = Self { translated: true, refused: Refused::Unknown, selective: true };
 
     /// Evaluates `ruleset`. Translations and restrictions count even in chains that the packet may never enter.
     #[must_use]
@@ -95,7 +97,7 @@ impl ServiceRules {
         let (mut translated, mut selective) = (false, false);
         let is_outgoing = |chain: &Value| matches!(chain["hook"].as_str(), Some("output" | "postrouting"));
         for chain in objects(ruleset, "chain").filter(|c| applies(ruleset, c, packet) && !is_outgoing(c)) {
-            let walk = Walk { ruleset, chain, packet, depth: DEPTH };
+            let walk = Walk::new(ruleset, chain, packet, Sent::First);
             let has_nat = objects(ruleset, "chain").any(|other| other["type"] == "nat" && walk.beside(other));
             let rules = objects(ruleset, "rule").filter(|rule| is_in(rule, chain));
             for statements in rules.filter_map(|rule| rule["expr"].as_array()) {
@@ -105,8 +107,48 @@ impl ServiceRules {
                 }
             }
         }
-        Self { translated, selective, dropped: !translated && evaluate(ruleset, packet) == Ruling::Dropped }
+        let refused = if translated { Refused::Unknown } else { refused(ruleset, packet) };
+        Self { translated, refused, selective }
     }
+}
+
+fn refused(ruleset: &Value, packet: &Arrival) -> Refused {
+    let of = |sent| evaluate(ruleset, packet, sent);
+    let is_tcp = packet.protocol == Protocol::Tcp;
+    match of(Sent::First) {
+        Ruling::Dropped => Refused::All,
+        Ruling::Accepted if is_tcp && of(Sent::Later) == Ruling::Dropped => Refused::AfterSyn,
+        Ruling::Accepted => Refused::Nothing,
+        Ruling::Unclear => match of(Sent::Unlisted) {
+            Ruling::Dropped => Refused::Unlisted,
+            Ruling::Accepted => Refused::Nothing,
+            Ruling::Unclear => Refused::Unknown,
+        },
+    }
+}
+
+/// The base chains that refuse `packet` from some or all sources, each as `family table chain`. Every one of them needs a
+/// rule that accepts it.
+#[must_use]
+pub fn refusing_chains(ruleset: &Value, packet: &Arrival) -> Vec<String> {
+    let refuses = |chain: &&Value| {
+        let of = |sent| end(ruleset, chain, packet, sent);
+        [Sent::Unlisted, Sent::Later].map(of).contains(&Ruling::Dropped)
+    };
+    let is_plain = |word: &&str| word.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c));
+    let name = |chain: &Value| {
+        let words = ["family", "table", "name"].map(|key| chain[key].as_str().filter(is_plain));
+        Some(words.into_iter().collect::<Option<Vec<_>>>()?.join(" "))
+    };
+    // Farm's guard has the set `proof`, and must never get an exception.
+    let is_guard = |chain: &Value| {
+        objects(ruleset, "set").any(|set| set["name"] == "proof" && set["table"] == chain["table"])
+    };
+    inbound_chains(ruleset, packet)
+        .filter(|chain| !is_guard(chain))
+        .filter(refuses)
+        .filter_map(name)
+        .collect()
 }
 
 fn bodies<'a>(statements: &'a [Value], name: &'a str) -> impl Iterator<Item = &'a Value> {
@@ -175,7 +217,7 @@ pub fn manager(ruleset: &Value) -> Option<Manager> {
 #[must_use]
 pub fn ruling(ruleset: &Value, packet: &Packet) -> Ruling {
     let Packet { protocol, to, port, .. } = *packet;
-    evaluate(ruleset, &Arrival { protocol, to, ports: (port, port), interface: None })
+    evaluate(ruleset, &Arrival { protocol, to, ports: (port, port), interface: None }, Sent::First)
 }
 
 /// Whether the table of `chain` is active, and sees packets of this family.
@@ -193,23 +235,28 @@ fn applies(ruleset: &Value, chain: &Value, packet: &Arrival) -> bool {
         && !objects(ruleset, "table").any(is_dormant)
 }
 
-fn evaluate(ruleset: &Value, packet: &Arrival) -> Ruling {
-    let on_the_way = |chain: &&Value| {
+fn inbound_chains<'a>(ruleset: &'a Value, packet: &'a Arrival) -> impl Iterator<Item = &'a Value> {
+    objects(ruleset, "chain").filter(|chain| {
         let hook = chain["hook"].as_str().unwrap_or_default();
         applies(ruleset, chain, packet)
             && ["prerouting", "input"].contains(&hook)
             && chain["type"].as_str() == Some("filter")
-    };
+    })
+}
+
+/// What one base chain does with the packet.
+fn end(ruleset: &Value, chain: &Value, packet: &Arrival, sent: Sent) -> Ruling {
+    let policy = if chain["policy"] == "drop" { Ruling::Dropped } else { Ruling::Accepted };
+    Walk::new(ruleset, chain, packet, sent).end(Some(policy)).unwrap_or(policy)
+}
+
+fn evaluate(ruleset: &Value, packet: &Arrival, sent: Sent) -> Ruling {
     let mut worst = Ruling::Accepted;
-    for chain in objects(ruleset, "chain").filter(on_the_way) {
-        let policy = match chain["policy"].as_str() {
-            Some("drop") => Ruling::Dropped,
-            _ => Ruling::Accepted,
-        };
-        match (Walk { ruleset, chain, packet, depth: DEPTH }).end(Some(policy)) {
-            Some(Ruling::Dropped) => return Ruling::Dropped,
-            Some(Ruling::Unclear) => worst = Ruling::Unclear,
-            Some(Ruling::Accepted) | None => {}
+    for chain in inbound_chains(ruleset, packet) {
+        match end(ruleset, chain, packet, sent) {
+            Ruling::Dropped => return Ruling::Dropped,
+            Ruling::Unclear => worst = Ruling::Unclear,
+            Ruling::Accepted => {}
         }
     }
     worst
@@ -221,196 +268,6 @@ pub(crate) fn objects<'a>(ruleset: &'a Value, kind: &'a str) -> impl Iterator<It
 
 fn is_in(rule: &Value, chain: &Value) -> bool {
     rule["family"] == chain["family"] && rule["table"] == chain["table"] && rule["chain"] == chain["name"]
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Matches {
-    Yes,
-    No,
-    Maybe,
-}
-
-enum Verdict {
-    Ends(Ruling),
-    Returns,
-}
-
-/// A packet in a chain.
-#[derive(Clone, Copy)]
-struct Walk<'a> {
-    ruleset: &'a Value,
-    chain: &'a Value,
-    packet: &'a Arrival,
-    depth: usize,
-}
-
-impl Walk<'_> {
-    /// What becomes of it; `last` where no rule says.
-    fn end(self, last: Option<Ruling>) -> Option<Ruling> {
-        // What rules say that may match, before the one that does.
-        let mut maybe = Vec::new();
-        let mut ended = last;
-        for rule in objects(self.ruleset, "rule").filter(|rule| is_in(rule, self.chain)) {
-            let Some((matches, verdict)) = self.outcome(rule) else { continue };
-            let says = match verdict {
-                Verdict::Ends(ruling) => Some(ruling),
-                Verdict::Returns => last,
-            };
-            match matches {
-                Matches::No => {}
-                Matches::Maybe => maybe.push(says),
-                Matches::Yes => {
-                    ended = says;
-                    break;
-                }
-            }
-        }
-        if maybe.iter().all(|other| *other == ended) { ended } else { Some(Ruling::Unclear) }
-    }
-
-    /// Whether a rule matches, and its verdict; `None` where it has none.
-    fn outcome(self, rule: &Value) -> Option<(Matches, Verdict)> {
-        let mut matches = Matches::Yes;
-        for statement in rule["expr"].as_array().into_iter().flatten() {
-            let (name, body) = statement.as_object()?.iter().next()?;
-            let verdict = match name.as_str() {
-                "match" => {
-                    match self.matched(body) {
-                        Matches::No => return None,
-                        Matches::Maybe => matches = Matches::Maybe,
-                        Matches::Yes => {}
-                    }
-                    continue;
-                }
-                "counter" | "log" | "comment" => continue,
-                // It only changes a set, because no verdict follows.
-                "set" if rule["expr"].as_array()?.last() == Some(statement) => continue,
-                "accept" => Verdict::Ends(Ruling::Accepted),
-                "drop" | "reject" => Verdict::Ends(Ruling::Dropped),
-                "return" => Verdict::Returns,
-                "jump" => Verdict::Ends(self.follow(body)?),
-                "goto" => self.follow(body).map_or(Verdict::Returns, Verdict::Ends),
-                // A limit, a map, an extension of iptables: it may match, and what it does is not known.
-                _ => return Some((Matches::Maybe, Verdict::Ends(Ruling::Unclear))),
-            };
-            return Some((matches, verdict));
-        }
-        None
-    }
-
-    /// Into another chain of the same table; `None` where it comes back.
-    fn follow(self, to: &Value) -> Option<Ruling> {
-        if self.depth == 0 {
-            return Some(Ruling::Unclear);
-        }
-        let target = |c: &&Value| c["name"] == to["target"] && self.beside(c);
-        let chain = objects(self.ruleset, "chain").find(target)?;
-        Walk { chain, depth: self.depth - 1, ..self }.end(None)
-    }
-
-    fn beside(self, object: &Value) -> bool {
-        object["family"] == self.chain["family"] && object["table"] == self.chain["table"]
-    }
-
-    /// Whether `{"op": …, "left": …, "right": …}` is true of the packet.
-    fn matched(self, body: &Value) -> Matches {
-        // A field of a header that the packet lacks never matches, not even with `!=`.
-        if body["left"]["payload"]["protocol"].as_str().is_some_and(|header| self.lacks(header)) {
-            return Matches::No;
-        }
-        let Some(holds) = self.compared(&body["left"], &body["right"]) else { return Matches::Maybe };
-        match (body["op"].as_str(), holds) {
-            (Some("==" | "in"), true) | (Some("!="), false) => Matches::Yes,
-            (Some("==" | "in"), false) | (Some("!="), true) => Matches::No,
-            _ => Matches::Maybe,
-        }
-    }
-
-    fn lacks(self, header: &str) -> bool {
-        match header {
-            "tcp" | "udp" => header != self.packet.protocol.word(),
-            "ip" => !self.packet.to.is_ipv4(),
-            "ip6" => self.packet.to.is_ipv4(),
-            "icmp" | "icmpv6" | "sctp" | "dccp" | "igmp" => true,
-            _ => false,
-        }
-    }
-
-    /// Whether an interface name in a rule, which may end with `*`, is that of the packet. It is never `lo`.
-    fn is_interface(self, value: &Value) -> Option<bool> {
-        let name = value.as_str()?;
-        match (self.packet.interface.as_deref(), name.strip_suffix('*')) {
-            (Some(own), Some(prefix)) => Some(own.starts_with(prefix)),
-            (Some(own), None) => Some(own == name),
-            (None, _) => (name == "lo").then_some(false),
-        }
-    }
-
-    /// Whether what is on the left is, or is among, what is on the right; `None`: not known.
-    fn compared(self, left: &Value, right: &Value) -> Option<bool> {
-        let Arrival { protocol, to, ports, .. } = *self.packet;
-        let right = self.elements(right)?;
-        let named = |value: &Value| {
-            Some(value.as_str() == Some(protocol.word()) || value.as_u64() == Some(protocol.number()))
-        };
-        if let Some(payload) = left.get("payload") {
-            let field = payload["field"].as_str()?;
-            return match payload["protocol"].as_str()? {
-                "tcp" | "udp" | "th" if field == "dport" => among(&right, |value| number(value, ports)),
-                "ip" if field == "protocol" => among(&right, named),
-                "ip6" if field == "nexthdr" => among(&right, named),
-                "ip" | "ip6" if field == "daddr" => among(&right, |value| address(value, to)),
-                _ => None,
-            };
-        }
-        match left.get("meta").or(left.get("ct"))?["key"].as_str()? {
-            "l4proto" => among(&right, named),
-            "iifname" | "iif" => among(&right, |value| self.is_interface(value)),
-            // Only services have an interface, and their rules are evaluated only if nothing translates them.
-            "status" if self.packet.interface.is_some() => {
-                among(&right, |value| (*value == "dnat").then_some(false))
-            }
-            "state" => among(&right, |value| Some(value.as_str() == Some("new"))),
-            _ => None,
-        }
-    }
-
-    /// The values of a set, be it written here or elsewhere, or the only one.
-    fn elements(self, value: &Value) -> Option<Vec<Value>> {
-        let named = match value.as_str().and_then(|text| text.strip_prefix('@')) {
-            Some(name) => {
-                let mut sets = objects(self.ruleset, "set");
-                let set = sets.find(|set| set["name"] == name && self.beside(set))?;
-                Some(set["elem"].as_array().cloned().unwrap_or_default())
-            }
-            None => None,
-        };
-        let written = || value.get("set").and_then(Value::as_array).or(value.as_array()).cloned();
-        Some(named.or_else(written).unwrap_or_else(|| vec![value.clone()]))
-    }
-}
-
-/// Whether `is` of any of the values.
-fn among(values: &[Value], is: impl Fn(&Value) -> Option<bool>) -> Option<bool> {
-    let each: Vec<Option<bool>> = values.iter().map(is).collect();
-    match () {
-        () if each.contains(&Some(true)) => Some(true),
-        () if each.contains(&None) => None,
-        () => Some(false),
-    }
-}
-
-/// Whether all of the ports match, or none; `None` also if only some do.
-fn number(value: &Value, (first, last): (u16, u16)) -> Option<bool> {
-    let (low, high) = value.get("range").map_or((value, value), |range| (&range[0], &range[1]));
-    let (low, high, first, last) = (low.as_u64()?, high.as_u64()?, u64::from(first), u64::from(last));
-    let all = low <= first && last <= high;
-    (all || high < first || last < low).then_some(all)
-}
-
-fn address(value: &Value, to: IpAddr) -> Option<bool> {
-    let one: IpAddr = value.as_str()?.parse().ok()?;
-    Some(one == to)
 }
 
 #[cfg(test)]
@@ -516,8 +373,44 @@ mod tests {
         let to = "10.0.0.100".parse().unwrap();
         let packet = Arrival { protocol: Protocol::Tcp, to, ports: (80, 80), interface: Some("eth0".into()) };
         let ruleset = json!({ "nftables": [chain("input", policy), rule("input", statements)] });
-        let ServiceRules { translated, dropped, selective } = ServiceRules::of(&ruleset, &packet);
-        [translated, dropped, selective]
+        let ServiceRules { translated, refused, selective } = ServiceRules::of(&ruleset, &packet);
+        [translated, refused == Refused::All, selective]
+    }
+
+    #[test]
+    fn a_firewall_may_refuse_unlisted_sources_or_what_follows_a_syn() {
+        let to = "10.0.0.100".parse().unwrap();
+        let packet = Arrival { protocol: Protocol::Tcp, to, ports: (80, 80), interface: Some("eth0".into()) };
+        let is =
+            |left: Value, op: &str, right: Value| json!({"match": {"op": op, "left": left, "right": right}});
+        let field = |header: &str, name: &str| json!({"payload": {"protocol": header, "field": name}});
+        let from =
+            |op, len| is(field("ip", "saddr"), op, json!({"prefix": {"addr": "10.0.0.0", "len": len}}));
+        let state = |states| is(json!({"ct": {"key": "state"}}), "in", states);
+        let masked = json!({"&": [field("tcp", "flags"), {"|": [{"|": ["fin", "syn"]}, "ack"]}]});
+        let cases = [
+            ("drop", vec![from("==", 24)], "accept", Refused::Unlisted),
+            ("accept", vec![from("!=", 24)], "drop", Refused::Unlisted),
+            ("accept", vec![from("==", 24)], "drop", Refused::Nothing),
+            ("drop", vec![from("==", 0)], "accept", Refused::Nothing),
+            ("drop", vec![state(json!("new"))], "accept", Refused::AfterSyn),
+            ("drop", vec![state(json!(["new", "established"]))], "accept", Refused::Nothing),
+            ("accept", vec![is(field("tcp", "flags"), "!", json!("syn"))], "drop", Refused::AfterSyn),
+            ("accept", vec![is(field("tcp", "flags"), "in", json!("syn"))], "drop", Refused::All),
+            ("accept", vec![is(masked.clone(), "!=", json!("syn"))], "drop", Refused::AfterSyn),
+            ("accept", vec![is(masked, "!=", json!("syn")), state(json!("new"))], "drop", Refused::Nothing),
+            ("drop", vec![json!({"limit": {"rate": 9}})], "accept", Refused::Unknown),
+        ];
+        for (policy, mut statements, verdict, expected) in cases {
+            statements.push(json!({verdict: null}));
+            let ruleset = json!({ "nftables": [chain("input", policy), rule("input", json!(statements))] });
+            assert_eq!(ServiceRules::of(&ruleset, &packet).refused, expected, "{ruleset}");
+            let is_open = matches!(expected, Refused::Nothing | Refused::Unknown);
+            let chains = Vec::from_iter((!is_open).then_some("inet t input"));
+            assert_eq!(refusing_chains(&ruleset, &packet), chains, "{ruleset}");
+        }
+        let proof = json!({"set": {"family": "inet", "table": "t", "name": "proof"}});
+        assert!(refusing_chains(&json!({ "nftables": [chain("guard", "drop"), proof] }), &packet).is_empty());
     }
 
     #[test]
@@ -557,7 +450,7 @@ mod tests {
             let packet = Arrival { protocol: Protocol::Tcp, to, ports: (100, 200), interface };
             let rule = rule("input", json!([port("tcp", ports), verdict]));
             let rules = ServiceRules::of(&json!({ "nftables": [chain("input", policy), rule] }), &packet);
-            (rules.dropped, rules.translated)
+            (rules.refused == Refused::All, rules.translated)
         };
         assert_eq!(of("drop", json!(99), json!({"accept": null})), (true, false));
         assert_eq!(of("drop", json!(150), json!({"accept": null})), (false, false));

@@ -29,9 +29,27 @@ pub struct Neighbour {
 /// # Errors
 /// [`Error::System`] when the dump is refused.
 pub async fn lookup(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<Option<Neighbour>, Error> {
+    Ok(table(netlink, ip).await?.iter().find_map(|entry| reachable(entry, ifindex, ip)))
+}
+
+/// Whether the kernel has asked for `ip` on link `ifindex` without an answer. If so it asks again, so that a later call sees
+/// when the host is back.
+///
+/// # Errors
+/// [`Error::System`] when a request is refused.
+pub async fn is_silent(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<bool, Error> {
+    let entries = table(netlink, ip).await?;
+    let state = entries.iter().find(|entry| names(entry, ifindex, ip)).map(|entry| entry.header.state);
+    if state == Some(NeighbourState::Failed) {
+        solicit(netlink, ifindex, ip).await?;
+    }
+    Ok(matches!(state, Some(NeighbourState::Incomplete | NeighbourState::Failed)))
+}
+
+/// All entries with the family of `ip`.
+async fn table(netlink: &Netlink, ip: IpAddr) -> Result<Vec<NeighbourMessage>, Error> {
     let entries = move |handle: &Handle| handle.neighbours().get().set_address_family(family(ip)).execute();
-    let entries = netlink.dump(|| fact!("host_list_neighbours", "list the neighbours"), entries).await?;
-    Ok(entries.iter().find_map(|entry| reachable(entry, ifindex, ip)))
+    netlink.dump(|| fact!("host_list_neighbours", "list the neighbours"), entries).await
 }
 
 /// The entry for `ip` on link `ifindex`. If there is none, makes the kernel resolve it and waits. `None` without an

@@ -1,5 +1,6 @@
 //! `farmctl firewall`: finds blocked ports between the nodes, and opens them.
 
+use farm_core::code::ConditionCode;
 use farm_core::id::NodeId;
 use farm_core::model::ModuleName;
 use farm_proto::v1;
@@ -32,6 +33,11 @@ pub(super) async fn check(
                 failed: problem.fact,
             }),
         }
+    }
+    if !request.module.is_empty() {
+        let codes = [ConditionCode::PortBlocked, ConditionCode::ConnectionsFailing];
+        response.faults = handles.health.status().await.conditions;
+        response.faults.retain(|c| c.resource == request.module && ConditionCode::is_among(&c.code, &codes));
     }
     Ok(response)
 }

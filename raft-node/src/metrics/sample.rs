@@ -7,7 +7,7 @@ use farm_common::tally::{PeerCounts, ServiceCounts};
 use farm_core::code::ConditionCode;
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Phase};
-use farm_core::service::Site;
+use farm_core::service::label;
 use farm_core::time::BootTime;
 use farm_proto::v1;
 use farm_supervisor::RunLabels;
@@ -138,8 +138,7 @@ impl MemberSample {
         let totals = handles.host.tallies.totals();
         let services = totals.services.into_iter().filter_map(|(service, counts)| {
             let (module, _) = state.module_of(service.0)?;
-            let label = Site { node: &handles.name, module, service }.label();
-            Some((module.0.clone(), label, counts, handles.host.tallies.refused(&service)))
+            Some((module.0.clone(), label(service), counts, handles.host.tallies.refused(&service)))
         });
         // A node that has rejoined is in the state twice for a while, and a name must have one row.
         let peers =

@@ -10,6 +10,7 @@ use farm_core::model::{Module, ModuleName, Node, VirtualIp};
 use farm_core::state::ClusterState;
 use farm_core::{Fact, Problem, fact};
 use farm_dataplane::hop;
+use farm_doctor::{Arrival, Protocol};
 use farm_host::Netlink;
 use farm_host::links::{self, LinkInfo};
 use farm_proto::v1;
@@ -21,6 +22,8 @@ use crate::config::Config;
 
 /// Both managers are Python programs, which take about a second on a busy machine.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(8);
+/// The input chain in the `nftables.conf` of Debian and Ubuntu.
+const USUAL_CHAIN: &str = "inet filter input";
 
 /// Rules, by the interface on which their packets arrive.
 type Rules = Vec<(String, Vec<Rule>)>;
@@ -57,11 +60,7 @@ impl Firewall {
                 Some(manager) => {
                     commands.extend(manager.commands(rules, zone(manager, interface).await.as_deref()))
                 }
-                None => {
-                    commands.extend(rules.iter().map(|rule| {
-                        vec!["nft".into(), format!("insert rule inet filter input {}", rule.nft())]
-                    }))
-                }
+                None => commands.extend(nft_commands(interface, rules).await),
             }
         }
         Ok(Self { node: state.name_of(me), manager, commands })
@@ -106,6 +105,25 @@ impl Firewall {
             ..Default::default()
         }
     }
+}
+
+/// Inserts each rule into the chains that refuse its packets, or else into the chain that distributions set up.
+async fn nft_commands(interface: &str, rules: &[Rule]) -> Vec<Vec<String>> {
+    let arrival = |rule: &Rule| {
+        // A rule for a source has no destination, so only its family counts.
+        let to = rule.address.split('/').next()?.parse().ok()?;
+        let protocol = if rule.protocol == "udp" { Protocol::Udp } else { Protocol::Tcp };
+        let ports = rule.ports.first().map(|ports| (*ports.start(), *ports.end()))?;
+        Some(Arrival { protocol, to, ports, interface: Some(interface.into()) })
+    };
+    let packets = rules.iter().map(arrival).collect::<Option<_>>().unwrap_or_default();
+    let mut refusing = farm_doctor::chains_to_open(packets).await.into_iter();
+    let commands = |rule: &Rule| {
+        let chains = refusing.next().filter(|chains| !chains.is_empty());
+        let command = |chain| vec!["nft".into(), format!("insert rule {chain} {}", rule.nft())];
+        chains.unwrap_or_else(|| vec![USUAL_CHAIN.into()]).into_iter().map(command).collect::<Vec<_>>()
+    };
+    rules.iter().flat_map(commands).collect()
 }
 
 /// Opens the ports of Farm to the subnet of each cluster network, and to the members outside of it.

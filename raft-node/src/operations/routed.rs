@@ -4,6 +4,7 @@ use farm_core::fact;
 use farm_core::id::NodeId;
 use farm_core::model::{Protocol, ServiceKey};
 use farm_core::routed::Attract;
+use farm_core::service::Refused;
 use farm_core::state::ClusterState;
 use farm_dataplane::hop::DEVICE;
 use farm_doctor::{Arrival, Finding, Level};
@@ -32,11 +33,13 @@ pub(super) async fn findings(state: &ClusterState, me: NodeId, host: &HostView) 
     };
     let packets: Vec<Arrival> = [outer].into_iter().chain(services.iter().map(through_hop)).collect();
     let mut rulings = farm_doctor::service_rules(packets).await.unwrap_or_default().into_iter();
-    if rulings.next().is_some_and(|rules| rules.dropped) {
+    if rulings.next().is_some_and(|rules| rules.refused == Refused::All) {
         let fact = fact!("doctor_hop_closed", "the firewall drops UDP port {port} of the tunnel", port);
         findings.push(Finding::new("hop", Level::Fault, DEVICE, fact, "farmctl firewall open"));
     }
-    for ((vip, _, ports), _) in services.iter().zip(rulings).filter(|(_, rules)| rules.dropped) {
+    for ((vip, _, ports), _) in
+        services.iter().zip(rulings).filter(|(_, rules)| rules.refused == Refused::All)
+    {
         let fact = fact!(
             "doctor_hop_service_closed",
             "the firewall drops {service} on {device}; rules that name the service interface do not match forwarded packets",

@@ -186,6 +186,46 @@ fn a_server_that_blocks_the_port_gives_up_its_clients_until_it_is_open() -> Resu
 
 #[test]
 #[ignore = "slow"]
+fn a_server_whose_firewall_fails_only_real_clients_gives_them_up() -> Result<()> {
+    let farm = Farm::up("served-part", Mode::Directed)?;
+    let clients = call(&farm, Place::Client, 50)?;
+    let rules = [
+        ("ip saddr != 10.77.0.11-10.77.0.13 tcp dport 80 drop", "listed sources"),
+        ("tcp dport 80 tcp flags & syn == 0 drop", "first packet"),
+    ];
+    for (rule, cause) in rules {
+        shut(&farm, TWO, "inet", "input", rule)?;
+        let found = await_red(&farm, "port_blocked", &["node2", cause])?;
+        farm.await_owned_by(&[ONE, THREE])?;
+        let advice = farm.farmctl(ONE, &found.next.split(' ').skip(1).collect::<Vec<_>>())?;
+        ensure!(advice.starts_with("the firewall of node2"), "{advice}");
+        let cure = advice.lines().find(|line| line.contains("inet shut shut")).context(advice.clone())?;
+        shell::run(farm.command(TWO, "sh")?.args(["-c", cure]))?;
+        farm.await_shared_by(&[ONE, TWO, THREE])?;
+        await_green(&farm)?;
+        reopen(&farm, TWO, "inet")?;
+    }
+    clients.stop().map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_server_with_a_dead_gateway_gives_up_its_clients_until_it_answers() -> Result<()> {
+    let farm = Farm::up("served-gate", Mode::Directed)?;
+    let load = Load::start(&farm, Place::Remote)?;
+    load.await_answers_of(&[ONE, TWO, THREE])?;
+    farm.namespace(TWO).ip("route replace default via 10.77.0.2\n")?;
+    await_red(&farm, "no_route_back", &["node2", "10.77.0.2"])?;
+    farm.await_owned_by(&[ONE, THREE])?;
+    load.await_everybody()?;
+    farm.namespace(Place::Router).ip("address add 10.77.0.2/24 dev eth0\n")?;
+    farm.await_shared_by(&[ONE, TWO, THREE])?;
+    await_green(&farm)?;
+    load.stop(ONE).map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
 fn servers_that_all_fail_alike_keep_their_clients() -> Result<()> {
     let farm = Farm::up("served-alike", Mode::Directed)?;
     let epoch = farm.await_shared_by(&[ONE, TWO, THREE])?.epoch;

@@ -9,7 +9,7 @@ mod standing;
 mod watch;
 
 pub use forwarding::{PeerWatch, is_lost};
-pub use obstacle::{Listener, LocalFacts, Obstacle, Site};
+pub use obstacle::{Listener, LocalFacts, Obstacle, Refused, Site, label};
 pub use source::{ProbeSource, probe_source};
 pub use standing::{Standing, Standings};
 pub use watch::{Fault, ServiceWatch};

@@ -39,6 +39,22 @@ impl Listener {
     }
 }
 
+/// Which packets of a service the firewall drops or rejects.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Refused {
+    /// The rules are not understood.
+    #[default]
+    Unknown,
+    /// None, except for those of banned sources.
+    Nothing,
+    /// Those of every source that no rule lists.
+    Unlisted,
+    /// Those that follow a SYN.
+    AfterSyn,
+    /// All, whatever their source.
+    All,
+}
+
 /// What the kernel of a server says about one service.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LocalFacts {
@@ -46,30 +62,39 @@ pub struct LocalFacts {
     pub listeners: Vec<Listener>,
     /// A rule may send its clients to another address or port.
     pub translated: bool,
-    /// The firewall drops all its clients.
-    pub dropped: bool,
+    /// What the firewall refuses.
+    pub refused: Refused,
+    /// The firewall has accepted unlisted sources before, or that of a peer does.
+    pub is_public: bool,
     /// The server has no default route, although it had one before or a peer has one.
     pub lacks_route: bool,
+    /// The router of its default route, if that does not answer.
+    pub dead_gateway: Option<IpAddr>,
 }
 
 impl LocalFacts {
     /// The first obstacle that a client of `service` meets.
     #[must_use]
     pub fn obstacle(&self, service: SocketAddr) -> Option<Obstacle> {
-        if self.dropped {
-            return Some(Obstacle::PortBlocked);
+        let is_heard = self.translated || self.listeners.iter().any(|listener| listener.covers(service));
+        if is_heard || self.refused == Refused::All {
+            return self.obstacle_in_range();
         }
-        if !self.translated && !self.listeners.iter().any(|listener| listener.covers(service)) {
-            let elsewhere = self.listeners.iter().map(|listener| listener.at).min();
-            return Some(elsewhere.map_or(Obstacle::NoListener, Obstacle::ListensElsewhere));
-        }
-        self.lacks_route.then_some(Obstacle::NoRoute)
+        let elsewhere = self.listeners.iter().map(|listener| listener.at).min();
+        Some(elsewhere.map_or(Obstacle::NoListener, Obstacle::ListensElsewhere))
     }
 
     /// The same for a range. It may have no listener for a long time, as the data ports of FTP do.
     #[must_use]
     pub fn obstacle_in_range(&self) -> Option<Obstacle> {
-        self.dropped.then_some(Obstacle::PortBlocked).or(self.lacks_route.then_some(Obstacle::NoRoute))
+        match (self.refused, self.dead_gateway) {
+            (Refused::All, _) => Some(Obstacle::PortBlocked),
+            (Refused::AfterSyn, _) => Some(Obstacle::OnlySyns),
+            _ if self.lacks_route => Some(Obstacle::NoRoute),
+            (_, Some(router)) => Some(Obstacle::DeadGateway(router)),
+            (Refused::Unlisted, None) if self.is_public => Some(Obstacle::OnlyListed),
+            _ => None,
+        }
     }
 
     /// The ports of `service` that a peer tries, and whether they are all that can answer. In a range, the attempts that
@@ -101,8 +126,14 @@ pub enum Obstacle {
     ListensElsewhere(SocketAddr),
     /// The firewall drops the port.
     PortBlocked,
+    /// The firewall passes the SYN of a connection, and drops what follows.
+    OnlySyns,
+    /// The firewall accepts listed sources only, unlike before or unlike that of a peer.
+    OnlyListed,
     /// Answers cannot leave the local networks.
     NoRoute,
+    /// Neither can they if this router of the default route does not answer.
+    DeadGateway(IpAddr),
 }
 
 /// A service on one server.
@@ -116,18 +147,17 @@ pub struct Site<'a> {
     pub service: ServiceKey,
 }
 
-impl Site<'_> {
-    /// The service as commands name it: `192.0.2.100:80/tcp`.
-    #[must_use]
-    pub fn label(&self) -> String {
-        let (vip, protocol, port) = self.service;
-        format!("{}/{}", vip.at(port), protocol_name(protocol))
-    }
+/// A service as commands name it: `192.0.2.100:80/tcp`.
+#[must_use]
+pub fn label((vip, protocol, port): ServiceKey) -> String {
+    format!("{}/{}", vip.at(port), protocol_name(protocol))
+}
 
+impl Site<'_> {
     /// The code, the cause and the next step of the condition of an application that has not opened its port yet.
     #[must_use]
     pub fn describe_start(&self) -> (ConditionCode, Fact, String) {
-        let (node, module, service) = (self.node, self.module, self.label());
+        let (node, module, service) = (self.node, self.module, label(self.service));
         let cause = fact!(
             "no_listener_yet",
             "{module} is starting on {node}: nothing listens on {service} yet",
@@ -141,7 +171,7 @@ impl Site<'_> {
     /// The same for a server that gets clients again after their connections failed.
     #[must_use]
     pub fn describe_retry(&self) -> (ConditionCode, Fact, String) {
-        let (node, module, service) = (self.node, self.module, self.label());
+        let (node, module, service) = (self.node, self.module, label(self.service));
         let cause = fact!(
             "connections_retried",
             "connections to {service} failed on {node}; it gets clients again, and no connection has completed yet",
@@ -160,58 +190,91 @@ impl Obstacle {
         match self {
             Self::NoListener => has_application.then_some(LISTENER_GRACE),
             Self::ListensElsewhere(at) => (has_application || at.ip().is_loopback()).then_some(ADDRESS_GRACE),
-            Self::PortBlocked | Self::NoRoute => Some(RELOAD_GRACE),
+            Self::PortBlocked | Self::OnlySyns | Self::NoRoute | Self::DeadGateway(_) => Some(RELOAD_GRACE),
+            // The list may have all clients.
+            Self::OnlyListed => None,
         }
+    }
+
+    /// Whether it fails only the clients in other networks.
+    #[must_use]
+    pub const fn spares_local_clients(self) -> bool {
+        matches!(self, Self::NoRoute | Self::DeadGateway(_))
     }
 
     /// The code, the cause and the next step of its condition.
     #[must_use]
     pub fn describe(self, site: &Site<'_>) -> (ConditionCode, Fact, String) {
-        let (Site { node, module, service: (vip, protocol, port) }, service) = (*site, site.label());
-        let sockets =
-            format!("ss --listening --numeric --processes --{} sport = :{port}", protocol_name(protocol));
-        match self {
-            Self::NoListener => {
-                let cause = fact!(
-                    "no_listener",
-                    "nothing listens on {service} on {node}: start the application there, or correct its port",
-                    service,
-                    node
-                );
-                (ConditionCode::NoListener, cause, sockets)
+        let Site { module, service: (vip, protocol, port), .. } = *site;
+        let (code, next) = match self {
+            Self::NoListener | Self::ListensElsewhere(_) => (
+                ConditionCode::NoListener,
+                format!("ss --listening --numeric --processes --{} sport = :{port}", protocol_name(protocol)),
+            ),
+            Self::PortBlocked | Self::OnlySyns | Self::OnlyListed => {
+                (ConditionCode::PortBlocked, format!("farmctl firewall check --module {module}"))
             }
-            Self::ListensElsewhere(at) => {
-                let cause = fact!(
-                    "listens_elsewhere",
-                    "nothing listens on {service} on {node}, only on {at}: make the application listen on {ip} or on \
-                     all addresses",
-                    service,
-                    node,
-                    at,
-                    ip = vip.ip
-                );
-                (ConditionCode::NoListener, cause, sockets)
-            }
-            Self::PortBlocked => {
-                let cause = fact!(
-                    "port_blocked",
-                    "the firewall of {node} blocks {service}: open that port there",
-                    node,
-                    service
-                );
-                (ConditionCode::PortBlocked, cause, format!("farmctl firewall check --module {module}"))
-            }
-            Self::NoRoute => {
-                let cause = fact!(
-                    "no_route_back",
-                    "{node} has no default route, so it cannot answer clients of {service} in other networks: add the \
-                     route there",
-                    node,
-                    service
-                );
+            Self::NoRoute | Self::DeadGateway(_) => {
                 let family = if vip.ip.is_ipv4() { 4 } else { 6 };
-                (ConditionCode::NoRouteBack, cause, format!("ip -{family} route show default"))
+                (ConditionCode::NoRouteBack, format!("ip -{family} route show default"))
             }
+        };
+        (code, self.cause(site), next)
+    }
+
+    fn cause(self, site: &Site<'_>) -> Fact {
+        let (node, service) = (site.node, label(site.service));
+        match self {
+            Self::NoListener => fact!(
+                "no_listener",
+                "nothing listens on {service} on {node}: start the application there, or correct its port",
+                service,
+                node
+            ),
+            Self::ListensElsewhere(at) => fact!(
+                "listens_elsewhere",
+                "nothing listens on {service} on {node}, only on {at}: make the application listen on {ip} or on \
+                 all addresses",
+                service,
+                node,
+                at,
+                ip = site.service.0.ip
+            ),
+            Self::PortBlocked => fact!(
+                "port_blocked",
+                "the firewall of {node} blocks {service}: open that port there",
+                node,
+                service
+            ),
+            Self::OnlySyns => fact!(
+                "port_blocked_after_syn",
+                "the firewall of {node} passes only the first packet of a connection to {service}: accept established \
+                 connections there",
+                node,
+                service
+            ),
+            Self::OnlyListed => fact!(
+                "port_blocked_unless_listed",
+                "the firewall of {node} accepts {service} from listed sources only, and no connection completes: add \
+                 the networks of the clients there",
+                node,
+                service
+            ),
+            Self::NoRoute => fact!(
+                "no_route_back",
+                "{node} has no default route, so it cannot answer clients of {service} in other networks: add the \
+                 route there",
+                node,
+                service
+            ),
+            Self::DeadGateway(router) => fact!(
+                "no_route_back_gateway",
+                "{node} gets no answer from its gateway {router}, so it cannot answer clients of {service} in other \
+                 networks: correct the default route there",
+                node,
+                router,
+                service
+            ),
         }
     }
 }
@@ -250,7 +313,7 @@ mod tests {
         let service = (at("10.0.0.100:1").ip().into(), crate::model::Protocol::Tcp, crate::model::Ports::ALL);
         assert_eq!(LocalFacts::default().obstacle_in_range(), None);
         assert_eq!(
-            LocalFacts { dropped: true, ..LocalFacts::default() }.obstacle_in_range(),
+            LocalFacts { refused: Refused::All, ..LocalFacts::default() }.obstacle_in_range(),
             Some(Obstacle::PortBlocked)
         );
         assert!(listening("127.0.0.1:25", false).ports_to_try(service).0.is_empty());
@@ -263,6 +326,15 @@ mod tests {
             LocalFacts { listeners, ..LocalFacts::default() }.ports_to_try(service),
             ((1..9).collect(), false)
         );
+    }
+
+    #[test]
+    fn a_list_of_sources_is_an_obstacle_only_for_a_public_service() {
+        for (is_public, obstacle) in [(false, None), (true, Some(Obstacle::OnlyListed))] {
+            let facts =
+                LocalFacts { refused: Refused::Unlisted, is_public, ..listening("0.0.0.0:80", false) };
+            assert_eq!(facts.obstacle(at("10.0.0.100:80")), obstacle);
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use farm_common::tally::ServiceCounts;
 
-use super::{Obstacle, Site};
+use super::{Obstacle, Site, label};
 use crate::code::ConditionCode;
 use crate::time::{BootTime, Span};
 use crate::{Fact, fact};
@@ -35,7 +35,7 @@ impl Fault {
     /// The code, the cause and the next step of its condition.
     #[must_use]
     pub fn describe(self, site: &Site<'_>) -> (ConditionCode, Fact, String) {
-        let (node, module, service) = (site.node, site.module, site.label());
+        let (node, module, service) = (site.node, site.module, label(site.service));
         match self {
             Self::Obstacle(obstacle) => obstacle.describe(site),
             Self::Unanswered => {
@@ -111,7 +111,9 @@ pub struct ServiceWatch {
 impl ServiceWatch {
     /// Takes the increase of the counters, and the local facts. `full` is about the accept queue.
     pub fn observe(&mut self, now: BootTime, counts: ServiceCounts, obstacle: Option<Obstacle>, full: bool) {
-        let has_completed = counts.completions > core::mem::take(&mut self.resets);
+        // The filter counts a completion before the firewall sees its packet.
+        let has_completed =
+            counts.completions > core::mem::take(&mut self.resets) && obstacle != Some(Obstacle::OnlySyns);
         if self.obstacle.map(|(known, _)| known) == obstacle {
             self.refuted |= has_completed;
             self.repeats.extend(now, counts.repeats);
@@ -137,7 +139,14 @@ impl ServiceWatch {
     /// Whether this server turns every attempt away, for lack of a listener or by its firewall.
     #[must_use]
     pub fn refuses(&self, now: BootTime) -> bool {
-        self.obstacle(now).is_some_and(|(obstacle, _)| obstacle != Obstacle::NoRoute)
+        use Obstacle::{ListensElsewhere, NoListener, PortBlocked};
+        matches!(self.obstacle(now), Some((NoListener | ListensElsewhere(_) | PortBlocked, _)))
+    }
+
+    /// Whether clients have had to repeat a SYN just now.
+    #[must_use]
+    pub fn has_repeats(&self, now: BootTime) -> bool {
+        self.repeats.count > 0 && now.since(self.repeats.last) < STALL
     }
 
     /// Whether a peer should try to connect.
@@ -175,7 +184,7 @@ impl ServiceWatch {
         let may_open = match obstacle {
             Obstacle::NoListener => age < START_MAX,
             Obstacle::ListensElsewhere(_) => self.fault(now, true).is_none(),
-            Obstacle::PortBlocked | Obstacle::NoRoute => false,
+            _ => false,
         };
         (may_open && age <= now.since(since) + FIRST_SAMPLE && !self.clients_fail(now)).then_some(since)
     }
@@ -198,7 +207,7 @@ impl ServiceWatch {
 
     /// Without a route, local clients complete while distant ones repeat their SYNs.
     fn distant_clients_fail(&self, now: BootTime) -> bool {
-        matches!(self.obstacle, Some((Obstacle::NoRoute, _))) && self.repeats.lasts(now)
+        self.obstacle.is_some_and(|(obstacle, _)| obstacle.spares_local_clients()) && self.repeats.lasts(now)
     }
 
     fn clients_fail(&self, now: BootTime) -> bool {

@@ -43,6 +43,17 @@ impl Server {
         }
         first
     }
+
+    /// One second in which it gets `counts`, unless it has given up its clients. Returns whether it had them.
+    fn stand(&mut self, standing: &mut Standing, counts: ServiceCounts) -> bool {
+        let owns = standing.failure().is_none();
+        self.run(1, if owns { counts } else { IDLE });
+        if !owns {
+            self.watch.forget_attempts();
+        }
+        standing.update(self.now, &BTreeMap::from([(service(80).key(), &self.watch)]), owns);
+        owns
+    }
 }
 
 #[test]
@@ -101,12 +112,28 @@ fn a_start_is_not_over_while_the_port_is_open_only_at_another_address() {
 
 #[test]
 fn local_clients_do_not_hide_a_missing_route() {
-    let mut server = Server { obstacle: Some(Obstacle::NoRoute), ..Server::default() };
-    assert_eq!(server.run(60, SERVED), None);
-    assert_eq!(
-        server.run(4, ServiceCounts { repeats: 1, ..SERVED }),
-        Some(Fault::Obstacle(Obstacle::NoRoute))
-    );
+    for obstacle in [Obstacle::NoRoute, Obstacle::DeadGateway([10, 0, 0, 1].into())] {
+        let mut server = Server { obstacle: Some(obstacle), ..Server::default() };
+        assert_eq!(server.run(60, SERVED), None);
+        assert_eq!(server.run(4, ServiceCounts { repeats: 1, ..SERVED }), Some(Fault::Obstacle(obstacle)));
+    }
+}
+
+#[test]
+fn completions_that_the_firewall_drops_refute_nothing() {
+    let mut server = Server { obstacle: Some(Obstacle::OnlySyns), ..Server::default() };
+    assert_eq!(server.run(4, SERVED), Some(Fault::Obstacle(Obstacle::OnlySyns)));
+    assert!(server.watch.should_give_up(server.now));
+}
+
+#[test]
+fn a_list_of_sources_counts_only_if_clients_call_and_none_has_completed() {
+    let listed = || Server { obstacle: Some(Obstacle::OnlyListed), ..Server::default() };
+    let mut server = listed();
+    assert_eq!(server.run(60, IDLE), None);
+    assert_eq!(server.run(4, FAILING), Some(Fault::Obstacle(Obstacle::OnlyListed)));
+    let mut server = listed();
+    assert_eq!([server.run(2, SERVED), server.run(60, FAILING)], [None; 2]);
 }
 
 #[test]
@@ -118,16 +145,8 @@ fn a_full_accept_queue_counts_only_if_nothing_completes() {
 
 /// For how many seconds `server` has its clients, and has none, in turn. Its clients fail whenever it has them.
 fn turns(mut server: Server, seconds: u64) -> Vec<usize> {
-    let (mut standing, mut history) = (Standing::default(), Vec::new());
-    for _ in 0..seconds {
-        let owns = standing.failure().is_none();
-        server.run(1, if owns { FAILING } else { IDLE });
-        if !owns {
-            server.watch.forget_attempts();
-        }
-        standing.update(server.now, &BTreeMap::from([(service(80).key(), &server.watch)]), owns);
-        history.push(owns);
-    }
+    let mut standing = Standing::default();
+    let history: Vec<bool> = (0..seconds).map(|_| server.stand(&mut standing, FAILING)).collect();
     history.chunk_by(|a, b| a == b).map(<[bool]>::len).collect()
 }
 
@@ -199,12 +218,7 @@ fn a_retry_is_reported_until_clients_decide_it() {
         let mut server = Server { answers: Some(false), ..Server::default() };
         let mut standing = Standing::default();
         let mut second = |standing: &mut Standing, counts| {
-            let owns = standing.failure().is_none();
-            server.run(1, if owns { counts } else { IDLE });
-            if !owns {
-                server.watch.forget_attempts();
-            }
-            standing.update(server.now, &BTreeMap::from([(service(80).key(), &server.watch)]), owns);
+            server.stand(standing, counts);
             standing.retried().is_some()
         };
         assert_eq!((1..=30).find(|_| second(&mut standing, FAILING)), Some(16));
@@ -219,12 +233,7 @@ fn an_obstacle_that_is_removed_is_not_reported_for_ever_longer() {
         for (obstacle, seconds) in [(Some(Obstacle::PortBlocked), 6), (None, 10)] {
             server.obstacle = obstacle;
             for _ in 0..seconds {
-                let owns = standing.failure().is_none();
-                server.run(1, if owns && obstacle.is_some() { FAILING } else { IDLE });
-                if !owns {
-                    server.watch.forget_attempts();
-                }
-                standing.update(server.now, &BTreeMap::from([(service(80).key(), &server.watch)]), owns);
+                server.stand(&mut standing, if obstacle.is_some() { FAILING } else { IDLE });
             }
             assert_eq!(standing.failure().is_some(), obstacle.is_some(), "round {round}");
         }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
+use farm_core::service::Refused;
 use farm_core::{Fact, fact};
 use farm_host::check::{self, Finding, Host, Target};
 use farm_host::{Netlink, links};
@@ -13,7 +14,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::Purpose;
-use crate::firewall::{manager, objects, ruling};
+use crate::firewall::{manager, objects, refusing_chains, ruling};
 use crate::{Arrival, Firewall, Looked, Packet, Plan, Ports, Protocol, ServiceRules};
 
 /// nft has listed its rules by then.
@@ -136,12 +137,19 @@ pub async fn service_rules(packets: Vec<Arrival>) -> Looked<Vec<ServiceRules>> {
         let rules = ServiceRules::of(&ruleset, packet);
         ServiceRules {
             translated: rules.translated || hidden_nat,
-            dropped: rules.dropped && !hidden_nat,
+            refused: if hidden_nat { Refused::Unknown } else { rules.refused },
             selective: rules.selective || hidden_filter,
         }
     };
     let all = move || packets.iter().map(of).collect::<Vec<_>>();
     tokio::task::spawn_blocking(all).await.map_err(Fact::foreign)
+}
+
+/// For each packet, the base chains that need a rule to accept it, as `family table chain`. None if the rules cannot be read.
+pub async fn chains_to_open(packets: Vec<Arrival>) -> Vec<Vec<String>> {
+    let ruleset = ruleset().await.unwrap_or_default();
+    let all = move || packets.iter().map(|packet| refusing_chains(&ruleset, packet)).collect();
+    tokio::task::spawn_blocking(all).await.unwrap_or_default()
 }
 
 /// All rules, except for Farm's table of UDP answers. It filters nothing, and listing its clients can take seconds.

@@ -1,16 +1,18 @@
 //! Reads what the kernel knows about the services of this server: sockets, firewall rules and routes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use farm_consensus::Peers;
 use farm_core::id::NodeId;
 use farm_core::model::{Node, OwnPorts, Ports, Protocol, Role, ServiceKey, VirtualIp};
-use farm_core::service::LocalFacts;
+use farm_core::service::{LocalFacts, Refused, label};
 use farm_core::state::ClusterState;
 use farm_doctor::{Arrival, ServiceRules};
 use farm_host::route;
 use farm_host::sockets::SockDiag;
+use farm_proto::v1;
 use farm_traffic::Alarm;
 use futures::future::join_all;
 use tokio::sync::mpsc;
@@ -20,8 +22,8 @@ use tokio::time::Instant;
 const RULES_MAX_AGE: Duration = Duration::from_secs(60);
 /// Reading the rules takes at most 1/N of the time, however large they are and however often they change.
 const RULES_SHARE: u32 = 10;
-/// How often a server without a default route asks whether its peers have one.
-const ASK_ROUTES_EVERY: Duration = Duration::from_secs(10);
+/// How often a server that has no default route, or accepts listed sources only, asks whether its peers differ.
+const ASK_PEERS_EVERY: Duration = Duration::from_secs(10);
 
 /// Reads the facts, and keeps those that are costly to read.
 pub(super) struct FactReader {
@@ -34,7 +36,11 @@ pub(super) struct FactReader {
     routes: BTreeMap<VirtualIp, bool>,
     /// The virtual IPs that had a default route here or on a peer. A flat network needs none.
     routable: BTreeSet<VirtualIp>,
-    ask_routes_at: Instant,
+    /// The routers of default routes that do not answer.
+    dead_gateways: BTreeMap<VirtualIp, IpAddr>,
+    /// The services that were open to unlisted sources here or on a peer. A list that all servers always had is intended.
+    public: BTreeSet<ServiceKey>,
+    ask_peers_at: Instant,
 }
 
 impl FactReader {
@@ -47,13 +53,29 @@ impl FactReader {
             rules_read: (Instant::now(), Duration::ZERO),
             routes: BTreeMap::new(),
             routable: BTreeSet::new(),
-            ask_routes_at: Instant::now(),
+            dead_gateways: BTreeMap::new(),
+            public: BTreeSet::new(),
+            ask_peers_at: Instant::now(),
         }
     }
 
-    /// The virtual IPs that have a default route now.
-    pub(super) fn routed(&self) -> Vec<String> {
-        self.routes.iter().filter(|(_, routed)| **routed).map(|(vip, _)| vip.to_string()).collect()
+    /// The facts with which peers compare their own.
+    pub(super) fn report(&self) -> v1::ServiceReport {
+        let routed = self.routes.iter().filter(|(_, routed)| **routed).map(|(vip, _)| vip.to_string());
+        let public = self.refusing(Refused::Nothing).map(label).collect();
+        v1::ServiceReport { routed: routed.collect(), public, ..v1::ServiceReport::default() }
+    }
+
+    fn refusing(&self, refused: Refused) -> impl Iterator<Item = ServiceKey> {
+        self.rules.iter().filter(move |(_, rules)| rules.refused == refused).map(|(service, _)| *service)
+    }
+
+    /// Looks at the gateways of `vips`, and at those that were dead. It is too costly for all addresses in every round.
+    pub(super) async fn read_gateways(&mut self, mut vips: BTreeSet<VirtualIp>) {
+        vips.extend(std::mem::take(&mut self.dead_gateways).into_keys());
+        for vip in vips {
+            self.dead_gateways.extend(route::dead_gateway(vip.ip).await.map(|router| (vip, router)));
+        }
     }
 
     /// For each service whose rules were read, whether they may translate it.
@@ -74,7 +96,8 @@ impl FactReader {
         services: &BTreeSet<ServiceKey>,
     ) -> Result<BTreeMap<ServiceKey, LocalFacts>, farm_host::Error> {
         self.read_rules(state, own, services).await;
-        self.read_routes(peers, state, own.id, services).await;
+        self.read_routes(state, services);
+        self.compare(peers, state, own.id).await;
         let mut facts = BTreeMap::new();
         for protocol in [Protocol::Tcp, Protocol::Udp] {
             let wanted: Vec<ServiceKey> = services.iter().copied().filter(|key| key.1 == protocol).collect();
@@ -84,15 +107,23 @@ impl FactReader {
             let is_wanted = |port| wanted.iter().any(|key| key.2.contains(port));
             let bound = SockDiag::open()?.bound_where(protocol, true, is_wanted).await?;
             for key @ (vip, _, ports) in wanted {
-                let ServiceRules { translated, dropped, .. } = self.rules(&key);
+                let ServiceRules { translated, refused, .. } = self.rules(&key);
                 // A whole address has UDP even if its application uses none.
-                let dropped = dropped && (protocol, ports) != (Protocol::Udp, Ports::ALL);
+                let is_unused = (protocol, ports) == (Protocol::Udp, Ports::ALL);
                 let has = |port| {
                     ports.contains(port) && !(ports.is_range() && own_ports.contains(&(protocol, port)))
                 };
                 let listeners = bound.iter().copied().filter(|listener| has(listener.at.port())).collect();
-                let lacks_route = self.routes.get(&vip) == Some(&false) && self.routable.contains(&vip);
-                facts.insert(key, LocalFacts { listeners, translated, dropped, lacks_route });
+                let found = LocalFacts {
+                    listeners,
+                    translated,
+                    refused: if is_unused { Refused::Unknown } else { refused },
+                    // Without a handshake, nothing shows that the list lacks a client.
+                    is_public: protocol == Protocol::Tcp && self.public.contains(&key),
+                    lacks_route: self.routes.get(&vip) == Some(&false) && self.routable.contains(&vip),
+                    dead_gateway: self.dead_gateways.get(&vip).copied(),
+                };
+                facts.insert(key, found);
             }
         }
         Ok(facts)
@@ -114,31 +145,36 @@ impl FactReader {
             Vec::new()
         });
         self.rules = services.iter().copied().zip(rules).collect();
+        let open = self.refusing(Refused::Nothing);
+        let before = self.public.iter().copied().filter(|service| state.module_of(service.0).is_some());
+        self.public = before.chain(open).collect();
         self.rules_changed = false;
         self.rules_read = (Instant::now(), start.elapsed());
     }
 
-    async fn read_routes(
-        &mut self,
-        peers: &Peers,
-        state: &ClusterState,
-        me: NodeId,
-        services: &BTreeSet<ServiceKey>,
-    ) {
+    fn read_routes(&mut self, state: &ClusterState, services: &BTreeSet<ServiceKey>) {
         let vips: BTreeSet<VirtualIp> = services.iter().map(|key| key.0).collect();
         self.routes = vips.iter().filter_map(|vip| Some((*vip, route::has_default(vip.ip)?))).collect();
         self.routable.retain(|vip| state.module_of(*vip).is_some());
         self.routable.extend(self.routes.iter().filter(|(_, routed)| **routed).map(|(vip, _)| *vip));
-        if self.routes.keys().all(|vip| self.routable.contains(vip)) || Instant::now() < self.ask_routes_at {
+    }
+
+    /// Learns from the peers whether a missing route or a list of sources is particular to this server.
+    async fn compare(&mut self, peers: &Peers, state: &ClusterState, me: NodeId) {
+        let unrouted: Vec<VirtualIp> =
+            self.routes.keys().copied().filter(|vip| !self.routable.contains(vip)).collect();
+        let listed: Vec<ServiceKey> =
+            self.refusing(Refused::Unlisted).filter(|service| !self.public.contains(service)).collect();
+        if (unrouted.is_empty() && listed.is_empty()) || Instant::now() < self.ask_peers_at {
             return;
         }
-        self.ask_routes_at = Instant::now() + ASK_ROUTES_EVERY;
-        let others: Vec<NodeId> =
-            state.nodes.values().filter(|n| n.id != me && n.role == Role::Server).map(|n| n.id).collect();
-        let looks = join_all(others.into_iter().map(|id| peers.look(id))).await;
-        let routed: BTreeSet<String> =
-            looks.into_iter().filter_map(|look| look?.services).flat_map(|report| report.routed).collect();
-        self.routable.extend(vips.into_iter().filter(|vip| routed.contains(&vip.to_string())));
+        self.ask_peers_at = Instant::now() + ASK_PEERS_EVERY;
+        let others = state.nodes.values().filter(|n| n.id != me && n.role == Role::Server);
+        let looks = join_all(others.map(|node| peers.look(node.id))).await;
+        for report in looks.into_iter().filter_map(|look| look?.services) {
+            self.routable.extend(unrouted.iter().filter(|vip| report.routed.contains(&vip.to_string())));
+            self.public.extend(listed.iter().filter(|service| report.public.contains(&label(**service))));
+        }
     }
 }
 

@@ -98,6 +98,8 @@ impl Checker {
     async fn check(&mut self, state: &ClusterState, own: &Node) -> bool {
         let open = open_services(state, own);
         let own_ports = state.own_ports(&self.context.host.local_ports(state));
+        let repeated = self.services.iter().filter(|(_, watch)| watch.has_repeats(farm_lease::now()));
+        self.reader.read_gateways(repeated.map(|(service, _)| service.0).collect()).await;
         let facts =
             self.reader.read(&self.context.peers, state, (own, &own_ports), &open).await.unwrap_or_default();
         self.context.host.socketless.translations.note(self.reader.translations());
@@ -113,9 +115,7 @@ impl Checker {
         faults
             .extend(self.resolution.check(&self.context.host, state, own.id, &reach.reached, &counts).await);
         let has_fault = !faults.is_empty();
-        let report =
-            v1::ServiceReport { faults, routed: self.reader.routed(), peers, age_ms: 0, routing: None };
-        self.context.results.put_services(report, now);
+        self.context.results.put_services(v1::ServiceReport { faults, peers, ..self.reader.report() }, now);
         has_fault
     }
 

@@ -57,6 +57,7 @@ pub(super) fn page(visit: &Visit, found: &v1::FirewallCheckResponse) -> Page {
         div.narrow.stack {
             (heading(visit, &title))
             @if is_open && module.is_none() && found.nodes.len() > 1 { (ui::notice(Tone::Up, t.all_open())) }
+            @for fault in &found.faults { (ui::notice(Tone::Failed, facts::say(t.0, &fault.cause, fault.coded_cause.as_ref()))) }
             p { (module.map_or_else(|| t.about(), |module| t.about_module(module))) }
             @for firewall in found.nodes.iter().filter(|firewall| !firewall.commands.is_empty()) {
                 (card(visit, firewall, if module.is_none() { &found.blocked } else { &[] }))
