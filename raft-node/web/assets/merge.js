@@ -80,7 +80,8 @@ function mergeChildren(old, fresh, overwrite) {
     }
     if (kept === next) next = next.nextSibling;
     else old.insertBefore(kept ?? child, next);
-    if (kept) mergeNode(kept, child, overwrite);
+    // Another request fills such a part.
+    if (kept && !kept.matches?.("[data-kept]")) mergeNode(kept, child, overwrite);
   }
 }
 

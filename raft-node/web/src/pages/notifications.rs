@@ -15,6 +15,7 @@ texts! {
     title = "Notifications", "Notifications";
     about = "Farm sends a message when a problem begins, and when it is resolved. These settings apply to all servers.",
         "Farm envoie un message quand un problème survient, puis quand il est résolu. Ces paramètres s’appliquent à tous les serveurs.";
+    set_up = "Set up notifications", "Configurer les notifications";
     configured(node) = "{node} also sends to the channels in its farmd.toml.", "{node} envoie aussi par les canaux de son farmd.toml.";
     saved = "The settings were saved. Send a test message to try them.", "Les paramètres ont été enregistrés. Envoyez un message de test pour les essayer.";
     mail = "By mail", "Par courriel";
@@ -51,6 +52,12 @@ const PATH: &str = "/notifications";
 
 pub(super) fn routes() -> Router {
     Router::new().route(PATH, console::show(show).merge(submit(act)))
+}
+
+/// The way to this page.
+pub(super) fn card(visit: &Visit) -> Markup {
+    let t = Texts(visit.language);
+    ui::card(t.title(), html! { p { (t.about()) } div.buttons { a.button href=(PATH) { (t.set_up()) } } })
 }
 
 async fn show(client: Client, visit: Visit) -> Answer {
@@ -130,10 +137,35 @@ fn page(
     Page::new(Section::Overview, t.title(), content).with_problem(problem)
 }
 
+/// The field that `problem` is about.
+fn wrong_field(form: &Form, problem: &Problem) -> Option<&'static str> {
+    let is_quoted = |name: &str| problem.fact.starts_with(&format!("{:?}", form.trimmed(name)));
+    Some(match problem.details.coded_fact.as_ref()?.code.as_str() {
+        "mail_server_invalid" | "notify_without_channel" => "server",
+        "mail_port_invalid" => "port",
+        "mail_address_missing" if form.trimmed("from").is_empty() => "from",
+        "mail_address_invalid" if is_quoted("from") => "from",
+        "mail_address_missing" | "mail_address_invalid" => "to",
+        "mail_login_incomplete" if form.trimmed("smtp-user").is_empty() => "smtp-user",
+        "mail_login_incomplete" => "smtp-password",
+        "mail_login_in_clear" => "tls",
+        "mail_helo_invalid" => "helo-name",
+        "notify_program_relative" => "command",
+        "notify_delay_invalid" if is_quoted("after") => "after",
+        "notify_delay_invalid" => "pause",
+        _ => return None,
+    })
+}
+
 /// It keeps no draft, because a password must not stay in the browser.
 fn form(visit: &Visit, settings: &v1::NotifySettings, problem: Option<&Problem>) -> Markup {
     let t = Texts(visit.language);
-    let field = |name, label| Field::new(&visit.form, name, label);
+    let wrong = problem.and_then(|problem| wrong_field(&visit.form, problem));
+    let field = |name, label| {
+        let error = problem.filter(|_| wrong == Some(name));
+        Field::new(&visit.form, name, label)
+            .error(error.map(|problem| ui::fact(t.0, &facts::problem(t.0, problem))))
+    };
     let or = |stored: &str, usual: &str| if stored.is_empty() { usual.to_owned() } else { stored.to_owned() };
     let port = if settings.port == 0 { String::new() } else { settings.port.to_string() };
     let yellow = if visit.form.has("server") { visit.form.has("yellow") } else { settings.yellow };
@@ -160,7 +192,7 @@ fn form(visit: &Visit, settings: &v1::NotifySettings, problem: Option<&Problem>)
                 (field("pause", t.pause()).or(or(&settings.pause, "1m")).text())
             }
             (ui::checkbox("yellow", t.yellow(), yellow))
-            (ui::problem(t.0, problem))
+            (ui::problem(t.0, problem.filter(|_| wrong.is_none())))
             div.buttons { button.button.first name="do" value="save" { (t.save()) } }
         }
     }
@@ -171,6 +203,17 @@ mod tests {
     use super::*;
     use crate::console::fake::{self, HOSTILE};
     use crate::language::Language;
+
+    #[test]
+    fn a_refusal_marks_the_field_that_it_is_about() {
+        let form: Form = [("from", "farm@x.y"), ("to", "nobody")].into_iter().collect();
+        for (text, field) in [("nobody", "to"), ("farm@x.y", "from")] {
+            let mut problem = Problem::new("notify_invalid", format!("{text:?} is not a mail address"), "");
+            problem.details.coded_fact =
+                Some(v1::Fact { code: "mail_address_invalid".into(), ..Default::default() });
+            assert_eq!(wrong_field(&form, &problem), Some(field));
+        }
+    }
 
     #[test]
     fn the_form_shows_text_as_text_and_never_the_password() {

@@ -121,7 +121,7 @@ fn page(visit: &Visit, access: &Access, problem: Option<&Problem>) -> Page {
                 @if !is_admin && visit.form.get("do") != Some("password") { (ui::problem(t.0, problem)) }
                 @if visit.is_logged_in() { (own_password(visit, problem)) }
                 @if is_admin { (reading(visit, &access.reading, problem)) }
-                @if is_admin { (settings::card(visit)) }
+                @if is_admin { (super::notifications::card(visit)) (settings::card(visit)) }
                 (ui::card(t.authority(), authority))
             }
         }

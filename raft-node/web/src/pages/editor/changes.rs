@@ -34,6 +34,7 @@ impl View<'_> {
                 div.stack.small {
                     @if is_refused { (ui::error(t.not_applied())) }
                     div.stack role="status" { (self.obstacles()) (self.installations()) }
+                    div #taken-ports data-probed data-kept { (self.probed_ports(|state| state == v1::PortUse::Taken)) }
                     @if review.is_clean() || !review.changes.is_empty() { (self.effects()) }
                 }
                 div.foot.buttons { (self.buttons()) }

@@ -76,10 +76,12 @@ impl View<'_> {
         }
     }
 
-    pub(super) fn probed_ports(&self) -> Markup {
+    /// The ports whose state is `shown`.
+    pub(super) fn probed_ports(&self, shown: fn(PortUse) -> bool) -> Markup {
         let t = self.t;
         let results = self.by_result(|server| {
-            server.ports.iter().map(|port| (port.port, port.state(), port.holder.as_str())).collect()
+            let ports = server.ports.iter().filter(|port| shown(port.state()));
+            ports.map(|port| (port.port, port.state(), port.holder.as_str())).collect()
         });
         html! {
             @for ((port, state, holder), nodes) in results {

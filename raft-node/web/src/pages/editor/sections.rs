@@ -46,7 +46,7 @@ impl View<'_> {
             "address",
             self.t.address(),
             &content,
-            Some(html! { (self.probed_ports()) (self.probed_units()) }),
+            Some(html! { (self.probed_ports(|_| true)) (self.probed_units()) }),
         )
     }
 

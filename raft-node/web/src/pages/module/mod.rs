@@ -10,6 +10,8 @@ mod standby;
 mod texts;
 mod weights;
 
+use std::collections::BTreeSet;
+
 use axum::Router;
 use farm_proto::{Rpc, v1};
 pub(super) use instance::Instance;
@@ -26,6 +28,8 @@ use crate::ui::{self, Tone};
 
 /// Lines of output that are shown beside a state.
 const OUTPUT_LINES: usize = 8;
+/// Lines of output in which the reason of a failure is looked for.
+const FAILURE_LINES: usize = 60;
 /// The box that confirms an action after which clients may not be served.
 const CONFIRMED: &str = "confirmed";
 
@@ -78,11 +82,25 @@ impl Background {
         let mut background = Self { owner, failure: None, traffic };
         if let Some(life) = status.lives.iter().find(|life| life.failed) {
             let node = visit.node_name(life.node);
-            let lines = timeline::output(client, &module.name, &node, OUTPUT_LINES).await;
-            background.failure = lines.ok().map(|lines| (node, lines));
+            let lines = timeline::output(client, &module.name, &node, FAILURE_LINES).await;
+            background.failure = lines.ok().map(|lines| (node, telling(lines)));
         }
         background
     }
+}
+
+/// The last lines of the application, each once. Retries would bury them under repetitions and Farm's own lines.
+fn telling(lines: Vec<String>) -> Vec<String> {
+    let text = |line: &str| timeline::split_time(line).map_or(line, |(_, text)| text).to_owned();
+    // What Farm has found before a script, such as a taken port, is often the reason.
+    let is_own =
+        |line: &str| text(line).strip_prefix("farm: ").is_some_and(|own| !own.starts_with("before "));
+    let (is_silent, mut seen) = (lines.iter().all(|line| is_own(line)), BTreeSet::new());
+    let newest =
+        lines.into_iter().rev().filter(|line| (is_silent || !is_own(line)) && seen.insert(text(line)));
+    let mut kept: Vec<String> = newest.take(OUTPUT_LINES).collect();
+    kept.reverse();
+    kept
 }
 
 async fn owner(client: &Client, visit: &Visit, module: &v1::Module) -> Option<u64> {

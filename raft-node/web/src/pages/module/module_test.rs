@@ -136,3 +136,12 @@ fn real_traffic_is_beside_the_share_and_a_stopped_module_shows_neither() {
     let html = render(&visit);
     assert!(!html.contains("50 %") && !html.contains("45/s"), "{html}");
 }
+
+#[test]
+fn retries_do_not_bury_the_reason_of_a_failure() {
+    let attempt = ["farm: start_both begins", "no such file", "farm: start_both exited with 1"];
+    let lines =
+        |texts: &[&str]| texts.iter().map(|text| format!("2026-01-01T00:00:00.000Z {text}")).collect();
+    assert_eq!(super::telling(lines(&attempt.repeat(9))), lines(&attempt[1..2]));
+    assert_eq!(super::telling(lines(&attempt[2..].repeat(9))), lines(&attempt[2..]));
+}

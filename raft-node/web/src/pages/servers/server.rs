@@ -19,6 +19,7 @@ use crate::ui::{self, Field, Tone};
 texts! {
     witness = "A witness votes, but serves no clients.", "Un témoin vote, mais ne sert aucun client.";
     events = "Latest events", "Derniers événements";
+    no_events = "None of the farm’s recent events concerns this node.", "Aucun événement récent de la ferme ne concerne ce nœud.";
     log = "Logs of this node", "Journaux de ce nœud";
     daemon = "Daemon", "Démon";
     restart_about = "A restart loads the installed version of farmd and its farmd.toml. Applications keep running, and clients notice nothing.",
@@ -97,7 +98,7 @@ pub(super) fn page(visit: &Visit, background: &Background, problem: Option<&Prob
             div.sections {
                 (state(visit, node, status))
                 (background.traffic)
-                (events(t, node, &background.events))
+                (events(visit, node, &background.events))
             }
             div.sections {
                 @if visit.may(Rpc::maintenance_on) && node.role() != v1::NodeRole::Witness {
@@ -148,14 +149,21 @@ fn state(visit: &Visit, node: &v1::Node, status: &v1::NodeStatus) -> Markup {
     }
 }
 
-fn events(t: Texts, node: &v1::Node, all: &[v1::Event]) -> Markup {
-    let is_notable = |event: &&v1::Event| event.resource == node.name && timeline::is_notable(event);
+fn events(visit: &Visit, node: &v1::Node, all: &[v1::Event]) -> Markup {
+    let t = Texts(visit.language);
+    let is_own = |event: &v1::Event| {
+        let is_local = event.index == 0 && event.node == node.id && visit.module(&event.resource).is_ok();
+        event.resource == node.name || event.also.contains(&node.name) || is_local
+    };
+    let notable = all.iter().rev().filter(|event| is_own(event) && timeline::is_notable(event));
+    let shown: Vec<&v1::Event> = notable.take(EVENTS_SHOWN).collect();
     html! {
         section #events .card data-live {
             h2 { (t.events()) }
+            @if shown.is_empty() { p.pad.soft { (t.no_events()) } }
             ol.rows.journal {
-                @for event in all.iter().rev().filter(is_notable).take(EVENTS_SHOWN) {
-                    li data-key=(event.id) { (ui::time(event.time_unix_ms)) span.lines { (facts::event(t.0, event)) } }
+                @for event in shown {
+                    li data-key=(event.id) { (ui::time(event.time_unix_ms)) span.lines { (timeline::describe(visit, event)) } }
                 }
             }
             p.foot { a href=(url(&["logs"], &[("node", &node.name)])) { (t.log()) } }
