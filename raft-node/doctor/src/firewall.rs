@@ -115,15 +115,14 @@ impl ServiceRules {
 fn refused(ruleset: &Value, packet: &Arrival) -> Refused {
     let of = |sent| evaluate(ruleset, packet, sent);
     let is_tcp = packet.protocol == Protocol::Tcp;
-    match of(Sent::First) {
-        Ruling::Dropped => Refused::All,
+    if of(Sent::First) == Ruling::Dropped {
+        return Refused::All;
+    }
+    match of(Sent::Unlisted) {
+        Ruling::Dropped => Refused::Unlisted,
         Ruling::Accepted if is_tcp && of(Sent::Later) == Ruling::Dropped => Refused::AfterSyn,
         Ruling::Accepted => Refused::Nothing,
-        Ruling::Unclear => match of(Sent::Unlisted) {
-            Ruling::Dropped => Refused::Unlisted,
-            Ruling::Accepted => Refused::Nothing,
-            Ruling::Unclear => Refused::Unknown,
-        },
+        Ruling::Unclear => Refused::Unknown,
     }
 }
 
@@ -140,15 +139,7 @@ pub fn refusing_chains(ruleset: &Value, packet: &Arrival) -> Vec<String> {
         let words = ["family", "table", "name"].map(|key| chain[key].as_str().filter(is_plain));
         Some(words.into_iter().collect::<Option<Vec<_>>>()?.join(" "))
     };
-    // Farm's guard has the set `proof`, and must never get an exception.
-    let is_guard = |chain: &Value| {
-        objects(ruleset, "set").any(|set| set["name"] == "proof" && set["table"] == chain["table"])
-    };
-    inbound_chains(ruleset, packet)
-        .filter(|chain| !is_guard(chain))
-        .filter(refuses)
-        .filter_map(name)
-        .collect()
+    inbound_chains(ruleset, packet).filter(refuses).filter_map(name).collect()
 }
 
 fn bodies<'a>(statements: &'a [Value], name: &'a str) -> impl Iterator<Item = &'a Value> {
@@ -230,8 +221,11 @@ fn applies(ruleset: &Value, chain: &Value, packet: &Arrival) -> bool {
     // Farm's own rules for the tunnel of routed addresses block no client and no member.
     let is_hop = chain["table"].as_str().is_some_and(|table| table.ends_with("_hop"))
         && matches!(chain["name"].as_str(), Some("arrivals" | "members"));
+    // Neither does its guard, which has the set `proof`: it drops only what has bypassed the filter.
+    let is_guard =
+        objects(ruleset, "set").any(|set| set["name"] == "proof" && set["table"] == chain["table"]);
     (chain["family"] == "inet" || chain["family"] == own)
-        && !is_hop
+        && !(is_hop || is_guard)
         && !objects(ruleset, "table").any(is_dormant)
 }
 
@@ -410,7 +404,13 @@ mod tests {
             assert_eq!(refusing_chains(&ruleset, &packet), chains, "{ruleset}");
         }
         let proof = json!({"set": {"family": "inet", "table": "t", "name": "proof"}});
-        assert!(refusing_chains(&json!({ "nftables": [chain("guard", "drop"), proof] }), &packet).is_empty());
+        let guarded = json!({ "nftables": [chain("guard", "drop"), proof] });
+        assert!(refusing_chains(&guarded, &packet).is_empty());
+        assert_eq!(ServiceRules::of(&guarded, &packet).refused, Refused::Nothing);
+        let ban = rule("input", json!([from("==", 24), {"drop": null}]));
+        let later = rule("input", json!([state(json!("established")), {"drop": null}]));
+        let ruleset = json!({ "nftables": [chain("input", "accept"), ban, later] });
+        assert_eq!(ServiceRules::of(&ruleset, &packet).refused, Refused::AfterSyn);
     }
 
     #[test]
