@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use farm_lab::shell::uninterrupted;
 use farm_lab::{Lab, Place};
 use socket2::{Domain, Socket, Type};
 
@@ -87,7 +88,7 @@ fn serve(front: &UdpSocket, node: u8, new: impl Fn() -> Result<UdpSocket>, stop:
 fn talk(line: &UdpSocket, node: u8, stop: &AtomicBool) {
     let mut question = [0; 8];
     while !stop.load(Ordering::Relaxed) {
-        match line.recv(&mut question) {
+        match uninterrupted(|| line.recv(&mut question)) {
             Ok(_) => drop(line.send(&answer(node, question))),
             Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
             Err(_) => return,
@@ -170,7 +171,7 @@ impl Chat {
         let mut padded = question.to_be_bytes().to_vec();
         padded.resize(self.length, 0);
         self.socket.send(&padded).with_context(who)?;
-        self.socket.recv(&mut answer).with_context(who)?;
+        uninterrupted(|| self.socket.recv(&mut answer)).with_context(who)?;
         let [node, number @ ..] = answer;
         let number = u64::from_be_bytes(number);
         ensure!(number == question, "{}: the answer is to {number}", who());

@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use farm_lab::shell::uninterrupted;
 use farm_lab::{Family, Lab, NetNs, Place, shell};
 use socket2::{Domain, Socket, Type};
 
@@ -267,7 +268,7 @@ impl Talk {
     /// It ends in another way, or data arrives.
     pub fn is_reset_within(&mut self, limit: Duration) -> Result<bool> {
         self.stream.set_read_timeout(Some(limit.max(Duration::from_millis(1))))?;
-        let read = self.stream.read(&mut [0]).map_err(|error| error.kind());
+        let read = uninterrupted(|| self.stream.read(&mut [0])).map_err(|error| error.kind());
         self.stream.set_read_timeout(Some(SILENCE))?;
         let is_reset = read == Err(ErrorKind::ConnectionReset);
         ensure!(

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use anyhow::{Context, Result, ensure};
+use farm_lab::shell::uninterrupted;
 use farm_lab::{Lab, Place, shell};
 use socket2::SockRef;
 
@@ -116,7 +117,8 @@ fn write(mut stream: TcpStream, stop: &AtomicBool) -> Result<u64> {
 fn read(mut stream: TcpStream, counted: &AtomicU64) -> Result<u64> {
     let (mut chunk, mut back) = (vec![0; CHUNK], 0);
     loop {
-        let length = stream.read(&mut chunk).with_context(|| format!("{back} bytes came back"))?;
+        let length =
+            uninterrupted(|| stream.read(&mut chunk)).with_context(|| format!("{back} bytes came back"))?;
         if length == 0 {
             return Ok(back);
         }

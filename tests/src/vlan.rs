@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use farm_lab::shell::uninterrupted;
 use farm_lab::topology::mac_text;
 use farm_lab::{Lab, Network, Place, shell};
 use nix::ifaddrs::getifaddrs;
@@ -83,7 +84,7 @@ impl Wire {
     }
 
     fn receive(&self, frame: &mut [u8]) -> io::Result<Option<usize>> {
-        match io::Read::read(&mut &self.socket, frame) {
+        match uninterrupted(|| io::Read::read(&mut &self.socket, frame)) {
             Ok(length) => Ok(Some(length)),
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => Ok(None),
             Err(error) => Err(error),

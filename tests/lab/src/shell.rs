@@ -65,6 +65,20 @@ pub fn report(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
+/// Repeats a read that a signal interrupts. The kernel restarts none on a socket with a timeout, and the end of a child
+/// process can interrupt any thread while another child is being spawned.
+///
+/// # Errors
+/// Any other error of `read`.
+pub fn uninterrupted<T>(mut read: impl FnMut() -> std::io::Result<T>) -> std::io::Result<T> {
+    loop {
+        match read() {
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
+
 /// Waits until `probe` gives a value, and no longer than `limit`. Pauses as long as each look took: what is awaited needs
 /// the processors, too.
 ///

@@ -87,7 +87,7 @@ fn keep_asking() -> Result<()> {
         let mut stream = TcpStream::connect_timeout(&SocketAddr::new(FIRST_VIP, WEB_PORT), TIMEOUT)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.write_all(b"GET / HTTP/1.1\r\nHost: farm\r\n\r\n")?;
-        let _answered = stream.read(&mut [0; 1024])?;
+        let _answered = shell::uninterrupted(|| stream.read(&mut [0; 1024]))?;
         Ok(stream)
     };
     loop {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
+use farm_lab::shell::uninterrupted;
 use farm_lab::{FIRST_VIP, FIRST_VIP6, Family, Mode, Place, WEB_MODULE, shell};
 use farm_tests::farm::{Farm, LIMIT, Service};
 use farm_tests::talk::{Servers, Talk};
@@ -55,7 +56,7 @@ fn await_rules(farm: &Farm, node: Place, vip: IpAddr, present: bool) -> Result<(
 fn answered_from(client: &UdpSocket, to: IpAddr) -> Result<IpAddr> {
     client.set_read_timeout(Some(LIMIT))?;
     client.send_to(b"?", (to, PORT))?;
-    Ok(client.recv_from(&mut [0]).with_context(|| format!("no answer from {to}"))?.1.ip())
+    Ok(uninterrupted(|| client.recv_from(&mut [0])).with_context(|| format!("no answer from {to}"))?.1.ip())
 }
 
 #[test]
@@ -225,7 +226,10 @@ fn fragmented_answer_arrives(farm: &Farm, vip: IpAddr, from: Place, to: Place) -
     let mut answer = [0; 4000];
     server.send_to(&answer, client.local_addr()?)?;
     client.set_read_timeout(Some(LIMIT))?;
-    ensure!(client.recv(&mut answer).context("no answer")? == answer.len(), "the answer is cut short");
+    ensure!(
+        uninterrupted(|| client.recv(&mut answer)).context("no answer")? == answer.len(),
+        "the answer is cut short"
+    );
     Ok(())
 }
 

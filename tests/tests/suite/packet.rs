@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use anyhow::{Context, Result, ensure};
+use farm_lab::shell::uninterrupted;
 use farm_lab::witness::{
     BootTime, Case, Content, Heading, Kind, Mac, Neighbour, Side, Sighting, Speech, SynStream, Testimony,
     Verdict, Witness, acceptances, judge,
@@ -192,7 +193,8 @@ impl Walk<'_> {
         socket.connect(service.at)?;
         socket.send(b"question")?;
         let mut answer = [0; 16];
-        let length = socket.recv(&mut answer).with_context(|| format!("{client} to {service}"))?;
+        let length =
+            uninterrupted(|| socket.recv(&mut answer)).with_context(|| format!("{client} to {service}"))?;
         ensure!(&answer[..length] == b"question", "{client} got other data back");
         Ok(())
     }
