@@ -24,13 +24,15 @@ pub const WEB: SocketAddr = SocketAddr::new(FIRST_VIP, WEB_PORT);
 
 /// From the clock's reading in the filter to the answer on the cable: a turn of the softirq on a busy machine.
 const ANSWER: Duration = Duration::from_millis(50);
+/// How much of each daemon's log a failed test shows.
+const LOG_LINES: usize = 12;
 
 /// A farm in a lab of its own. Labs are isolated from each other but share the processors, so these farms have the
 /// timing that is meant for machines that others keep busy, too.
 #[derive(Debug)]
 pub struct Farm {
     lab: Lab,
-    _turn: Turn,
+    turn: Option<Turn>,
 }
 
 /// Held by every farm, for itself by one that needs the whole machine.
@@ -61,22 +63,34 @@ impl Deref for Farm {
     }
 }
 
+/// The test runner shows this output only if the test fails, when the lab and its logs are gone.
+impl Drop for Farm {
+    fn drop(&mut self) {
+        for node in self.nodes() {
+            let log =
+                self.log(node).ok().and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            lines[lines.len().saturating_sub(LOG_LINES)..].iter().for_each(|line| println!("{node}: {line}"));
+        }
+    }
+}
+
 fn spec(prefix: &str, nodes: u8) -> Result<Spec> {
     Ok(Spec::new(LabName::unique(prefix)?, nodes).profile(Profile::Standard))
 }
 
 impl Farm {
     fn with(lab: impl FnOnce() -> Result<Lab>) -> Result<Self> {
-        let _turn = Turn::shared();
-        Ok(Self { lab: lab()?, _turn })
+        let turn = Some(Turn::shared());
+        Ok(Self { lab: lab()?, turn })
     }
 
     /// Gives this farm the machine to itself among the tests of this program. For tests that load or need all CPUs.
     #[must_use]
-    pub fn alone(self) -> Self {
-        let Self { lab, _turn } = self;
-        drop(_turn);
-        Self { lab, _turn: Turn::alone() }
+    pub fn alone(mut self) -> Self {
+        drop(self.turn.take());
+        self.turn = Some(Turn::alone());
+        self
     }
 
     /// Three nodes that serve [`WEB`].
