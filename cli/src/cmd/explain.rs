@@ -4,7 +4,7 @@ use clap::Args;
 use farm_proto::v1;
 
 use super::names;
-use crate::client::{Daemon, ORDINARY};
+use crate::client::{Daemon, LONG};
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::global::Global;
@@ -45,7 +45,8 @@ impl Explain {
 
 pub(crate) async fn run(command: Explain, global: &Global, out: &mut Output<'_>) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
-    let answer = daemon.call(ORDINARY, async |mut c| c.explain(command.request()).await).await?;
+    // The first call makes the daemon load a program into the kernel.
+    let answer = daemon.call(LONG, async |mut c| c.explain(command.request()).await).await?;
     if out.json {
         out.json(&answer)?;
     } else {

@@ -75,11 +75,11 @@ fn answer(
             "farmctl cluster status",
         ));
     };
-    // A dry run does not query the filter, because the first query loads a program, which blocks this thread for seconds.
+    // A dry run does not query the filter, because the first query loads a program, which can take seconds.
     let verdicts = if super::dry_run::is_active() {
         None
     } else {
-        verdicts(handles, state, client, (vip, port), protocol)?
+        tokio::task::block_in_place(|| verdicts(handles, state, client, (vip, port), protocol))?
     };
     Ok(v1::ExplainResponse {
         module: found.module.0.clone(),
