@@ -477,8 +477,8 @@ impl Lifecycle for Daemon {
             JoinCause::Invited(request.token.parse()?)
         };
         let joined = self.join_as(&self.config.name, parse_peer(&request.peer)?, NodeId(0), cause).await?;
-        if let Some(member) = self.member().filter(|_| request.token.is_empty()) {
-            // A script reads this node next, and it refuses all readers until it knows whether the farm is open.
+        if let Some(member) = self.member() {
+            // A script uses this node next. Until it has the log, it refuses readers and takes the cluster for not founded.
             let mut states = member.handles.cluster.states();
             let known = states.wait_for(|s| s.state.access_on(NodeId(joined.node)).is_some());
             if tokio::time::timeout(FIRST_STATE_TIMEOUT, known).await.is_err() {
