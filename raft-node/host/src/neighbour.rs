@@ -14,6 +14,9 @@ use rtnetlink::{Handle, MulticastGroup};
 use crate::watch::{Notice, Watch};
 use crate::{Error, Mac, Netlink};
 
+/// How long [`answers`] waits for a host that the kernel has no address of.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
+
 /// An entry that has a hardware address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Neighbour {
@@ -32,18 +35,27 @@ pub async fn lookup(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<Optio
     Ok(table(netlink, ip).await?.iter().find_map(|entry| reachable(entry, ifindex, ip)))
 }
 
-/// Whether the kernel has asked for `ip` on link `ifindex` without an answer. If so it asks again, so that a later call sees
-/// when the host is back.
+/// Whether `ip` on link `ifindex` answers requests for its hardware address; `None` while the kernel is finding out. Each call
+/// has the kernel ask again, because it would trust an earlier answer for up to 45 s. Traffic continues meanwhile.
 ///
 /// # Errors
 /// [`Error::System`] when a request is refused.
-pub async fn is_silent(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<bool, Error> {
+pub async fn answers(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<Option<bool>, Error> {
     let entries = table(netlink, ip).await?;
-    let state = entries.iter().find(|entry| names(entry, ifindex, ip)).map(|entry| entry.header.state);
-    if state == Some(NeighbourState::Failed) {
-        solicit(netlink, ifindex, ip).await?;
+    let Some(entry) = entries.iter().find(|entry| names(entry, ifindex, ip)) else { return Ok(Some(true)) };
+    match entry.header.state {
+        NeighbourState::Incomplete | NeighbourState::Failed => {
+            Ok(Some(resolve(netlink, ifindex, ip, ANSWER_TIMEOUT).await?.is_some()))
+        }
+        // A request from the host makes its entry stale, although it may not hear this one.
+        state @ (NeighbourState::Reachable | NeighbourState::Stale | NeighbourState::Delay) => {
+            request(netlink, (ifindex, ip), NeighbourState::Probe, entry.header.flags).await?;
+            Ok((state == NeighbourState::Reachable).then_some(true))
+        }
+        NeighbourState::Probe => Ok(None),
+        // The kernel never asks for a static entry.
+        _ => Ok(Some(true)),
     }
-    Ok(matches!(state, Some(NeighbourState::Incomplete | NeighbourState::Failed)))
 }
 
 /// All entries with the family of `ip`.
@@ -68,19 +80,24 @@ pub async fn resolve(
     if let Some(known) = lookup(netlink, ifindex, ip).await? {
         return Ok(Some(known));
     }
-    solicit(netlink, ifindex, ip).await?;
+    // The kernel resolves as if there were traffic.
+    request(netlink, (ifindex, ip), NeighbourState::None, NeighbourFlags::Use).await?;
     match tokio::time::timeout(timeout, outcome(&mut watch, ifindex, ip)).await {
         Ok(outcome) => outcome,
         Err(_elapsed) => Ok(None),
     }
 }
 
-/// As `ip neigh add IP dev X use` does: the kernel resolves as if there were traffic.
-async fn solicit(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<(), Error> {
+/// As `ip neigh replace` does, without a hardware address.
+async fn request(
+    netlink: &Netlink,
+    (ifindex, ip): (u32, IpAddr),
+    state: NeighbourState,
+    flags: NeighbourFlags,
+) -> Result<(), Error> {
     let action = || fact!("host_resolve_neighbour", "ask for the neighbour {ip}", ip);
     let request = netlink.handle(action)?.neighbours().add(ifindex, ip).replace();
-    let asked = request.state(NeighbourState::None).flags(NeighbourFlags::Use).execute().await;
-    asked.map_err(|e| Error::rtnetlink(action(), e))
+    request.state(state).flags(flags).execute().await.map_err(|e| Error::rtnetlink(action(), e))
 }
 
 async fn outcome(watch: &mut Watch, ifindex: u32, ip: IpAddr) -> Result<Option<Neighbour>, Error> {

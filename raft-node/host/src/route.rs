@@ -6,7 +6,7 @@ use futures::TryStreamExt;
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use rtnetlink::RouteMessageBuilder;
 
-use crate::{Netlink, neighbour};
+use crate::Netlink;
 
 /// Whether the kernel has a route from the local address `from` to distant hosts; `None` if this host lacks the address.
 ///
@@ -41,13 +41,6 @@ pub async fn gateway(netlink: &Netlink, from: IpAddr) -> Option<(u32, IpAddr)> {
         }
     }
     link.zip(router)
-}
-
-/// The router of [`gateway`], if it does not answer the kernel's requests for its hardware address.
-pub async fn dead_gateway(from: IpAddr) -> Option<IpAddr> {
-    let netlink = Netlink::open().ok()?;
-    let (ifindex, router) = gateway(&netlink, from).await?;
-    neighbour::is_silent(&netlink, ifindex, router).await.ok()?.then_some(router)
 }
 
 /// Runs `work` while the packets from the local address `from` to the host `to` go through the neighbour `via`. Returns `None`

@@ -226,6 +226,23 @@ fn a_server_with_a_dead_gateway_gives_up_its_clients_until_it_answers() -> Resul
 
 #[test]
 #[ignore = "slow"]
+fn a_server_whose_frames_do_not_reach_a_known_router_gives_up_its_clients() -> Result<()> {
+    let farm = Farm::up("served-deaf", Mode::Directed)?;
+    // Otherwise the kernel could doubt the router by itself during the test.
+    farm.namespace(TWO).ip("ntable change name arp_cache dev eth0 base_reachable 3600000\n")?;
+    let load = Load::start(&farm, Place::Remote)?;
+    load.await_answers_of(&[ONE, TWO, THREE])?;
+    farm.block(&[(TWO, Place::Router)])?;
+    await_red(&farm, "no_route_back", &["node2"])?;
+    farm.await_owned_by(&[ONE, THREE])?;
+    farm.unblock(&[(TWO, Place::Router)])?;
+    farm.await_shared_by(&[ONE, TWO, THREE])?;
+    await_green(&farm)?;
+    load.stop(ONE).map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
 fn servers_that_all_fail_alike_keep_their_clients() -> Result<()> {
     let farm = Farm::up("served-alike", Mode::Directed)?;
     let epoch = farm.await_shared_by(&[ONE, TWO, THREE])?.epoch;

@@ -10,8 +10,8 @@ use farm_core::model::{Node, OwnPorts, Ports, Protocol, Role, ServiceKey, Virtua
 use farm_core::service::{LocalFacts, Refused, label};
 use farm_core::state::ClusterState;
 use farm_doctor::{Arrival, ServiceRules};
-use farm_host::route;
 use farm_host::sockets::SockDiag;
+use farm_host::{Netlink, neighbour, route};
 use farm_proto::v1;
 use farm_traffic::Alarm;
 use futures::future::join_all;
@@ -72,9 +72,20 @@ impl FactReader {
 
     /// Looks at the gateways of `vips`, and at those that were dead. It is too costly for all addresses in every round.
     pub(super) async fn read_gateways(&mut self, mut vips: BTreeSet<VirtualIp>) {
-        vips.extend(std::mem::take(&mut self.dead_gateways).into_keys());
+        let before = std::mem::take(&mut self.dead_gateways);
+        vips.extend(before.keys());
+        let Some(netlink) = (!vips.is_empty()).then(Netlink::open).and_then(Result::ok) else { return };
+        let mut behind: BTreeMap<(u32, IpAddr), Vec<VirtualIp>> = BTreeMap::new();
         for vip in vips {
-            self.dead_gateways.extend(route::dead_gateway(vip.ip).await.map(|router| (vip, router)));
+            if let Some(gateway) = route::gateway(&netlink, vip.ip).await {
+                behind.entry(gateway).or_default().push(vip);
+            }
+        }
+        for ((ifindex, router), vips) in behind {
+            let answers = neighbour::answers(&netlink, ifindex, router).await.ok().flatten();
+            let is_dead =
+                |vip: &VirtualIp| answers.map_or(before.get(vip) == Some(&router), |answers| !answers);
+            self.dead_gateways.extend(vips.into_iter().filter(is_dead).map(|vip| (vip, router)));
         }
     }
 
