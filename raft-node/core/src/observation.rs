@@ -5,12 +5,12 @@ use core::ops::Range;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::code::{Fails, Part};
-use crate::event::protocol_name;
 use crate::fact;
 use crate::id::NodeId;
 use crate::incident::{ALL_CLIENTS, Entry, Observation};
 use crate::model::{Module, ModuleName};
 use crate::outage::is_served;
+use crate::service::label;
 use crate::state::ClusterState;
 use crate::time::UnixTime;
 
@@ -29,10 +29,7 @@ const CONFIRMED_TOGETHER: u64 = 3_000;
 #[must_use]
 pub fn module_names(name: &ModuleName, module: &Module) -> BTreeSet<String> {
     let vips = module.vips.keys().flat_map(|vip| [vip.to_string(), vip.ip.to_string()]);
-    let services = module.services.keys().flat_map(|(vip, protocol, port)| {
-        let at = vip.at(*port);
-        [format!("{at}/{}", protocol_name(*protocol)), at]
-    });
+    let services = module.services.keys().flat_map(|key @ (vip, _, port)| [label(*key), vip.at(*port)]);
     vips.chain(services).chain([name.0.clone()]).collect()
 }
 

@@ -221,9 +221,8 @@ fn applies(ruleset: &Value, chain: &Value, packet: &Arrival) -> bool {
     // Farm's own rules for the tunnel of routed addresses block no client and no member.
     let is_hop = chain["table"].as_str().is_some_and(|table| table.ends_with("_hop"))
         && matches!(chain["name"].as_str(), Some("arrivals" | "members"));
-    // Neither does its guard, which has the set `proof`: it drops only what has bypassed the filter.
-    let is_guard =
-        objects(ruleset, "set").any(|set| set["name"] == "proof" && set["table"] == chain["table"]);
+    // Neither does its guard: it drops only what has bypassed the filter.
+    let is_guard = guards(ruleset).any(|table| chain["table"] == table);
     (chain["family"] == "inet" || chain["family"] == own)
         && !(is_hop || is_guard)
         && !objects(ruleset, "table").any(is_dormant)
@@ -258,6 +257,11 @@ fn evaluate(ruleset: &Value, packet: &Arrival, sent: Sent) -> Ruling {
 
 pub(crate) fn objects<'a>(ruleset: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Value> {
     ruleset["nftables"].as_array().into_iter().flatten().filter_map(move |object| object.get(kind))
+}
+
+/// The names of the tables of Farm's guards, which have the set `proof`.
+pub(crate) fn guards(ruleset: &Value) -> impl Iterator<Item = &str> {
+    objects(ruleset, "set").filter(|set| set["name"] == "proof").filter_map(|set| set["table"].as_str())
 }
 
 fn is_in(rule: &Value, chain: &Value) -> bool {

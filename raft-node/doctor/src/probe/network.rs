@@ -14,7 +14,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::Purpose;
-use crate::firewall::{manager, objects, refusing_chains, ruling};
+use crate::firewall::{guards, manager, objects, refusing_chains, ruling};
 use crate::{Arrival, Firewall, Looked, Packet, Plan, Ports, Protocol, ServiceRules};
 
 /// nft has listed its rules by then.
@@ -172,10 +172,9 @@ async fn ruleset() -> Looked<Value> {
     Ok(json!({ "nftables": all }))
 }
 
-/// The tables of UDP answers in a listing of sets. Each is named after its guard, which has the set `proof`.
+/// The tables of UDP answers in a listing of sets. Each is named after its guard.
 fn answer_tables(sets: &Value) -> Vec<String> {
-    let guards = objects(sets, "set").filter(|set| set["name"] == "proof");
-    let names = guards.filter_map(|set| set["table"].as_str()).map(|guard| format!("{guard}_udp"));
+    let names = guards(sets).map(|guard| format!("{guard}_udp"));
     names.filter(|name| objects(sets, "set").any(|set| set["table"] == name.as_str())).collect()
 }
 
