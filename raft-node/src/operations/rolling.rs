@@ -140,7 +140,7 @@ impl RollingRestarts {
         let (turn, why) = if has_code(life.coded_doing.as_ref(), "step_script") {
             // The result of that script would be taken for the result of the restart.
             return false;
-        } else if outcome(life) == Outcome::Stopped || (is_resting(life) && one.turn == Turn::Waiting) {
+        } else if !(life.wanted || life.failed) || (is_resting(life) && one.turn == Turn::Waiting) {
             (Turn::Skipped, Fact::default())
         } else if is_only_server && !stays_alone {
             return false;
@@ -240,10 +240,11 @@ fn outcome(life: &v1::ModuleLife) -> Outcome {
     let checks = || life.resources.iter().filter(counts);
     if life.failed {
         Outcome::Down(cause(life))
+    } else if life.busy || life.status() == LifeStatus::Transient {
+        // A stop at the restart limit looks like one by an operator until it is complete.
+        Outcome::Pending
     } else if !life.wanted {
         Outcome::Stopped
-    } else if life.busy || life.status() == LifeStatus::Transient {
-        Outcome::Pending
     } else if let Some(check) = checks().find(|check| check.state() == ResourceState::Down) {
         let why = fact_from_wire(&check.detail, check.coded_detail.as_ref());
         Outcome::Down(fact!("check_down", "{name} is down: {why}", name = check.name, why))
@@ -289,6 +290,8 @@ mod tests {
         assert_eq!(outcome(&router), Outcome::Up);
         assert_eq!(outcome(&v1::ModuleLife { busy: true, ..router.clone() }), Outcome::Pending);
         assert_eq!(outcome(&v1::ModuleLife { wanted: false, ..router.clone() }), Outcome::Stopped);
+        let giving_up = v1::ModuleLife { wanted: false, busy: true, ..router.clone() };
+        assert_eq!(outcome(&giving_up), Outcome::Pending);
         let blocked = v1::ModuleLife { status: LifeStatus::NotReady.into(), ..router };
         assert_eq!(outcome(&blocked), Outcome::Down("ping.router is down: refused".into()));
     }
