@@ -98,8 +98,11 @@ pub struct ServiceWatch {
     refuted: bool,
     /// The SYNs since the last completion.
     stall: Series,
-    /// The repeated SYNs since the obstacle appeared.
-    repeats: Series,
+    /// The SYNs since the obstacle appeared that were repeated, or that no completion has followed.
+    unanswered: Series,
+    /// Completions of attempts that an earlier sample has counted as unanswered. They offset later ones, so that handshakes
+    /// in flight do not add up.
+    late: u64,
     failed_probes: u32,
     /// Peers end their attempts with a reset, which the next sample counts as a completion.
     resets: u64,
@@ -116,7 +119,9 @@ impl ServiceWatch {
             counts.completions > core::mem::take(&mut self.resets) && obstacle != Some(Obstacle::OnlySyns);
         if self.obstacle.map(|(known, _)| known) == obstacle {
             self.refuted |= has_completed;
-            self.repeats.extend(now, counts.repeats);
+            let completed = counts.completions.saturating_add(self.late);
+            self.late = completed.saturating_sub(counts.attempts);
+            self.unanswered.extend(now, counts.attempts.saturating_sub(completed).max(counts.repeats));
         } else {
             // The counts may be from before the change, and earlier SYNs say nothing about the new state.
             *self = Self { obstacle: obstacle.map(|obstacle| (obstacle, now)), ..Self::default() };
@@ -143,10 +148,10 @@ impl ServiceWatch {
         matches!(self.obstacle(now), Some((NoListener | ListensElsewhere(_) | PortBlocked, _)))
     }
 
-    /// Whether clients have had to repeat a SYN just now.
+    /// Whether clients have repeated a SYN or given up just now.
     #[must_use]
-    pub fn has_repeats(&self, now: BootTime) -> bool {
-        self.repeats.count > 0 && now.since(self.repeats.last) < STALL
+    pub fn has_unanswered(&self, now: BootTime) -> bool {
+        self.unanswered.count > 0 && now.since(self.unanswered.last) < STALL
     }
 
     /// Whether a peer should try to connect.
@@ -205,9 +210,10 @@ impl ServiceWatch {
         self.obstacle.filter(|_| !self.refuted || self.distant_clients_fail(now))
     }
 
-    /// Without a route, local clients complete while distant ones repeat their SYNs.
+    /// Without a route, local clients complete while distant ones repeat their SYNs or give up.
     fn distant_clients_fail(&self, now: BootTime) -> bool {
-        self.obstacle.is_some_and(|(obstacle, _)| obstacle.spares_local_clients()) && self.repeats.lasts(now)
+        self.obstacle.is_some_and(|(obstacle, _)| obstacle.spares_local_clients())
+            && self.unanswered.lasts(now)
     }
 
     fn clients_fail(&self, now: BootTime) -> bool {

@@ -120,6 +120,17 @@ fn local_clients_do_not_hide_a_missing_route() {
 }
 
 #[test]
+fn distant_clients_that_never_repeat_a_syn_count_but_handshakes_in_flight_do_not() {
+    let mut server = Server { obstacle: Some(Obstacle::NoRoute), ..Server::default() };
+    for _ in 0..30 {
+        assert_eq!(server.run(1, ServiceCounts { attempts: 10, ..SERVED }), None);
+        assert_eq!(server.run(1, ServiceCounts { completions: 10, ..SERVED }), None);
+    }
+    let impatient = ServiceCounts { attempts: 11, ..SERVED };
+    assert_eq!(server.run(4, impatient), Some(Fault::Obstacle(Obstacle::NoRoute)));
+}
+
+#[test]
 fn completions_that_the_firewall_drops_refute_nothing() {
     let mut server = Server { obstacle: Some(Obstacle::OnlySyns), ..Server::default() };
     assert_eq!(server.run(4, SERVED), Some(Fault::Obstacle(Obstacle::OnlySyns)));

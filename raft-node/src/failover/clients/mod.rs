@@ -98,8 +98,8 @@ impl Checker {
     async fn check(&mut self, state: &ClusterState, own: &Node) -> bool {
         let open = open_services(state, own);
         let own_ports = state.own_ports(&self.context.host.local_ports(state));
-        let repeated = self.services.iter().filter(|(_, watch)| watch.has_repeats(farm_lease::now()));
-        self.reader.read_gateways(repeated.map(|(service, _)| service.0).collect()).await;
+        let unanswered = self.services.iter().filter(|(_, watch)| watch.has_unanswered(farm_lease::now()));
+        self.reader.read_gateways(unanswered.map(|(service, _)| service.0).collect()).await;
         let facts =
             self.reader.read(&self.context.peers, state, (own, &own_ports), &open).await.unwrap_or_default();
         self.context.host.socketless.translations.note(self.reader.translations());
