@@ -90,6 +90,12 @@ fn sections(visit: &Visit, all: &v1::IncidentsResponse) -> Markup {
     }
 }
 
+/// Whether an incident is over.
+pub(super) fn badge(visit: &Visit, one: &v1::Incident) -> Markup {
+    let t = Texts(visit.language);
+    if one.open { ui::badge(Tone::Failed, t.ongoing()) } else { ui::badge(Tone::Up, t.resolved()) }
+}
+
 fn incident(visit: &Visit, report: &v1::IncidentReport, one: &v1::Incident, is_unfolded: bool) -> Markup {
     let t = Texts(visit.language);
     let clients = facts::clause(t.0, &one.clients, one.coded_clients.as_ref());
@@ -97,7 +103,7 @@ fn incident(visit: &Visit, report: &v1::IncidentReport, one: &v1::Incident, is_u
         li.report data-key={ (one.code) " " (one.began_ms / 1000) } {
             div.spread {
                 h3.lines { (facts::say(t.0, &one.cause, one.coded_cause.as_ref())) }
-                @if one.open { (ui::badge(Tone::Failed, t.ongoing())) } @else { (ui::badge(Tone::Up, t.resolved())) }
+                (badge(visit, one))
             }
             p.small.soft {
                 (ui::time(one.began_ms))

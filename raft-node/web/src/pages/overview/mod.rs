@@ -204,7 +204,7 @@ fn incident(visit: &Visit) -> Markup {
     html! {
         @if let Some(incident) = &visit.status.incident {
             section.card {
-                h2 { (t.incident()) }
+                div.spread { h2 { (t.incident()) } (super::incidents::badge(visit, incident)) }
                 ol.rows.journal {
                     li { (ui::time(incident.began_ms)) span.lines { (facts::say(t.0, &incident.cause, incident.coded_cause.as_ref())) } }
                     li { span.offset { (t.clients()) } span.lines { (facts::say(t.0, &incident.clients, incident.coded_clients.as_ref())) } }
@@ -308,6 +308,7 @@ mod tests {
             Some(v1::Incident { cause: HOSTILE.into(), clients, ..Default::default() });
         let html = render(&visit);
         assert!(html.contains("Latest incident") && html.contains("waited up to 0.140 s"), "{html}");
+        assert!(html.contains("Resolved"), "{html}");
     }
 
     #[test]
