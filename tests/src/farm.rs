@@ -25,7 +25,7 @@ pub const WEB: SocketAddr = SocketAddr::new(FIRST_VIP, WEB_PORT);
 /// From the clock's reading in the filter to the answer on the cable: a turn of the softirq on a busy machine.
 const ANSWER: Duration = Duration::from_millis(50);
 /// How much of each daemon's log a failed test shows.
-const LOG_LINES: usize = 12;
+const LOG_LINES: usize = 8;
 
 /// A farm in a lab of its own. Labs are isolated from each other but share the processors, so these farms have the
 /// timing that is meant for machines that others keep busy, too.

@@ -88,7 +88,7 @@ kinds! {
     ModuleOpened { module: ModuleName, name: String } => EventCode::ModuleOpened, &module.0,
         fact!("module_opened", "{module} is up on {name} and accepts clients", module, name);
     ModuleClosing { module: ModuleName, name: String } => EventCode::ModuleClosing, &module.0,
-        fact!("module_closing", "{module} is about to stop on {name}: new clients go to other nodes", module, name);
+        fact!("module_closing", "{module} is about to stop on {name}, which takes no new clients", module, name);
     ModuleClosed { module: ModuleName, name: String } => EventCode::ModuleClosed, &module.0,
         fact!("module_closed", "{module} accepts no clients on {name}", module, name);
     ModuleRemoved { module: ModuleName } => EventCode::ModuleRemoved, &module.0,

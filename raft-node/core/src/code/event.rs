@@ -2,7 +2,8 @@
 
 use EventCode::{
     CheckUp, DrillOver, FilterAttached, FilterRestored, LeaseRegained, MaintenanceOff, ModuleOpened,
-    NodeBack, NodeHeard, NodeLeased, NodeReached, RestartEnded, ServiceResumed,
+    ModuleRemoved, NodeBack, NodeHeard, NodeLeased, NodeReached, RestartEnded, ServiceRemoved,
+    ServiceResumed,
 };
 use Part::{Asked, Changed, Ends, Fault, Follows};
 
@@ -233,7 +234,7 @@ codes! {
     ServiceAdded = "service_added" => NORMAL;
     ServiceRemoved = "service_removed" => NORMAL.part(Asked);
     ServiceResumed = "service_resumed" => NORMAL.part(Ends);
-    ServiceStopped = "service_stopped" => PROBLEM.part(Fault(7)).ended_by(&[ServiceResumed]);
+    ServiceStopped = "service_stopped" => PROBLEM.part(Fault(7)).ended_by(&[ServiceResumed, ServiceRemoved, ModuleRemoved]);
     SocketsElsewhere = "sockets_elsewhere" => ROUTINE;
     SocketsHere = "sockets_here" => ROUTINE;
     SocketsUnknown = "sockets_unknown" => PROBLEM;

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Entry;
 use crate::code::ConditionCode::{ConnectionsFailing, ConnectionsRetried};
 use crate::code::EventCode::{
-    BucketsMoved, CheckDown, KeeperFailed, LeaseLost, ModuleOpened, ModuleUnusable, NodeAway, NodeIdle,
-    NodeLeaving, NodeSilent, QuorumLost, ScriptFailed,
+    BucketsMoved, CheckDown, KeeperFailed, LeaseLost, ModuleOpened, ModuleRemoved, ModuleUnusable, NodeAway,
+    NodeIdle, NodeLeaving, NodeSilent, QuorumLost, ScriptFailed, ServiceRemoved,
 };
 use crate::code::{EventRow, Part};
 use crate::time::UnixTime;
@@ -144,7 +144,9 @@ fn periods<'r>(record: &'r [Entry], live: &'r [Entry]) -> Vec<Period<'r>> {
     for period in all.iter_mut().rev() {
         let entry: &'r Entry = period.entry;
         let (kind, resource, place) = (entry.kind.as_str(), entry.resource.as_str(), entry.place());
-        if entry.part() == Part::Ends || (is_end(entry) && !entry.inexact) {
+        // A removal is a request, and ends the outage of what it removes.
+        let ends = entry.part() == Part::Ends || entry.is(&[ModuleRemoved, ServiceRemoved]);
+        if ends || (is_end(entry) && !entry.inexact) {
             next.entry((kind, resource)).or_default().insert(place, entry);
         } else if entry.observation.is_some() {
             period.end = by_id.get(entry.id.as_str()).copied();

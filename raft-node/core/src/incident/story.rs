@@ -99,7 +99,17 @@ pub fn story(known: &Known<'_>, question: &Question) -> Option<Story> {
 pub fn stories(known: &Known<'_>) -> Vec<Story> {
     let all = merge(known.record, known.live);
     let own_time = |incident: &Incident<'_>| Question { at: Some(incident.cause.at), ..Question::default() };
-    all.iter().map(|incident| describe(&all, incident, known, &own_time(incident))).collect()
+    // A new module has no owner before its first start fails, so that failure cannot join the incident.
+    let is_explained = |start: &Incident<'_>| {
+        let explains = |other: &Incident<'_>| {
+            let is_about = other.resources.contains(start.cause.resource.as_str());
+            is_about && other.is_open() && !other.cause.is_symptom() && !other.is_request()
+        };
+        let is_start = start.cause.kind == ConditionCode::NoOwner && start.interruptions.is_empty();
+        is_start && start.is_open() && all.iter().any(explains)
+    };
+    let listed = all.iter().filter(|incident| !is_explained(incident));
+    listed.map(|incident| describe(&all, incident, known, &own_time(incident))).collect()
 }
 
 fn describe<'r>(

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use farm_core::id::{Epoch, NodeId};
-use farm_core::incident::{Entry, Known, Observation, Question, Story, story};
+use farm_core::incident::{Entry, Known, Observation, Question, Story, stories, story};
 use farm_core::model::{BucketState, Criterion, Module, ModuleKind, ModuleName, Phase, Protocol};
 use farm_core::observation::{Recorder, shares};
 use farm_core::state::ClusterState;
@@ -184,6 +184,11 @@ impl Journals {
                 return self
                     .ask(&question, 60_000)
                     .map_or("nothing is known".into(), |story| story.lines.join("\n"));
+            }
+            ["list"] => {
+                let (live, now) = (self.observed(60_000), UnixTime(START + 60_000));
+                let all = stories(&Known { record: &self.told, live: &live, now, ..Known::default() });
+                return all.iter().map(|one| format!("{}: {}\n", one.cause.text, one.clients)).collect();
             }
             ["events-at", _] => {
                 let question =
