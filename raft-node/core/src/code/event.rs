@@ -259,9 +259,9 @@ mod tests {
 
     /// An incident looks only among these for its end.
     #[test]
-    fn an_event_that_ends_another_has_that_part() {
+    fn an_event_that_ends_another_has_that_part_or_is_a_removal() {
         for end in EventCode::ALL.iter().flat_map(|code| code.row().ended_by) {
-            assert_eq!(end.row().part, Ends, "{end:?}");
+            assert!(end.row().part == Ends || matches!(end, ModuleRemoved | ServiceRemoved), "{end:?}");
         }
     }
 }
