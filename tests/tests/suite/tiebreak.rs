@@ -62,8 +62,9 @@ fn connections_of_the_server_that_is_left_go_on() -> Result<()> {
     let victim = farm.leader()?;
     let stays = other(victim);
     let mut talks = Talk::open_many(&farm, service.at, 60)?;
-    talks.retain(|talk| talk.node == stays);
     let mut load = Load::start(&farm, Place::Client)?;
+    // The packet observer must see these close: the victim's last list may still have them, and they are then reset.
+    talks.retain(|talk| talk.node == stays);
     load.await_answers_of(&BOTH)?;
     let talking = Talking::start(talks);
     talking.await_rounds(20)?;
