@@ -24,8 +24,6 @@ pub const WEB: SocketAddr = SocketAddr::new(FIRST_VIP, WEB_PORT);
 
 /// From the clock's reading in the filter to the answer on the cable: a turn of the softirq on a busy machine.
 const ANSWER: Duration = Duration::from_millis(50);
-/// How much of each daemon's log a failed test shows.
-const LOG_LINES: usize = 8;
 
 /// A farm in a lab of its own. Labs are isolated from each other but share the processors, so these farms have the
 /// timing that is meant for machines that others keep busy, too.
@@ -67,10 +65,8 @@ impl Deref for Farm {
 impl Drop for Farm {
     fn drop(&mut self) {
         for node in self.nodes() {
-            let log =
-                self.log(node).ok().and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
-            let lines: Vec<&str> = log.lines().collect();
-            lines[lines.len().saturating_sub(LOG_LINES)..].iter().for_each(|line| println!("{node}: {line}"));
+            let lines = self.log(node).map(|log| farm_lab::tail(&log)).unwrap_or_default();
+            lines.lines().for_each(|line| println!("{node}: {line}"));
         }
     }
 }
@@ -510,6 +506,8 @@ pub struct Explained {
     pub bucket: u32,
     /// Raft id of its owner.
     pub owner: u64,
+    /// The step of its change, or `stable`.
+    pub phase: String,
     /// Epoch of the answer.
     pub epoch: u64,
     /// What the pure function says.

@@ -37,5 +37,5 @@ pub use fault::Fault;
 pub use lab::{Lab, Mode, Profile, Spec, down, exists, sweep};
 pub use names::{FIRST_VIP, FIRST_VIP6, Family, LabName, Network, Place};
 pub use netns::NetNs;
-pub use node::WEB_PORT;
+pub use node::{WEB_PORT, tail};
 pub use subnets::{HOP_PORT, Routing};

@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
 use farm_lab::{Mode, Place, shell};
-use farm_tests::farm::{Farm, LIMIT};
+use farm_tests::farm::{Farm, LIMIT, Service};
 use farm_tests::talk::{Servers, Talk, Talking};
 
 const PAGE: &str = include_str!("../../../docs/operate/keepalived.md");
@@ -60,6 +60,12 @@ fn await_active(farm: &Farm, servers: &[Place]) -> Result<Place> {
     let active = |status: &farm_lab::Status| servers.iter().copied().find(|s| status.shared(MODULE, &[*s]));
     let status =
         farm.await_status(THREE, &format!("one of {servers:?} is active"), LIMIT, |s| active(s).is_some())?;
+    // The shares change with Prepare, in which the previous server still takes new clients.
+    shell::await_value("the address has moved", LIMIT, || {
+        let (client, service) = ((Place::Client.address(), 40_000).into(), Service::tcp(VIP, ECHO.port()));
+        let phase = farm.explain(THREE, client, service)?.phase;
+        Ok(["activate", "stable"].contains(&phase.as_str()).then_some(()))
+    })?;
     farm.await_applied()?;
     let node = talk(farm, ECHO)?.node;
     ensure!(Some(node) == active(&status), "{node} answers");
