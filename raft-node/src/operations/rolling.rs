@@ -141,6 +141,7 @@ impl RollingRestarts {
             // The result of that script would be taken for the result of the restart.
             return false;
         } else if !(life.wanted || life.failed) || (is_resting(life) && one.turn == Turn::Waiting) {
+            // Unlike `outcome`, this does not wait for the end of a stop, because a restart would undo it.
             (Turn::Skipped, Fact::default())
         } else if is_only_server && !stays_alone {
             return false;

@@ -252,16 +252,3 @@ codes! {
     VipDuplicate = "vip_duplicate" => PROBLEM.part(Fault(1));
     WeightSet = "weight_set" => NORMAL.part(Asked);
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// An incident looks only among these for its end.
-    #[test]
-    fn an_event_that_ends_another_has_that_part_or_is_a_removal() {
-        for end in EventCode::ALL.iter().flat_map(|code| code.row().ended_by) {
-            assert!(end.row().part == Ends || matches!(end, ModuleRemoved | ServiceRemoved), "{end:?}");
-        }
-    }
-}

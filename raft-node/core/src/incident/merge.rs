@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Entry;
 use crate::code::ConditionCode::{ConnectionsFailing, ConnectionsRetried};
 use crate::code::EventCode::{
-    BucketsMoved, CheckDown, KeeperFailed, LeaseLost, ModuleOpened, ModuleRemoved, ModuleUnusable, NodeAway,
-    NodeIdle, NodeLeaving, NodeSilent, QuorumLost, ScriptFailed, ServiceRemoved,
+    BucketsMoved, CheckDown, KeeperFailed, LeaseLost, ModuleOpened, ModuleUnusable, NodeAway, NodeIdle,
+    NodeLeaving, NodeSilent, QuorumLost, ScriptFailed,
 };
-use crate::code::{EventRow, Part};
+use crate::code::{EventCode, EventRow, Part};
 use crate::time::UnixTime;
 
 /// An event this many ms after the last fault of an incident begins another one.
@@ -141,12 +141,12 @@ fn periods<'r>(record: &'r [Entry], live: &'r [Entry]) -> Vec<Period<'r>> {
     let mut next: BTreeMap<(&'r str, &'r str), BTreeMap<&'r str, &'r Entry>> = BTreeMap::new();
     let is_end = |entry: &Entry| entry.observation.as_ref().is_some_and(|observation| observation.ended);
     by_id.extend(record.iter().filter(|entry| is_end(entry)).map(|end| (end.cause.as_str(), end)));
+    let ending: BTreeSet<&str> =
+        EventCode::ALL.iter().flat_map(|code| code.row().ended_by).map(|code| code.as_str()).collect();
     for period in all.iter_mut().rev() {
         let entry: &'r Entry = period.entry;
         let (kind, resource, place) = (entry.kind.as_str(), entry.resource.as_str(), entry.place());
-        // A removal is a request, and ends the outage of what it removes.
-        let ends = entry.part() == Part::Ends || entry.is(&[ModuleRemoved, ServiceRemoved]);
-        if ends || (is_end(entry) && !entry.inexact) {
+        if ending.contains(kind) || (is_end(entry) && !entry.inexact) {
             next.entry((kind, resource)).or_default().insert(place, entry);
         } else if entry.observation.is_some() {
             period.end = by_id.get(entry.id.as_str()).copied();
