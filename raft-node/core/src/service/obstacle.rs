@@ -270,7 +270,7 @@ impl Obstacle {
             Self::DeadGateway(router) => fact!(
                 "no_route_back_gateway",
                 "{node} gets no answer from its gateway {router}, so it cannot answer clients of {service} in other \
-                 networks: correct the default route there",
+                 networks: check the default route there, and the network up to that gateway",
                 node,
                 router,
                 service
