@@ -12,8 +12,8 @@ pub use story::{Known, Question, Story, stories, story};
 
 use crate::Fact;
 use crate::code::EventCode::{
-    NodeHeard, NodeIdle, NodeLeased, NodeReached, NodeSilent, NodeUnreached, ServiceResumed, ServiceStopped,
-    VipDuplicate,
+    ClientsReset, NodeHeard, NodeIdle, NodeLeased, NodeReached, NodeSilent, NodeUnreached, ServiceResumed,
+    ServiceStopped, VipDuplicate,
 };
 use crate::code::{ConditionCode, EventCode, EventRow, Fails, Part};
 use crate::time::UnixTime;
@@ -111,9 +111,9 @@ impl Entry {
     /// The node on which it happened; empty if that is not known.
     pub(crate) fn place(&self) -> &str {
         match EventCode::parse(&self.kind) {
-            Some(NodeSilent | NodeHeard | NodeIdle | NodeLeased | NodeUnreached | NodeReached) => {
-                &self.resource
-            }
+            Some(
+                NodeSilent | NodeHeard | NodeIdle | NodeLeased | NodeUnreached | NodeReached | ClientsReset,
+            ) => &self.resource,
             // The reporting node has only observed these.
             Some(ServiceStopped | ServiceResumed | VipDuplicate) => "",
             _ if self.observation.is_some() || self.id.starts_with("log-") => {

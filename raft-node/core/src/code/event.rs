@@ -131,7 +131,7 @@ codes! {
     CheckUnknown = "check_unknown" => PROBLEM;
     CheckUp = "check_up" => NORMAL.part(Ends);
     ClientsNotReset = "clients_not_reset" => PROBLEM;
-    ClientsReset = "clients_reset" => ROUTINE;
+    ClientsReset = "clients_reset" => ROUTINE.part(Follows);
     ClusterFounded = "cluster_founded" => NORMAL;
     ClusterRenamed = "cluster_renamed" => NORMAL;
     ConnectionsUnlisted = "connections_unlisted" => PROBLEM;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::merge::{Bound, Incident, Interruption, Period, QUIET, REACH, TOGETHER, merge};
 use super::{ALL_CLIENTS, Entry};
 use crate::code::EventCode::{
-    BucketsActivated, BucketsMoved, CheckDown, KeeperFailed, LeaseLost, ProcessDown, QuorumLost, ScriptError,
-    ScriptFailed, ServiceRemoved, ServiceResumed, ServiceStopped,
+    BucketsActivated, BucketsMoved, CheckDown, ClientsReset, KeeperFailed, LeaseLost, ModuleOpened,
+    ProcessDown, QuorumLost, ScriptError, ScriptFailed, ServiceRemoved, ServiceResumed, ServiceStopped,
 };
 use crate::code::{ConditionCode, EventRow, Fails, Part};
 use crate::observation::percent;
@@ -300,7 +300,7 @@ fn unserved(gaps: &[&Interruption], known: &Known<'_>) -> Option<Fact> {
 
 /// What the clients of a node noticed before other nodes took over, or until it had a lease again.
 fn failover(incident: &Incident<'_>) -> Option<Fact> {
-    let moves = incident.events.iter().filter(|event| event.kind == BucketsMoved);
+    let moves = incident.events.iter().filter(|e| e.kind == BucketsMoved && !follows_recovery(incident, e));
     // A planned change may have moved buckets of several nodes just before the failure.
     let is_foreign = |name: &str| !incident.resources.contains(name) && !incident.places.contains(name);
     let Some(moved) = moves.min_by_key(|event| !incident.is_request() && event.subjects().any(is_foreign))
@@ -335,7 +335,23 @@ fn failover(incident: &Incident<'_>) -> Option<Fact> {
     let length = elapsed(active.at.0.saturating_sub(incident.cause.at.min(moved.at).0));
     let waited = fact!("clients_waited", "new connections to {nodes} waited up to {length}", nodes, length);
     let cut = fact!("clients_cut", "connections that were open there were cut");
-    Some(if EventRow::of(&incident.cause.kind).cuts { Fact::sequence([waited, cut]) } else { waited })
+    // A server that returns within the hold time keeps its connections.
+    let has_returned =
+        incident.end().is_some() && moved.subjects().any(|node| node == incident.cause.resource);
+    let are_kept = has_returned && incident.events.iter().all(|event| event.kind != ClientsReset);
+    let are_cut = EventRow::of(&incident.cause.kind).cuts && !are_kept;
+    Some(if are_cut { Fact::sequence([waited, cut]) } else { waited })
+}
+
+/// Whether the nodes that lose buckets had recovered by then. They only share their clients with a node that recovers later.
+fn follows_recovery(incident: &Incident<'_>, moved: &Entry) -> bool {
+    let has_recovered = |node: &str| {
+        // A condition ends only with the next observation, so the events decide.
+        let is_own = |fault: &&Period<'_>| fault.entry.observation.is_none() && fault.entry.place() == node;
+        let last = incident.faults.iter().rfind(|fault| is_own(fault) && fault.entry.at <= moved.at);
+        last.and_then(|fault| fault.end).is_some_and(|end| end.kind == ModuleOpened && end.at < moved.at)
+    };
+    !incident.is_request() && moved.subjects().all(has_recovered)
 }
 
 /// The condition that describes the incident now.
