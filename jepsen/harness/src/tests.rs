@@ -45,12 +45,13 @@ fn a_real_farm_keeps_its_promises_under_faults() {
 #[test]
 #[ignore = "slow"]
 fn a_standby_application_moves_and_never_runs_beside_a_running_daemon() {
-    // The first server is active at first, and each fault outlasts the wait of the successor.
-    let (lasts, [first, second]) = (Span::seconds(8), [0, 1].map(Target::Machine));
+    // Any server may be active at first. The successor is the first of the others, and each fault outlasts its wait.
+    let (lasts, [first, second, third]) = (Span::seconds(8), [0, 1, 2].map(Target::Machine));
     let plan = Plan::quiet(3, Mode::Flood)
-        .at(0, 0, Fault::Isolate(first, lasts))
-        .at(1, 0, Fault::Isolate(second, lasts))
-        .at(2, 0, Fault::Pause(first, Threads::All, lasts));
+        .at(0, 0, Fault::Isolate(third, lasts))
+        .at(1, 0, Fault::Isolate(first, lasts))
+        .at(2, 0, Fault::Isolate(second, lasts))
+        .at(3, 0, Fault::Pause(first, Threads::All, lasts));
     let round = play_and_pass(&plan);
     assert!(round.judgement.coverage.count(Situation::StandbyTookOver) > 0);
 }
