@@ -98,6 +98,19 @@ impl Memory {
         self.tell_ports(!wanted.is_empty())
     }
 
+    /// Forgets the flow of `client` to `service`, until its next frame.
+    pub fn forget(&mut self, service: &Service, client: SocketAddr) {
+        let flow = FlowKey {
+            client: Address::from(client.ip()).words(),
+            vip: Address::from(service.at.ip()).words(),
+            client_port: client.port(),
+            service_port: service.at.port(),
+            protocol: service.protocol.into(),
+        };
+        // This fails only if there is no such flow.
+        let _ = self.flows.remove(&Raw(flow));
+    }
+
     /// All other bytes of a cell stay what they are, whichever of them the program reads meanwhile.
     fn tell_ports(&mut self, remembers: bool) -> io::Result<()> {
         for link in 0..LINKS as u32 {

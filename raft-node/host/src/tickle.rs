@@ -36,4 +36,12 @@ impl Tickler {
         let packet = packet((connection.service, connection.client), sequence, ACK)?;
         self.0.send_to(&packet, &SocketAddr::new(connection.client.ip(), 0).into()).map(drop)
     }
+
+    /// Sends one ACK to this host's end of `connection`. If the client has lost the connection, it resets the answer.
+    ///
+    /// # Errors
+    /// As [`Self::send`].
+    pub fn send_here(&self, connection: Connection, sequence: u32) -> io::Result<()> {
+        self.send(Connection { service: connection.client, client: connection.service }, sequence)
+    }
 }

@@ -281,11 +281,12 @@ impl Member {
 
     fn start_resets(&self, lists: Lists, probes: Arc<ProbeResults>) {
         let Handles { cluster, peers, journal, lease, host, .. } = &*self.handles;
-        let (list, listed) = watch::channel(Arc::default());
+        let (list, own) = watch::channel(Arc::default());
         self.tasks.spawn(list_connections(cluster.clone(), host.clone(), journal.clone(), list));
-        self.tasks.spawn(share_connections(cluster.clone(), peers.clone(), listed));
+        self.tasks.spawn(share_connections(cluster.clone(), peers.clone(), own.clone()));
         let (cluster, lease, journal) = (cluster.clone(), lease.clone(), journal.clone());
-        self.tasks.spawn(Resets { cluster, lease, journal, lists, probes }.run());
+        let socketless = host.socketless.clone();
+        self.tasks.spawn(Resets { cluster, lease, journal, own, socketless, lists, probes }.run());
     }
 
     fn start_routed(&self, results: Arc<ProbeResults>) {

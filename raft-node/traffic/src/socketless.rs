@@ -14,6 +14,7 @@ use std::time::Duration;
 use farm_common::flow::protocol;
 use farm_common::layout::MAP_IDENTITY;
 use farm_core::code::EventCode;
+use farm_core::connections::Connections;
 use farm_core::id::NodeId;
 use farm_core::model::{Protocol, ServiceKey, VirtualIp};
 use farm_core::state::{ClusterState, Snapshot};
@@ -113,6 +114,18 @@ impl SocketlessServices {
             return Ok(());
         }
         Memory::open(&self.pins)?.visit(visit)
+    }
+
+    /// Forgets the flows of `connections`. Blocks.
+    ///
+    /// # Errors
+    /// If the maps cannot be opened.
+    pub fn forget(&self, connections: &Connections) -> std::io::Result<()> {
+        let mut memory = Memory::open(&self.pins)?;
+        for connection in connections.iter() {
+            memory.forget(&Service { at: connection.service, protocol: protocol::TCP }, connection.client);
+        }
+        Ok(())
     }
 
     /// Finds the services in `served` that have no socket here, and makes the filter remember their flows. Returns the

@@ -178,7 +178,27 @@ fn waiting_clients_of_a_container_are_reset() -> Result<()> {
     let _servers = Servers::echo_tcp_in(inner.namespaces(), service)?;
     apply(&farm, "kind = 'farm'\nhold = '0s'")?;
     await_flows(&farm, service)?;
-    cut_and_check(&farm, open(&farm, [service].into_iter())?, Duration::ZERO)
+    cut_and_drain(&farm, open(&farm, [service].into_iter())?)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_server_that_returns_keeps_no_connection_that_was_reset() -> Result<()> {
+    let farm = Farm::up("reset-back", Mode::Directed)?;
+    let _servers = echo_servers(&farm)?;
+    apply(&farm, "kind = 'farm'\nhold = '0s'")?;
+    cut_and_drain(&farm, open(&farm, services())?)
+}
+
+/// Cuts off the node of the first connection until its clients are reset. Its next drain must have nothing to wait for.
+fn cut_and_drain(farm: &Farm, talks: Vec<Talk>) -> Result<()> {
+    let (victim, nodes) = (talks[0].node, farm.nodes().collect::<Vec<_>>());
+    cut_and_check(farm, talks, Duration::ZERO)?;
+    farm.heal(victim)?;
+    let others = farm.others(victim);
+    farm.await_status(others[0], "it has its share again", LIMIT, |status| status.settled(MODULE, &nodes))?;
+    farm.farmctl(others[0], &["node", "maintenance", "on", &victim.to_string()])?;
+    farm.await_status(others[0], "it is drained", LIMIT, |status| status.settled(MODULE, &others)).map(drop)
 }
 
 #[test]

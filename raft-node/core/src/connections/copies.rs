@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use super::settled::Settled;
 use super::{Connection, Connections};
 use crate::id::{Epoch, NodeId};
-use crate::model::{BucketState, Module, Phase, Protocol};
 use crate::state::ClusterState;
-use crate::table::bucket_of;
 
 /// The difference between two versions of a list.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -70,20 +69,16 @@ impl Copies {
         if since == state.epoch {
             return Vec::new();
         }
-        let is_settled = |bucket: &BucketState| bucket.phase == Phase::Stable && bucket.changed > since;
-        let modules: Vec<&Module> =
-            state.modules.values().filter(|module| module.assignment.iter().any(is_settled)).collect();
+        let settled = Settled::since(since, state);
         let mut holders = Vec::new();
         for (holder, list) in &mut self.lists {
             let mut mine = Vec::new();
             let mut stays = |connection: Connection| {
-                let found = modules.iter().find_map(|module| bucket(state, module, connection));
-                let owner =
-                    found.filter(|b| is_settled(b)).and_then(|b| b.current).filter(|owner| owner != holder);
+                let owner = settled.owner(connection).filter(|owner| owner != holder);
                 mine.extend((owner == Some(me)).then_some(connection));
                 owner.is_none()
             };
-            if !modules.is_empty() {
+            if !settled.is_empty() {
                 list.open.retain(&mut stays);
                 list.lost.retain(&mut stays);
             }
@@ -102,12 +97,4 @@ impl Copies {
     pub fn take(&mut self, holder: NodeId) -> Connections {
         self.lists.get_mut(&holder).map(|list| std::mem::take(&mut list.settled)).unwrap_or_default()
     }
-}
-
-/// The bucket of a connection to `module`. A connection does not show its VLAN, so the first service with its address counts.
-fn bucket<'a>(state: &ClusterState, module: &'a Module, connection: Connection) -> Option<&'a BucketState> {
-    let mut vips = module.vips.keys().filter(|vip| vip.ip == connection.service.ip());
-    let service = vips.find_map(|vip| module.service_at(*vip, Protocol::Tcp, connection.service.port()))?;
-    let criterion = module.services.get(&service)?.criterion;
-    module.assignment.get(bucket_of(state, connection.client, criterion).index())
 }

@@ -2,11 +2,14 @@
 //! clients of the previous one (docs/adr/0045).
 
 mod copies;
+mod settled;
+mod stranded;
 
 use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::collections::BTreeMap;
 
 pub use copies::{Copies, Update};
+pub use stranded::Stranded;
 
 /// The most connections in the list of one server: 2.5 MiB.
 const LIST_MAX: usize = 1 << 17;

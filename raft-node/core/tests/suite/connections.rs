@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use farm_core::connections::{Census, Connection, Connections, Copies, Update, limit};
+use farm_core::connections::{Census, Connection, Connections, Copies, Stranded, Update, limit};
 use farm_core::id::{Epoch, NodeId};
 use farm_core::model::{
     BUCKETS, BucketState, Criterion, Mode, Module, ModuleKind, ModuleName, Phase, Protocol,
@@ -109,6 +109,25 @@ fn an_update_of_another_version_changes_nothing() {
     copies.update(DEAD, whole(6, list([1])));
     assert!(!copies.update(DEAD, update));
     assert_eq!(taken(&mut copies, &state(4, Phase::Stable, |_| (None, ME))), list([1]));
+}
+
+#[test]
+fn a_server_releases_only_the_connections_that_it_had_when_it_lost_their_bucket() {
+    let mut stranded = Stranded::default();
+    let mut follow = |epoch: u64, phase: Phase, owners: (Option<NodeId>, NodeId), open: Connections| {
+        stranded.follow(&state(epoch, phase, |_| owners), ME, &open)
+    };
+    assert_eq!(follow(1, Phase::Activate, (Some(ME), OTHER), list(1..5)), list([]));
+    assert_eq!(
+        follow(2, Phase::Stable, (None, ME), list(1..5)),
+        list([]),
+        "it returned within the hold time"
+    );
+    assert_eq!(follow(3, Phase::Stable, (None, OTHER), list(1..5)), list([]));
+    assert_eq!(follow(4, Phase::Stable, (None, DEAD), list(1..5)), list([]));
+    assert_eq!(follow(5, Phase::Move, (Some(DEAD), ME), list(1..9)), list([]));
+    assert_eq!(follow(6, Phase::Stable, (None, ME), list(2..9)), list(2..5));
+    assert_eq!(follow(7, Phase::Stable, (None, ME), list(2..9)), list([]));
 }
 
 #[test]

@@ -6,12 +6,13 @@
 mod listing;
 mod sharing;
 
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use farm_consensus::Cluster;
 use farm_core::code::EventCode;
-use farm_core::connections::{Connection, Connections, Copies};
+use farm_core::connections::{Connection, Connections, Copies, Stranded};
 use farm_core::fact;
 use farm_core::id::{Epoch, NodeId};
 use farm_core::lease::Timing;
@@ -19,7 +20,9 @@ use farm_host::tickle::Tickler;
 use farm_lease::LeaseHandle;
 use farm_proto::v1;
 use farm_telemetry::journal::Journal;
+use farm_traffic::SocketlessServices;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -39,6 +42,8 @@ const PAUSE: Duration = Duration::from_millis(1);
 const PUBLISHED_WITHIN: Duration = Duration::from_secs(1);
 /// Within this time, a server that serves has reported the last connections of its drain as closed.
 const REPORTED_WITHIN: Duration = Duration::from_millis(400);
+
+type SendAck = fn(&Tickler, Connection, u32) -> io::Result<()>;
 
 /// This server's copies of the lists of the others.
 #[derive(Clone)]
@@ -78,6 +83,10 @@ pub struct Resets {
     pub lease: LeaseHandle,
     /// The journal.
     pub journal: Journal,
+    /// The connections of this server.
+    pub own: watch::Receiver<Arc<Connections>>,
+    /// Those of them that have no socket here.
+    pub socketless: Arc<SocketlessServices>,
     /// The connections of the other servers.
     pub lists: Lists,
     /// Which of them this server reaches as a client would.
@@ -88,11 +97,17 @@ impl Resets {
     /// Follows the state until Raft ends.
     pub async fn run(self) {
         let (mut states, mut running) = (self.cluster.states(), JoinSet::new());
+        let mut stranded = Stranded::default();
         loop {
             let snapshot = states.borrow_and_update().clone();
             let holders = self.lists.lock().follow(&snapshot.state, self.cluster.me());
             for holder in holders {
                 running.spawn(self.clone().reset(holder, snapshot.state.epoch));
+            }
+            let own = self.own.borrow().clone();
+            let returned = stranded.follow(&snapshot.state, self.cluster.me(), &own);
+            if !returned.is_empty() {
+                running.spawn(self.clone().release(returned));
             }
             while running.try_join_next().is_some() {}
             if states.changed().await.is_err() {
@@ -108,11 +123,11 @@ impl Resets {
         }
         // With an older table, the filter would forward the answers to the previous owner.
         let _ = timeout(PUBLISHED_WITHIN, self.published(epoch)).await;
-        let connections = Arc::new(self.lists.lock().take(holder));
+        let connections = self.lists.lock().take(holder);
         if connections.is_empty() {
             return;
         }
-        let (start, count) = (Instant::now(), connections.len());
+        let count = connections.len();
         let text = fact!(
             "clients_reset",
             "resetting the connections that {name} no longer serves: {count}",
@@ -120,14 +135,7 @@ impl Resets {
             count
         );
         self.journal.note_about(EventCode::ClientsReset, &name, text, "");
-        let (mut sequence, mut failure) = (0_u32, None);
-        for at in ROUNDS {
-            sleep_until(start + Duration::from_millis(at)).await;
-            sequence = sequence.wrapping_add(SEQUENCE_STEP);
-            let (lease, connections) = (self.lease.clone(), connections.clone());
-            failure = spawn_blocking(move || send_round(&lease, &connections, sequence)).await.ok().flatten();
-        }
-        if let Some(error) = failure {
+        if let Some(error) = self.tickle(connections, Tickler::send).await {
             let text = fact!(
                 "clients_not_reset",
                 "some clients may still wait for {name}, because no packet could be sent to them: {error}; check the routes, \
@@ -137,6 +145,30 @@ impl Resets {
             );
             self.journal.note(EventCode::ClientsNotReset, text);
         }
+    }
+
+    /// Makes the clients reset this server's ends of the connections that they no longer have.
+    async fn release(self, connections: Connections) {
+        // Address translation would keep such an ACK from a container.
+        let (socketless, flows) = (self.socketless.clone(), connections.clone());
+        let failure = spawn_blocking(move || socketless.forget(&flows)).await.ok().and_then(Result::err);
+        if let Some(error) = self.tickle(connections, Tickler::send_here).await.or(failure) {
+            tracing::warn!(%error, "connections without a client may stay open");
+        }
+    }
+
+    /// Sends all rounds, and returns an error of the last one.
+    async fn tickle(&self, connections: Connections, send: SendAck) -> Option<io::Error> {
+        let (start, connections) = (Instant::now(), Arc::new(connections));
+        let (mut sequence, mut failure) = (0_u32, None);
+        for at in ROUNDS {
+            sleep_until(start + Duration::from_millis(at)).await;
+            sequence = sequence.wrapping_add(SEQUENCE_STEP);
+            let (lease, connections) = (self.lease.clone(), connections.clone());
+            let round = move || send_round(&lease, &connections, sequence, send);
+            failure = spawn_blocking(round).await.ok().flatten();
+        }
+        failure
     }
 
     /// Whether `node` answers probes, and is known to hold a lease. Only an elector knows the latter.
@@ -154,8 +186,13 @@ impl Resets {
     }
 }
 
-/// Sends one ACK to each client, and returns the last error. Blocks.
-fn send_round(lease: &LeaseHandle, connections: &Connections, sequence: u32) -> Option<std::io::Error> {
+/// Calls `send` for each connection, and returns the last error. Blocks.
+fn send_round(
+    lease: &LeaseHandle,
+    connections: &Connections,
+    sequence: u32,
+    send: SendAck,
+) -> Option<io::Error> {
     let (mut rest, mut failure) = (connections.iter(), None);
     loop {
         let burst: Vec<Connection> = rest.by_ref().take(BURST).collect();
@@ -165,7 +202,9 @@ fn send_round(lease: &LeaseHandle, connections: &Connections, sequence: u32) -> 
         }
         for of_vip in burst.chunk_by(|a, b| a.service.ip() == b.service.ip()) {
             let error = match Tickler::open(of_vip[0].service.ip()) {
-                Ok(tickler) => of_vip.iter().fold(None, |last, c| tickler.send(*c, sequence).err().or(last)),
+                Ok(tickler) => {
+                    of_vip.iter().fold(None, |last, c| send(&tickler, *c, sequence).err().or(last))
+                }
                 Err(error) => Some(error),
             };
             failure = error.or(failure);
