@@ -302,8 +302,10 @@ impl View<'_> {
         if self.state.maintenance.get(&node).is_some_and(|maintenance| maintenance.no_drain) {
             return Span::ZERO;
         }
-        // The application of an exclusive module has stopped before its buckets move.
-        let said = self.state.modules.get(module).and_then(|m| m.exclusive().map(|_| Span::ZERO).or(m.drain));
+        // The application of a mirror or of an exclusive module has stopped before its buckets move.
+        let has_moved = |m: &Module| m.mirror.is_some() || m.exclusive().is_some();
+        let said =
+            self.state.modules.get(module).and_then(|m| has_moved(m).then_some(Span::ZERO).or(m.drain));
         said.unwrap_or(self.controller.patience.drain)
     }
 
@@ -321,9 +323,7 @@ impl View<'_> {
         } else {
             presence.idle_since(node).filter(|_| self.observed.heard.get(&node).is_none_or(|h| !h.leased))
         }?;
-        // The application of a mirror runs on another server by now.
-        let hold = module.mirror.as_ref().map(|_| Span::ZERO).or(module.hold);
-        let hold = hold.unwrap_or(self.controller.patience.hold);
+        let hold = module.hold.unwrap_or(self.controller.patience.hold);
         // After an outage of the whole network the nodes return one by one, so a hold that ended during it begins again.
         let resumed = presence.started().max(deaf_until);
         let from = if failed_at + hold > resumed { failed_at } else { resumed };

@@ -160,6 +160,17 @@ fn the_connections_of_a_lost_primary_are_given_up_with_the_takeover() {
 }
 
 #[test]
+fn connections_that_outlive_a_swap_are_not_drained() {
+    let mut farm = Farm::running(None);
+    farm.server(A).busy = true;
+    farm.commit(farm.0.state().swap(&web()).unwrap().body);
+    farm.take_over(B);
+    farm.0.run(200);
+    assert_eq!(farm.0.accepting().get(&farm.id(B)), Some(&4));
+    assert!(farm.0.unsettled().is_empty(), "{}", farm.0.tail());
+}
+
+#[test]
 fn a_mirror_waits_for_the_end_of_a_rolling_upgrade() {
     let mut state = World::new(3, 4).state();
     let body = define(outline(&state, ["node2", "node3"], None));
