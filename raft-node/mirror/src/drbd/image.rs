@@ -14,6 +14,20 @@ use nix::errno::Errno;
 use rustix::fs::{IFlags, Mode, OFlags, ioctl_getflags, ioctl_setflags};
 
 use crate::error::{At, Result, quoted};
+use crate::tool::{command, run};
+
+/// Makes the loop device `backing` use the page cache, if its direct writes would ignore the attribute.
+pub(super) fn avoid_unsafe_direct_io(backing: &Path) -> Result<()> {
+    if direct_io_is_synchronous(&super::kernel::release()) {
+        return Ok(());
+    }
+    run(command("losetup").arg("--direct-io=off").arg(backing)).map(drop)
+}
+
+/// Since Linux 6.0 (91b94c5d6ae5). The version decides, because the kernel does not report whether a write was flushed.
+fn direct_io_is_synchronous(release: &str) -> bool {
+    release.split('.').next().and_then(|major| major.parse::<u32>().ok()).is_some_and(|major| major >= 6)
+}
 
 /// Flushes `image`, and makes each later write wait for the disk. This also affects a loop device that has it open.
 pub(super) fn make_synchronous(image: &Path) -> Result<()> {
@@ -71,4 +85,18 @@ fn unsupported(path: &Path) -> Problem {
         path = path.display()
     );
     Problem::new("mirror_no_engine", fact, format!("findmnt --target {}", quoted(path)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn direct_io_is_trusted_from_linux_6_on() {
+        assert_eq!(
+            ["5.15.0-91-generic", "5.14.0-503.el9.x86_64", ""].map(direct_io_is_synchronous),
+            [false; 3]
+        );
+        assert_eq!(["6.0.0", "6.1.0-40-amd64", "10.2"].map(direct_io_is_synchronous), [true; 3]);
+    }
 }

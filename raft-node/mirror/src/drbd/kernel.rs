@@ -49,16 +49,20 @@ impl Version {
     }
 }
 
+/// As `uname -r` prints it; empty if it is unknown.
+pub(super) fn release() -> String {
+    fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim().to_owned()
+}
+
 /// Loads the module, and checks that Farm can use it.
 pub(crate) fn check() -> Result<()> {
     if let Err(cause) = load_module("drbd") {
-        let read = |path| fs::read_to_string(path).unwrap_or_default();
-        let release = read("/proc/sys/kernel/osrelease");
-        let (installer, package) = module_package(&read("/etc/os-release"), release.trim());
+        let (system, release) = (fs::read_to_string("/etc/os-release").unwrap_or_default(), release());
+        let (installer, package) = module_package(&system, &release);
         let fact = fact!(
             "drbd_missing",
             "the kernel {release} cannot load DRBD; install the package {package}, or set engine = \"md\" in module.toml ({cause})",
-            release = release.trim(),
+            release,
             package,
             cause = cause.observed()
         );

@@ -54,6 +54,7 @@ impl Drbd {
     pub fn open(config: EngineConfig) -> Result<Self> {
         let resource = Resource::new(Version::loaded()?, &config);
         kernel::ensure_minor_is_ours(resource.minor, &config.backing)?;
+        image::avoid_unsafe_direct_io(&config.backing)?;
         let failure_marker = config.directory.join("disk-failed");
         let has_failed = failure_marker.try_exists().at(&failure_marker)?.into();
         let events = Events::new(resource.events(), config.changed);
