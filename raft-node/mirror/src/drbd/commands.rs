@@ -34,6 +34,9 @@ const NET_OPTIONS: &[&str] = &[
 /// never yields below that rate, so it must be a small part of what a slow disk can write synchronously.
 const RESYNC_OPTIONS: &str = "--resync-rate=100M --c-max-rate=1G --c-min-rate=4M --c-fill-target=1M";
 
+/// Each write of a secondary is durable when it completes, so a flush between two writes would only delay the next one.
+const DISK_OPTIONS: &str = "--on-io-error=detach --disk-flushes=no";
+
 const FENCING: &str = "--fencing=resource-and-stonith";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -182,9 +185,7 @@ impl Resource {
         let steps = [
             format!("new-resource {name} {resource_options}"),
             format!("new-minor {name} {minor} 0"),
-            format!(
-                "attach {minor} {disk} {disk} internal --size={kib}k --on-io-error=detach {disk_options}"
-            ),
+            format!("attach {minor} {disk} {disk} internal --size={kib}k {DISK_OPTIONS} {disk_options}"),
         ];
         steps.map(|step| self.setup(step))
     }

@@ -36,15 +36,18 @@ fn measure(mirror: &mut Mirror, sector_size: u32) -> Result<()> {
     for delay in FLUSH_MILLISECONDS {
         [&mirror.primary, &mirror.secondary].iter().try_for_each(|machine| machine.delay_flushes(delay))?;
         for (name, writers, arguments) in LOADS {
-            let time = |attribute, option| {
+            let time = |attribute, option, flushes| {
                 mirror.secondary.ask(&format!("sh chattr {attribute} {IMAGE}; sync"))?;
+                mirror
+                    .secondary
+                    .ask(&format!("sh drbdsetup disk-options /dev/drbd[0-9]* --disk-flushes={flushes}"))?;
                 mirror
                     .primary
                     .ask(&format!("sh chattr {attribute} {IMAGE}; mount -o remount,{option} {DATA}; sync"))?;
                 write(mirror, writers, arguments)
             };
-            let ratios =
-                (0..RUNS).map(|_| Ok(time("-S", "barrier")?.div_duration_f64(time("+S", "nobarrier")?)));
+            let ratios = (0..RUNS)
+                .map(|_| Ok(time("-S", "barrier", "yes")?.div_duration_f64(time("+S", "nobarrier", "no")?)));
             let mut ratios = ratios.collect::<Result<Vec<_>>>()?;
             ratios.sort_by(f64::total_cmp);
             let [lowest, median, highest] = [0, RUNS / 2, RUNS - 1].map(|rank| ratios[rank]);
