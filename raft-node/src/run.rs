@@ -51,6 +51,7 @@ const SMALL_MESSAGE_MAX: usize = 16 << 10;
 pub fn run(config: &Path, role: Option<RoleName>) -> Result<(), Problem> {
     let config = Config::load(config, role)?;
     init_logs();
+    farm_host::huge_pages::refuse();
     if let Err(degraded) = realtime::lock_memory() {
         tracing::warn!("{degraded}");
     }

@@ -30,6 +30,7 @@ pub mod established;
 pub mod export;
 pub mod fdb;
 pub mod handshake;
+pub mod huge_pages;
 pub mod installed;
 pub mod links;
 pub mod multicast;

@@ -80,7 +80,8 @@ impl Script {
 
     fn start(self) -> std::io::Result<Child> {
         let (out, err) = (self.output.try_clone()?, self.output);
-        Command::new("/bin/sh")
+        let mut command = Command::new("/bin/sh");
+        command
             .args(["-c", ENTER])
             .arg(&self.cgroup)
             .arg(&self.program)
@@ -92,8 +93,8 @@ impl Script {
             .stdin(Stdio::null())
             .stdout(Stdio::from(out))
             .stderr(Stdio::from(err))
-            .process_group(0)
-            .spawn()
+            .process_group(0);
+        crate::huge_pages::allowing(|| command.spawn())
     }
 }
 

@@ -101,6 +101,17 @@ async fn a_script_has_its_arguments_its_environment_and_nothing_else() {
 }
 
 #[tokio::test]
+async fn a_script_may_use_the_huge_pages_that_the_daemon_refuses() {
+    const SETTING: &str = "grep THP_enabled /proc/self/status";
+    let place = Place::new("huge");
+    place.run(SETTING, LONG).await;
+    let usual = place.output();
+    farm_host::huge_pages::refuse();
+    place.run(SETTING, LONG).await;
+    assert_eq!(place.output(), usual);
+}
+
+#[tokio::test]
 async fn what_cannot_be_run_says_so() {
     let place = Place::new("norun");
     let missing = place.script(place.file("missing"), LONG).run().await;
