@@ -64,7 +64,7 @@ pub enum Profile {
     Standard,
     /// 250 ms / 2 s / 1–2 s.
     Virtual,
-    /// 5 ms / 20 ms / 75–150 ms, for dedicated servers on one switch.
+    /// 5 ms / 18 ms / 75–150 ms, for dedicated servers on one switch.
     Instant,
 }
 

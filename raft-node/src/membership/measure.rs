@@ -16,7 +16,7 @@ const WRITES: usize = 50;
 /// A stall or write beyond this share of a profile's lease would cost renewals: three may be lost, so a quarter.
 const SHARE_OF_LEASE: u32 = 4;
 /// The profile `instant` needs a wider margin, because a short measurement misses the rare stalls that it does not tolerate.
-const SHARE_OF_INSTANT_LEASE: u32 = 10;
+const SHARE_OF_INSTANT_LEASE: u32 = 9;
 /// The other profiles that have requirements for the machine, the strictest first.
 const DEMANDING: [Profile; 2] = [Profile::Fast, Profile::Standard];
 

@@ -30,7 +30,7 @@ impl Timing {
     #[must_use]
     pub const fn of(profile: Profile) -> Self {
         let (renewal, lease, election_min, election_max) = match profile {
-            Profile::Instant => (5, 20, 75, 150),
+            Profile::Instant => (5, 18, 75, 150),
             Profile::Fast => (25, 100, 75, 150),
             Profile::Standard => (100, 500, 300, 600),
             Profile::Virtual => (250, 2_000, 1_000, 2_000),
@@ -77,7 +77,7 @@ mod tests {
     fn the_wait_of_each_profile_is_the_documented_one() {
         let waits = [Profile::Instant, Profile::Fast, Profile::Standard, Profile::Virtual]
             .map(|p| wait(Timing::of(p).lease).as_millis());
-        assert_eq!(waits, [30, 128, 617, 2_450]);
+        assert_eq!(waits, [27, 128, 617, 2_450]);
     }
 
     #[test]
