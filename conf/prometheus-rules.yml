@@ -67,10 +67,12 @@ groups:
           summary: "The lease of {{ $labels.instance }} expired and was renewed: its machine or network pauses for longer than the timing profile allows"
           description: "farmctl cluster status"
 
+      # A whole lease of the profile instant is shorter than this margin.
       - alert: FarmLeaseMarginSmall
         expr: >-
           rate(farm_lease_margin_seconds_bucket{le="0.02"}[5m])
           / ignoring (le) rate(farm_lease_margin_seconds_count[5m]) > 0.01
+          and max_over_time(farm_lease_left_seconds[5m]) > 0.02
         for: 5m
         labels:
           severity: warning
