@@ -23,7 +23,7 @@ echo 'host all postgres 10.0.0.0/8 trust' >>pg_hba.conf
 echo 'CREATE TABLE IF NOT EXISTS ledger (entry text)' |
     setpriv --reuid postgres --regid postgres --init-groups /usr/lib/postgresql/*/bin/postgres --single -D "$PWD" postgres"#;
 
-const MARIADB: &str = r"systemctl disable --now mariadb mariadb.socket mariadb-extra.socket
+const MARIADB: &str = r"systemctl disable --now mariadb mariadb.socket
 cd /etc/mysql
 printf '%s\n' '[mysqld]' 'bind-address = *' skip-name-resolve 'init-file = /etc/mysql/lab.sql' >mariadb.conf.d/99-lab.cnf
 printf '%s;\n' 'CREATE DATABASE IF NOT EXISTS lab' 'CREATE TABLE IF NOT EXISTS lab.ledger (entry text)' \
