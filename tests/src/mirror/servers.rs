@@ -45,13 +45,13 @@ impl Servers {
         self.install()?;
         self.lab.start_farmd(WITNESS)?;
         self.farmctl(Place::Node(1), &format!("cluster init --profile {profile}"))?;
+        self.await_rest()?;
         self.join(Place::Node(2), "server")?;
         self.join(WITNESS, "witness")
     }
 
     /// Invites `node` on `node1`, and waits until it votes.
     pub(super) fn join(&self, node: Place, role: &str) -> Result<()> {
-        self.await_rest()?;
         let invitation = self.farmctl(Place::Node(1), &format!("node invite --role {role}"))?;
         self.farmctl(node, invitation.trim_start_matches("farmctl"))?;
         self.await_rest()

@@ -41,7 +41,7 @@ pub(super) fn postgresql(servers: &Servers, engine: Engine) -> Result<()> {
     let mirror = Mirror::start(Module::define(servers, Application::Postgresql, engine)?)?;
     let Roles { primary, secondary } = mirror.await_recovery()?;
     POSTGRESQL.upgrade_both(&mirror.module, [primary, secondary])?;
-    mirror.await_recovery()?;
+    let Roles { primary, secondary } = mirror.await_recovery()?;
 
     // Both servers are in an upgrade that does not end, and the primary loses power.
     servers
