@@ -62,15 +62,17 @@ impl ActiveKeeper {
             Request::StopStart => fact!("request_stopstart", "stopstart"),
             Request::Stop => fact!("request_stop", "stop"),
         };
+        let automatic = |request: Request| {
+            fact!("life_automatic", "{request} because {why}", request = asked(request), why = self.why)
+        };
         match self.life.cause() {
             // The cause that was saved before the daemon restarted.
             None => self.why.clone(),
             Some(Cause::Asked(request, By::Hand | By::Haste)) => {
                 fact!("life_requested", "{request} was requested", request = asked(request))
             }
-            Some(Cause::Asked(request, By::Automatism)) => {
-                fact!("life_automatic", "{request} because {why}", request = asked(request), why = self.why)
-            }
+            Some(Cause::Asked(request, By::Automatism)) => automatic(request),
+            Some(Cause::Failed(_)) if self.life.is_open() => automatic(Request::StopStart),
             Some(Cause::TooOften) => {
                 let max = self.newest.definition.maxloop;
                 let cause = fact!(
