@@ -63,7 +63,7 @@ fn await_active(farm: &Farm, servers: &[Place]) -> Result<Place> {
     // The shares change with Prepare, in which the previous server still takes new clients.
     shell::await_value("the address has moved", LIMIT, || {
         let (client, service) = ((Place::Client.address(), 40_000).into(), Service::tcp(VIP, ECHO.port()));
-        let phase = farm.explain(ONE, client, service)?.phase;
+        let phase = farm.explain(THREE, client, service)?.phase;
         Ok(["activate", "stable"].contains(&phase.as_str()).then_some(()))
     })?;
     farm.await_applied()?;
