@@ -283,19 +283,34 @@ impl Goal {
     #[must_use]
     pub fn steps<'a>(&'a self, status: &'a v1::StatusResponse, now_ms: u64) -> Vec<Step<'a>> {
         let mut steps: Vec<_> = self.nodes.iter().map(|name| self.step(status, name, now_ms)).collect();
-        let awaits_active = standby::named(status, &self.module).is_some_and(|(module, standby)| {
-            (!standby.active.is_empty() || !standby.ready.is_empty()) && !standby::is_served(status, module)
-        });
-        let needs_primary = matches!(self.action, LongAction::Start | LongAction::Restart | LongAction::Kill)
-            && (awaits_active
-                || MirrorView::named(status, &self.module).is_some_and(|mirror| mirror.active().is_none()));
+        let starts = matches!(self.action, LongAction::Start | LongAction::Restart | LongAction::Kill);
         // After a failure, no primary is going to come.
-        if needs_primary && steps.iter().all(|step| step.progress != Progress::Failed) {
+        if starts
+            && steps.iter().all(|step| step.progress != Progress::Failed)
+            && let Some(missing) = self.missing_primary(status)
+        {
             for step in steps.iter_mut().filter(|step| step.progress == Progress::Done) {
-                *step = running(Reason::NoPrimary);
+                *step = missing.clone();
             }
         }
         steps
+    }
+
+    /// Why the application is not up on the server that is to run it. After a failover, that is none of `nodes`.
+    fn missing_primary<'a>(&self, status: &'a v1::StatusResponse) -> Option<Step<'a>> {
+        if let Some((module, standby)) = standby::named(status, &self.module) {
+            let is_expected = !standby.active.is_empty() || !standby.ready.is_empty();
+            return (is_expected && !standby::is_served(status, module)).then(|| running(Reason::NoPrimary));
+        }
+        let mirror = MirrorView::named(status, &self.module)?;
+        if let Some(life) = mirror.fails_on_both().filter(|life| life.failed) {
+            return Some(settled(life, false));
+        }
+        mirror
+            .active()
+            .and_then(|server| server.life)
+            .is_none_or(in_transition)
+            .then(|| running(Reason::NoPrimary))
     }
 
     fn step<'a>(&'a self, status: &'a v1::StatusResponse, name: &str, now_ms: u64) -> Step<'a> {

@@ -102,6 +102,13 @@ impl<'a> MirrorView<'a> {
         self.servers.into_iter().filter(counts).find(|server| server.life.is_some_and(runs_application))
     }
 
+    /// The state of the primary, if the application has failed there and on its peer.
+    #[must_use]
+    pub fn fails_on_both(&self) -> Option<&'a v1::ModuleLife> {
+        let primary = self.server(&self.agreed.primary)?;
+        primary.life.filter(|_| primary.replica().is_some_and(|replica| replica.fails_on_both))
+    }
+
     /// The secondary, if it could take over now.
     #[must_use]
     pub fn standby(&self) -> Option<MirrorServer<'a>> {

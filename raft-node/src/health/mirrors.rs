@@ -240,14 +240,13 @@ fn full(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
 }
 
 fn fails_on_both(mirror: &MirrorView<'_>) -> Option<v1::Condition> {
-    let primary = mirror.server(&mirror.agreed.primary)?;
-    let (module, life) = (mirror.name, primary.life?);
-    primary.replica()?.fails_on_both.then(|| {
+    let module = mirror.name;
+    mirror.fails_on_both().map(|life| {
         let cause = fact!(
             "mirror_fails",
             "{module} fails on both servers, so it stays on {node}: {cause}",
             module,
-            node = primary.name,
+            node = mirror.agreed.primary,
             cause = fact_from_wire(&life.cause, life.coded_cause.as_ref())
         );
         condition(ConditionCode::MirrorFails, module, cause, &format!("farmctl module mount {module}"))

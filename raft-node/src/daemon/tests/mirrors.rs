@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use farm_mirror::Disk;
 use farm_proto::v1::farm_server::Farm;
 use farm_proto::v1::{self, LifeStatus, ModuleAction, Place};
+use farm_view::goal::{Goal, LongAction, Progress};
 
 use super::trio::{A, B, MODULE, NAMES, Trio, WITNESS, local};
 
@@ -278,11 +279,19 @@ fn broken_on_both() -> Trio {
     }
     trio.control(Some(A), ModuleAction::Restart);
     trio.until(|trio| trio.calls(B).ends_with("start_prim"));
+    trio.until_in(A, Place::Second);
+    assert_eq!(restart_progress(&trio), Progress::Running);
     trio.print(B, "shop.conf: syntax error");
     trio.set(B, "hold-start_prim", false);
     trio.until(|trio| trio.life(B).failed && fails_on_both(trio, B));
-    trio.until_in(A, Place::Second);
+    trio.until(|trio| restart_progress(trio) == Progress::Failed);
     trio
+}
+
+/// What `module restart --wait` makes of a restart on `a`.
+fn restart_progress(trio: &Trio) -> Progress {
+    let status = trio.call(A, async |api| api.status(local(v1::StatusRequest::default())).await);
+    Goal::on(LongAction::Restart, MODULE, NAMES[A]).check(&status).progress
 }
 
 #[test]
