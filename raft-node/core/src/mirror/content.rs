@@ -59,10 +59,14 @@ impl Objection {
     #[must_use]
     pub fn to(own: Option<&Measured>, peer: Option<&Measured>) -> Option<Self> {
         let is_restored = own.is_some_and(|own| own.is_restored);
-        let (Some(Measured { parts: own, .. }), Some(Measured { parts: peer, .. })) = (own, peer) else {
+        let (Some(Measured { parts: own, .. }), Some(other @ Measured { parts: peer, .. })) = (own, peer)
+        else {
             return Some(if is_restored { Self::Refusal } else { Self::Question });
         };
-        let has_missed_writes = own.iter().zip(peer).any(|(own, peer)| own.changed_s < peer.changed_s);
+        // Any write makes restored files look new, so their times count only against other restored files.
+        let has_missed_writes = own.iter().zip(peer).any(|(own, peer)| {
+            own.changed_s < peer.changed_s || (!other.is_restored && own != peer && peer.bytes > 0)
+        });
         if (is_restored && has_missed_writes) || Content::is_older(own, peer, SETUP_SECONDS) {
             return Some(Self::Refusal);
         }
@@ -94,7 +98,9 @@ mod tests {
             (installed, used, false, Some(Refusal)),
             (edited, used, false, Some(Refusal)),
             (edited, copy(40, 11, 10), true, Some(Refusal)),
+            (copy(99, 2 * LATER, 2 * LATER), used, true, Some(Refusal)),
             (used, used, true, None),
+            (used, Default::default(), true, None),
         ] {
             let own = Measured { parts: own.into(), is_restored };
             let peer = Measured { parts: peer.into(), is_restored: false };

@@ -1,12 +1,13 @@
 //! Shows both copies of a mirror to the person who chooses one, and warns before the older one wins.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use farm_core::mirror::{Content, Data, Measured, Mirror, Objection, Side};
 use farm_core::model::ModuleName;
 use farm_core::state::ClusterState;
 use farm_core::time::UnixTime;
-use farm_core::{Fact, fact};
+use farm_core::{Fact, Problem, fact};
 use farm_module::Definition;
 use farm_proto::v1;
 use farm_supervisor::Modules;
@@ -67,6 +68,14 @@ pub(super) async fn compare(
             node,
             peer
         )
+    } else if known[0].is_some_and(|copy| copy.is_restored) {
+        fact!(
+            "copies_restored",
+            "{node} got its files from before a removed mirror back: {module} would start without the changes that only {peer} has",
+            node,
+            peer,
+            module
+        )
     } else {
         fact!(
             "copies_older",
@@ -83,6 +92,48 @@ pub(super) async fn compare(
         warning: (objection == Some(Objection::Refusal)).then_some(reason),
         peer_may_be_newer,
     }
+}
+
+/// Refuses to add the directories at the positions `added` with the files of the primary, if the secondary's are much newer.
+pub(super) async fn ensure_added_are_recent(
+    handles: &Handles,
+    state: &ClusterState,
+    definition: &Definition,
+    [primary, node]: [&str; 2],
+    added: &[(usize, &PathBuf)],
+) -> Result<(), Problem> {
+    let request = v1::PreflightRequest {
+        module: definition.name.0.clone(),
+        files: definition.files.pack().into(),
+        measure: true,
+        ..Default::default()
+    };
+    let answers = tokio::join!(
+        measure(handles, state, primary, request.clone()),
+        measure(handles, state, node, request)
+    );
+    for &(position, path) in added {
+        let part = |copy: Measured| Measured {
+            parts: Vec::from_iter(copy.parts.get(position).copied()),
+            is_restored: false,
+        };
+        let [own, other] = [&answers.0, &answers.1].map(|answer| answer.clone().map(part));
+        if own.is_err()
+            || other.is_err()
+            || Objection::to(own.as_ref().ok(), other.as_ref().ok()) == Some(Objection::Refusal)
+        {
+            let fact = fact!(
+                "mirror_newer_on_secondary",
+                "{path} would get the files of {primary}, but those of the secondary {node} may be newer: swap first, or empty it on {node}",
+                path = path.display(),
+                primary,
+                node
+            );
+            let fact = Fact::sequence([fact, describe(primary, own), describe(node, other)]);
+            return Err(Problem::new("mirror_directory_unsuitable", fact, "farmctl module swap --help"));
+        }
+    }
+    Ok(())
 }
 
 async fn measure(

@@ -1,5 +1,7 @@
 //! Checks the network and the servers of a mirror before its definition is applied.
 
+use std::path::Path;
+
 use farm_core::command::Command;
 use farm_core::mirror::{Mirror, Side};
 use farm_core::model::ModuleName;
@@ -77,7 +79,8 @@ pub(in crate::api) async fn check(
         }
     }
     let filled = check_servers(handles, definition, &mirror.pair.servers).await?;
-    known.map_or(Ok(()), |known| ensure_primary_has_files(mirror, known, &filled))
+    let Some(known) = known else { return Ok(()) };
+    ensure_primary_has_files(handles, state, definition, mirror, known, &filled).await
 }
 
 /// The primary clears the engine's old metadata of one growth only.
@@ -95,23 +98,34 @@ fn ensure_grown(status: &v1::StatusResponse, module: &ModuleName) -> Result<(), 
 }
 
 /// An added directory gets the files of the primary. `filled` has the directories with files on each side.
-fn ensure_primary_has_files(
+async fn ensure_primary_has_files(
+    handles: &Handles,
+    state: &ClusterState,
+    definition: &Definition,
     mirror: &Mirror,
     known: &Replicate,
     filled: &[Vec<String>; 2],
 ) -> Result<(), Problem> {
     let Some(side) = mirror.ledger.record.map(|record| record.primary) else { return Ok(()) };
-    let is_added = |path: &str| known.directories.iter().all(|old| old.as_os_str() != path);
-    let Some(path) = filled[side.peer()].iter().find(|path| is_added(path) && !filled[side].contains(path))
-    else {
+    let [primary, node] = [side, side.peer()].map(|side| mirror.pair.servers[side].as_str());
+    let has_files = |side: Side, path: &Path| filled[side].iter().any(|filled| Path::new(filled) == path);
+    let directories = definition.replicate.iter().flat_map(|settings| &settings.directories).enumerate();
+    let added: Vec<_> = directories
+        .filter(|(_, path)| !known.directories.contains(path) && has_files(side.peer(), path))
+        .collect();
+    if added.is_empty() {
         return Ok(());
+    }
+    let Some((_, path)) = added.iter().find(|(_, path)| !has_files(side, path)) else {
+        return super::copies::ensure_added_are_recent(handles, state, definition, [primary, node], &added)
+            .await;
     };
     let fact = fact!(
         "mirror_files_on_secondary",
         "{path} would be empty, because only the secondary {node} has files there: copy them to {primary}, or swap first",
-        path,
-        node = mirror.pair.servers[side.peer()],
-        primary = mirror.pair.servers[side]
+        path = path.display(),
+        node,
+        primary
     );
     Err(Problem::new("mirror_directory_unsuitable", fact, "farmctl module swap --help"))
 }

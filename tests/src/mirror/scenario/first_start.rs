@@ -20,9 +20,10 @@ pub(super) fn old_data(servers: &Servers, engine: Engine) -> Result<()> {
     drop(judge);
     let again = Module { servers, name: module.name.clone(), application: module.application };
     module.remove()?;
+    one.run(&format!("echo >{DATA}/touched"))?;
 
     eventually("the mirror is applied again", || again.command(one, "apply"))?;
-    let shown = ["has older files than node2", "node1 has", "node2 has", "last changed at"];
+    let shown = ["from before a removed mirror", "node1 has", "node2 has", "last changed at"];
     expect_error(again.command(one, "prim node1 --wait"), &shown)?;
     expect_error(again.command(one, "prim node1 --force"), &shown)?;
     let chosen = again.command(one, "prim node2 --wait")?;

@@ -90,7 +90,9 @@ pub(super) fn grow(servers: &Servers, engine: Engine) -> Result<()> {
     module.set("directories", &format!("['{DATA}', '{ADDED}']"))?;
     secondary.run(&format!("mkdir {ADDED}; echo old >{ADDED}/file"))?;
     expect_error(apply_size(module, 160), &["mirror_directory_unsuitable", "secondary"])?;
-    primary.run(&format!("mkdir {ADDED}; echo new >{ADDED}/file"))?;
+    primary.run(&format!("mkdir {ADDED}; echo new >{ADDED}/file; touch -d 2020-02-02 {ADDED}/file"))?;
+    expect_error(apply_size(module, 160), &["mirror_directory_unsuitable", "may be newer", "2020-02-02"])?;
+    primary.run(&format!("touch {ADDED}/file"))?;
     apply_size(module, 160)?;
     eventually("the directory is mounted", || primary.run(&format!("mountpoint {ADDED}")))?;
     mirror.await_recovery()?;
