@@ -96,12 +96,15 @@ fn reason(name: &ModuleName, lives: &[Instance<'_>]) -> Option<(Fact, String)> {
             format!("farmctl module show {name}"),
         ));
     }
-    if let Some((node, life)) = first(|life| life.wanted) {
+    // A secondary starts no application, so it is named only if no other server is left.
+    let candidates: [fn(&v1::ModuleLife) -> bool; 2] =
+        [|life| life.wanted && life.place() != Place::Second, |life| life.wanted];
+    if let Some((starts, (node, life))) = candidates.into_iter().find_map(|is| Some((is, first(is)?))) {
         return Some((
             fact!(
                 "starting_on",
                 "starting on {nodes}: {progress}",
-                nodes = all(|life| life.wanted),
+                nodes = all(starts),
                 progress = progress(life)
             ),
             log(node),
