@@ -23,6 +23,8 @@ type Rates = Vec<f64>;
 
 pub(super) fn report(module: &Module, roles: Roles, engine: Engine) -> Result<()> {
     let (servers, primary, vip) = (module.servers, roles.primary, Application::Postgresql.virtual_ip());
+    // In emulation, the renewals and probes of a faster profile take much of the processor.
+    servers.farmctl(primary.place, "cluster profile virtual")?;
     let mirrored = rates(servers, roles, "mirror", vip)?;
     module.encrypt(true)?;
     let encrypted = rates(servers, roles, "encrypted mirror", vip)?;
