@@ -54,8 +54,8 @@ all() {
             lab $release $engine refusals move-data resync force operate ledger campaign verify remove
             lab $release $engine interrupted-swap interrupted-failover
             lab $release $engine postgresql kill-primary freeze-primary blackout-secondary-first swap remove mariadb kill-primary swap remove share virtual-machine
-            lab $release $engine old-data busy-resync upgrade-postgresql upgrade-mariadb upgrade-samba
-            lab $release $engine full-volume grow interrupted-growth encryption
+            lab $release $engine old-data busy-resync upgrade-postgresql interrupted-upgrade upgrade-mariadb upgrade-samba
+            lab $release $engine broken-configuration full-volume grow interrupted-growth encryption
             lab $release $engine two-mirrors farm-client replace-secondary routed
             lab $release $engine router tie-break ledger kill-primary cut-from-peer isolate-primary blackout-outdated-first verify remove
         done
@@ -72,7 +72,8 @@ campaign() {
 # The test runs the same daemons natively, without storage. The rest of Farm's own time is the engine's, or emulation.
 bench() {
     cargo test --quiet --locked --workspace --lib -- --ignored --nocapture own_time_of_a_takeover | grep 'without emulation' || failed=1
-    lab bookworm --profile "${PROFILE:-standard}" drbd bench md bench
+    lab bookworm --profile "${PROFILE:-standard}" drbd bench
+    lab bookworm --profile "${PROFILE:-standard}" md bench
 }
 
 case ${1:-main} in

@@ -40,12 +40,16 @@ pub enum Scenario {
     InterruptedFailover,
     /// The HTTP API and the console swap, verify and force
     Operate,
+    /// A restart with a broken configuration fails, and names the file
+    BrokenConfiguration,
     /// A Samba share keeps its files and passwords
     Share,
     /// A virtual machine boots on the peer with what it wrote
     VirtualMachine,
-    /// apt upgrades PostgreSQL, first on the primary; a server that dies during an upgrade still fails over
+    /// apt upgrades PostgreSQL, first on the primary
     UpgradePostgresql,
+    /// A server that dies during an upgrade still fails over
+    InterruptedUpgrade,
     /// apt upgrades MariaDB, first on the secondary
     UpgradeMariadb,
     /// apt upgrades Samba
@@ -90,9 +94,11 @@ impl Scenario {
             Self::InterruptedSwap => daemon::interrupt_swaps(servers, engine),
             Self::InterruptedFailover => daemon::interrupt_failovers(servers, engine),
             Self::Operate => operate::run(servers, engine),
+            Self::BrokenConfiguration => templates::broken_configuration(servers, engine),
             Self::Share => templates::share(servers, engine),
             Self::VirtualMachine => templates::virtual_machine(servers, engine),
             Self::UpgradePostgresql => upgrade::postgresql(servers, engine),
+            Self::InterruptedUpgrade => upgrade::interrupt(servers, engine),
             Self::UpgradeMariadb => upgrade::mariadb(servers, engine),
             Self::UpgradeSamba => upgrade::samba(servers, engine),
             Self::OldData => first_start::old_data(servers, engine),

@@ -1,8 +1,9 @@
-//! The ready-made modules for which the judge has no client. Each survives a power cut of the primary, and swaps back.
+//! The ready-made modules without the judge: a broken configuration, and a power cut of those for which it has no client.
 
 use anyhow::{Result, ensure};
 use farm_lab::machine::{Machine, eventually};
 
+use super::expect_error;
 use crate::mirror::{Application, Engine, Guest, Module, Roles, Servers};
 
 /// A boot sector that counts its boots in the second sector of its disk, and then prints the count on the serial port.
@@ -15,6 +16,22 @@ const BOOT_COUNTER: [&[u8]; 7] = [
     b"\x8a\x07\xba\xf8\x03\xee",             // print that byte
     b"\xfa\xf4",                             // halt
 ];
+
+pub(super) fn broken_configuration(servers: &Servers, engine: Engine) -> Result<()> {
+    const FILE: &str = "$(echo /etc/postgresql/*/main)/conf.d/typo.conf";
+    let module = Module::define(servers, Application::Postgresql, engine)?;
+    module.edit(|text| text.replacen("loop_interval = '0s'", "", 1))?;
+    let Roles { primary, secondary } = module.start()?;
+    primary.run(&format!("echo 'shared_bufers = 1' >{FILE}"))?;
+    expect_error(module.command(primary, "restart --wait"), &["typo.conf"])?;
+    let output = module.command(secondary, "applog")?;
+    ensure!(output.contains("shared_bufers"), "{output}");
+    module.command(secondary, "mount")?;
+    secondary.run(&format!("rm {FILE}"))?;
+    module.command(secondary, "start --wait")?;
+    module.await_redundancy()?;
+    module.remove()
+}
 
 pub(super) fn share(servers: &Servers, engine: Engine) -> Result<()> {
     let module = Module::define(servers, Application::Samba, engine)?;

@@ -41,9 +41,14 @@ pub(super) fn postgresql(servers: &Servers, engine: Engine) -> Result<()> {
     let mirror = Mirror::start(Module::define(servers, Application::Postgresql, engine)?)?;
     let Roles { primary, secondary } = mirror.await_recovery()?;
     POSTGRESQL.upgrade_both(&mirror.module, [primary, secondary])?;
-    let Roles { primary, secondary } = mirror.await_recovery()?;
+    mirror.await_recovery()?;
+    mirror.module.remove()
+}
 
-    // Both servers are in an upgrade that does not end, and the primary loses power.
+/// Both servers are in an upgrade that does not end, and the primary loses power.
+pub(super) fn interrupt(servers: &Servers, engine: Engine) -> Result<()> {
+    let mirror = Mirror::start(Module::define(servers, Application::Postgresql, engine)?)?;
+    let Roles { primary, secondary } = mirror.await_recovery()?;
     servers
         .on_both(|guest| guest.run("systemd-run --collect --unit=endless farmd packages sleep infinity"))?;
     eventually("the secondary is writable", || secondary.run("touch /var/lib/postgresql/stray"))?;
