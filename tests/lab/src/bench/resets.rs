@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::socket::{setsockopt, sockopt::TcpRepair};
 use socket2::{Domain, Socket, Type};
 
 use super::NODES;
@@ -21,6 +22,8 @@ use crate::{BUCKETS, FIRST_VIP, WEB_MODULE, shell};
 /// Name of the group.
 pub(super) const NAME: &str = "resets";
 const SERVICE: SocketAddr = SocketAddr::new(FIRST_VIP, 7_005);
+/// For the connections beyond [`FEW`].
+const BALLAST: SocketAddr = SocketAddr::new(FIRST_VIP, 7_006);
 const VICTIM: Place = Place::Node(3);
 /// Up to this many connections, the age has a budget.
 const FEW: usize = 5_000;
@@ -35,14 +38,13 @@ const MARKERS_EVERY: Duration = Duration::from_millis(25);
 /// The hold time, and all repetitions of the ACKs.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Every case, each in a lab by the name `name`. The second has fewer connections if a process may not open enough files.
+/// Every case, each in a lab by the name `name`.
 pub(super) fn measure(name: &LabName) -> Result<Vec<Figure>> {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    let many = usize::try_from(most)?.saturating_sub(SPARE_FILES).min(MANY.0);
-    ensure!(many > FEW, "only {most} open files are allowed: raise ulimit -Hn");
+    ensure!(most >= (FEW + SPARE_FILES) as u64, "only {most} open files are allowed: raise ulimit -Hn");
     setrlimit(Resource::RLIMIT_NOFILE, most, most).context("files for every connection")?;
     let mut figures = Vec::new();
-    for case in [("5000", FEW, 0), ("many", many, MANY.1)] {
+    for case in [(FEW, 0), MANY] {
         let lab = up(name)?;
         figures.extend(run(&lab, case)?);
         lab.down()?;
@@ -55,6 +57,7 @@ fn up(name: &LabName) -> Result<Lab> {
     let lab = Lab::up(Spec::new(name.clone(), NODES).profile(Profile::Standard))?;
     lab.nodes().try_for_each(|node| lab.start_echo(node, SERVICE.port()))?;
     lab.add_service(SERVICE.port())?;
+    lab.add_service(BALLAST.port())?;
     for (node, weight) in [("node1", "1"), ("node2", "1"), ("node3", "65535")] {
         lab.farmctl(VICTIM, &["module", "weight", WEB_MODULE, node, weight])?;
     }
@@ -64,17 +67,20 @@ fn up(name: &LabName) -> Result<Lab> {
     Ok(lab)
 }
 
-fn run(lab: &Lab, (label, count, rate): (&str, usize, u32)) -> Result<Vec<Figure>> {
+fn run(lab: &Lab, (count, rate): (usize, u32)) -> Result<Vec<Figure>> {
+    let _listener = lab.namespace(VICTIM).run(listen_for_ballast)?;
     let daemon = lab.farmd(VICTIM)?.context("farmd does not run")?;
     let (idle_from, memory_before) = (processor_time(daemon)?, resident(daemon)?);
     sleep(SPAN);
     let idle = processor_time(daemon)?.saturating_sub(idle_from);
-    let mut clients = crate::demo::clients(Place::Client.crowd(Family::V4).collect());
+    let crowd = || crate::demo::clients(Place::Client.crowd(Family::V4).collect());
+    lab.namespace(Place::Client).run(|| crowd().take(count - FEW).try_for_each(add_ballast))?;
+    let mut clients = crowd();
     let mut open = || connect(clients.next().context("clients never end")?);
     let (mut held, mut markers, mut short) = (Vec::new(), Vec::new(), 0_u32);
     let busy = lab.namespace(Place::Client).run(|| {
         // The markers count as open connections too.
-        for _ in (SPAN.as_millis() / MARKERS_EVERY.as_millis()) as usize..count {
+        for _ in (SPAN.as_millis() / MARKERS_EVERY.as_millis()) as usize..FEW {
             held.push(open()?);
         }
         let (start, busy_from) = (Instant::now(), processor_time(daemon)?);
@@ -98,9 +104,10 @@ fn run(lab: &Lab, (label, count, rate): (&str, usize, u32)) -> Result<Vec<Figure
     let all_reset = (waiting == 0).then(|| cut.elapsed().as_secs_f64() * 1e3);
     let oldest = markers.iter().find(|(stream, _)| !is_reset(stream, left()));
     let age = oldest.map_or(Duration::ZERO, |(_, opened)| cut - *opened);
+    let listed = shell::run(lab.command(VICTIM, "ss")?.args(["-Htn", "src", &FIRST_VIP.to_string()]))?;
 
     let figure = |name: &str, what: &str, unit: &str, value: Option<f64>| {
-        Figure::of(Group::Resets, &format!("{label}/{name}"), what, unit, &[value])
+        Figure::of(Group::Resets, &format!("{count}/{name}"), what, unit, &[value])
     };
     let age =
         figure("age", "age of the oldest connection that was not reset", "ms", Some(age.as_secs_f64() * 1e3));
@@ -114,7 +121,12 @@ fn run(lab: &Lab, (label, count, rate): (&str, usize, u32)) -> Result<Vec<Figure
     };
     let reached = (f64::from(short) / SPAN.as_secs_f64()).round();
     Ok(vec![
-        figure("connections", "open connections of the server that dies", "connections", Some(count as f64)),
+        figure(
+            "connections",
+            "open connections of the server that dies",
+            "connections",
+            Some(listed.lines().count() as f64),
+        ),
         figure("rate", "short connections that open meanwhile", "1/s", Some(reached)),
         bounded(age, 250.0, FEW),
         bounded(all_reset, 3_250.0, FEW),
@@ -131,12 +143,30 @@ fn processor_time(daemon: Process) -> Result<Duration> {
     Ok(Duration::from_millis(ticks * 10))
 }
 
-/// Connects in the namespace of this thread, and reads the name of the server.
-fn connect(client: SocketAddr) -> Result<TcpStream> {
+fn listen_for_ballast() -> Result<Socket> {
+    std::fs::write("/proc/sys/net/core/somaxconn", MANY.0.to_string())?;
+    let listener = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    listener.bind(&BALLAST.into())?;
+    listener.listen(i32::MAX)?;
+    Ok(listener)
+}
+
+/// Opens a connection that needs no file: the server leaves it in its accept queue, and the client forgets it without a packet.
+fn add_ballast(client: SocketAddr) -> Result<()> {
+    Ok(setsockopt(&dial(client, BALLAST)?, TcpRepair, &1)?)
+}
+
+/// Connects in the namespace of this thread.
+fn dial(client: SocketAddr, service: SocketAddr) -> Result<Socket> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     socket.bind(&client.into()).with_context(|| client.to_string())?;
-    socket.connect_timeout(&SERVICE.into(), LIMIT)?;
-    let mut stream = TcpStream::from(socket);
+    socket.connect_timeout(&service.into(), LIMIT)?;
+    Ok(socket)
+}
+
+/// Connects to the echo server, and reads its name.
+fn connect(client: SocketAddr) -> Result<TcpStream> {
+    let mut stream = TcpStream::from(dial(client, SERVICE)?);
     stream.set_read_timeout(Some(LIMIT))?;
     stream.read_exact(&mut [0])?;
     Ok(stream)
