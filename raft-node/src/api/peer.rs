@@ -141,8 +141,7 @@ impl PeerHandler for PeerApi {
         _: v1::ConnectionsRequest,
     ) -> Result<v1::ConnectionsResponse, Status> {
         let (host, snapshot) = (&self.report.host, self.snapshot());
-        let counted =
-            host.spreads.recount(self.report.me, &snapshot.state, &host.socketless).await.into_iter();
+        let counted = host.spreads.recount(self.report.me, snapshot, &host.socketless).await.into_iter();
         let modules =
             counted.map(|(name, spread)| v1::ModuleSockets { module: name.0, sockets: spread.connections });
         Ok(v1::ConnectionsResponse { modules: modules.collect() })

@@ -9,12 +9,14 @@ use farm_common::memory::Stage;
 use farm_core::model::{Criterion, Module, Protocol};
 use farm_core::state::ClusterState;
 use farm_core::table::bucket_of;
-use farm_dataplane::memory::{Remembered, Service};
+use farm_dataplane::memory::Remembered;
 use farm_host::sockets::{SockDiag, Socket};
+
+use crate::socketless::service;
 
 /// The criteria of the services of `module` that have this local address. A socket does not show its VLAN, so if two VLANs
 /// use the same address, it is counted under the criteria of both.
-fn criteria(module: &Module, transport: Protocol, at: SocketAddr) -> BTreeSet<Criterion> {
+pub(crate) fn criteria(module: &Module, transport: Protocol, at: SocketAddr) -> BTreeSet<Criterion> {
     let vips = module.vips.keys().filter(|vip| vip.ip == at.ip());
     let services = vips.filter_map(|vip| module.service_at(*vip, transport, at.port()));
     services.map(|key| module.services[&key].criterion).collect()
@@ -51,13 +53,30 @@ pub(crate) fn remembered(
     module: &Module,
 ) -> Vec<(bool, Stage, usize)> {
     let of = |flow: &Remembered| {
-        let Service { at, protocol: number } = flow.service;
-        let udp = number == protocol::UDP;
-        let criteria = criteria(module, if udp { Protocol::Udp } else { Protocol::Tcp }, at);
+        let udp = transport(flow) == Protocol::Udp;
+        let criteria = criteria(module, transport(flow), flow.service.at);
         let buckets = criteria.into_iter().map(|by| bucket_of(state, flow.client, by).index());
         buckets.map(|bucket| (udp, flow.stage, bucket)).collect::<Vec<_>>()
     };
     flows.iter().flat_map(of).collect()
+}
+
+/// The protocol of a remembered flow.
+pub(crate) fn transport(flow: &Remembered) -> Protocol {
+    if flow.service.protocol == protocol::UDP { Protocol::Udp } else { Protocol::Tcp }
+}
+
+/// Removes the flow of a socket, so that its connection is not counted twice.
+pub(crate) fn remove_flow(
+    flows: &mut BTreeSet<Remembered>,
+    transport: Protocol,
+    at: SocketAddr,
+    client: SocketAddr,
+) {
+    let service = service((at.ip().into(), transport, at.port().into()));
+    for stage in [Stage::Opening, Stage::Open, Stage::Closing] {
+        flows.remove(&Remembered { service, client, stage });
+    }
 }
 
 async fn in_buckets(

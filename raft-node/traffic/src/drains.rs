@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
-use farm_common::flow::protocol;
 use farm_common::memory::Stage;
 use farm_core::controller::DrainState;
 use farm_core::id::{Epoch, NodeId};
-use farm_core::model::{BUCKETS, BucketSet, BucketState, Module, ModuleName, Phase};
+use farm_core::model::{BUCKETS, BucketSet, BucketState, Module, ModuleName, Phase, Protocol};
 use farm_core::state::ClusterState;
-use farm_dataplane::memory::{Remembered, Service};
+use farm_dataplane::memory::Remembered;
 use farm_host::sockets::{SockDiag, Socket, State};
 
 use crate::census;
@@ -91,10 +90,7 @@ pub async fn survey(
     // The filter also remembers connections that have a socket, if other ports of their range are translated.
     let mut flows = flows.clone();
     for (socket, bucket) in tcp(diag, me, state, module).await? {
-        let service = Service { at: socket.local, protocol: protocol::TCP };
-        for stage in [Stage::Opening, Stage::Open, Stage::Closing] {
-            flows.remove(&Remembered { service, client: socket.remote, stage });
-        }
+        census::remove_flow(&mut flows, Protocol::Tcp, socket.local, socket.remote);
         left.sockets += 1;
         match socket.state {
             State::SynReceived => left.requests.insert(bucket),

@@ -2,17 +2,21 @@
 //! one that many clients share.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use farm_core::connections::Connection;
 use farm_core::id::NodeId;
-use farm_core::model::{BUCKETS, Module, ModuleName, Protocol};
+use farm_core::model::{BUCKETS, Criterion, Module, ModuleName, Protocol};
 use farm_core::state::{ClusterState, Snapshot};
+use farm_core::table::bucket_of;
+use farm_dataplane::memory::Remembered;
 use farm_host::sockets::SockDiag;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::socketless::service;
 use crate::{SocketlessServices, census};
 
 /// Shortest pause between two counts. Monitoring does not scrape more often.
@@ -53,14 +57,13 @@ impl Spreads {
     pub async fn recount(
         &self,
         me: NodeId,
-        state: &ClusterState,
+        snapshot: Arc<Snapshot>,
         socketless: &SocketlessServices,
     ) -> BTreeMap<ModuleName, Spread> {
         let mut next = self.next_recount.lock().await;
         let start = Instant::now();
         if next.is_none_or(|next| next <= start) {
-            let counted = async { count(&mut SockDiag::open()?, me, state, socketless).await };
-            let Ok(counted) = counted.await else { return BTreeMap::new() };
+            let Ok(counted) = count(me, snapshot, socketless).await else { return BTreeMap::new() };
             *self.lock() = counted;
             *next = Some(start + start.elapsed() * COUNT_SHARE);
         }
@@ -74,14 +77,10 @@ impl Spreads {
         state: watch::Receiver<Arc<Snapshot>>,
         socketless: Arc<SocketlessServices>,
     ) {
-        let mut diag = match SockDiag::open() {
-            Ok(diag) => diag,
-            Err(error) => return tracing::error!(%error, "connections are not counted"),
-        };
         while state.has_changed().is_ok() {
             let start = Instant::now();
             let snapshot = state.borrow().clone();
-            match count(&mut diag, me, &snapshot.state, &socketless).await {
+            match count(me, snapshot, &socketless).await {
                 Ok(counted) => *self.lock() = counted,
                 Err(error) => tracing::warn!(%error, "cannot count connections"),
             }
@@ -91,40 +90,91 @@ impl Spreads {
 }
 
 async fn count(
-    diag: &mut SockDiag,
     me: NodeId,
-    state: &ClusterState,
+    snapshot: Arc<Snapshot>,
     socketless: &SocketlessServices,
 ) -> Result<BTreeMap<ModuleName, Spread>, farm_host::Error> {
-    let mut flows = socketless.flows().unwrap_or_else(|error| {
+    let flows = socketless.flows().unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot list the connections that the filter remembers");
         Default::default()
     });
-    let mut counted = BTreeMap::new();
-    for (name, module) in &state.modules {
-        let mut buckets: Vec<usize> = Vec::new();
-        let (tcp, udp) = (census::tcp(diag, state, module).await?, census::udp(diag, state, module).await?);
-        for (transport, sockets) in [(Protocol::Tcp, tcp), (Protocol::Udp, udp)] {
-            // Just after an application has started, the filter also remembers connections that have a socket.
-            let key = |at: std::net::SocketAddr| service((at.ip().into(), transport, at.port().into()));
-            let known: BTreeSet<_> =
-                sockets.iter().map(|(socket, _)| (key(socket.local), socket.remote)).collect();
-            flows.retain(|flow| !known.contains(&(flow.service, flow.client)));
-            buckets.extend(sockets.iter().map(|(_, bucket)| *bucket));
-        }
-        buckets.extend(census::remembered(&flows, state, module).iter().map(|(.., bucket)| *bucket));
-        counted.insert(name.clone(), spread(module, me, &buckets));
+    let vips = |transport: Protocol| -> BTreeSet<IpAddr> {
+        let services = snapshot.state.modules.values().flat_map(|module| module.services.keys());
+        services.filter(|key| key.1 == transport).map(|key| key.0.ip).collect()
+    };
+    let (tcp_vips, udp_vips) = (vips(Protocol::Tcp), vips(Protocol::Udp));
+    let mut udp = Vec::new();
+    if !udp_vips.is_empty() {
+        udp = SockDiag::open()?.connections(Protocol::Udp, |at| udp_vips.contains(&at.ip())).await?;
     }
-    Ok(counted)
+    let counting = tokio::task::spawn_blocking(move || {
+        let mut counter = Counter::new(me, &snapshot.state, flows);
+        udp.iter().for_each(|socket| counter.socket(Protocol::Udp, socket.local, socket.remote));
+        if !tcp_vips.is_empty() {
+            farm_host::established::visit(|Connection { service, client }| {
+                if tcp_vips.contains(&service.ip()) {
+                    counter.socket(Protocol::Tcp, service, client);
+                }
+            })?;
+        }
+        Ok(counter.finish())
+    });
+    // The task is cancelled only when the daemon stops.
+    counting.await.unwrap_or_else(|_| Ok(BTreeMap::new()))
 }
 
-/// Computes the spread. `buckets` has one element per connection.
-fn spread(module: &Module, me: NodeId, buckets: &[usize]) -> Spread {
-    let mut counts = vec![0; BUCKETS];
-    for bucket in buckets.iter().filter(|b| module.assignment[**b].current == Some(me)) {
-        counts[*bucket] += 1;
+/// Counts connections by bucket. It keeps none of them, because a server may have 100,000.
+struct Counter<'a> {
+    me: NodeId,
+    state: &'a ClusterState,
+    /// The remembered flows whose socket has not been counted.
+    flows: BTreeSet<Remembered>,
+    /// The modules and criteria of each local address. Most connections share a few.
+    services: BTreeMap<(Protocol, SocketAddr), Vec<(&'a ModuleName, Criterion)>>,
+    counts: BTreeMap<&'a ModuleName, Vec<u64>>,
+}
+
+impl<'a> Counter<'a> {
+    fn new(me: NodeId, state: &'a ClusterState, flows: BTreeSet<Remembered>) -> Self {
+        Self { me, state, flows, services: BTreeMap::new(), counts: BTreeMap::new() }
     }
-    Spread { connections: counts.iter().sum(), fullest: counts.iter().copied().max().unwrap_or(0) }
+
+    fn socket(&mut self, transport: Protocol, local: SocketAddr, client: SocketAddr) {
+        // Just after an application has started, the filter also remembers connections that have a socket.
+        census::remove_flow(&mut self.flows, transport, local, client);
+        self.add(transport, local, client);
+    }
+
+    fn add(&mut self, transport: Protocol, local: SocketAddr, client: SocketAddr) {
+        let state = self.state;
+        let services = self.services.entry((transport, local)).or_insert_with(|| {
+            let of =
+                |(name, module)| census::criteria(module, transport, local).into_iter().zip(repeat(name));
+            state.modules.iter().flat_map(of).map(|(by, name)| (name, by)).collect()
+        });
+        for (name, by) in services {
+            self.counts.entry(name).or_insert_with(|| vec![0; BUCKETS])
+                [bucket_of(state, client, *by).index()] += 1;
+        }
+    }
+
+    fn finish(mut self) -> BTreeMap<ModuleName, Spread> {
+        for flow in std::mem::take(&mut self.flows) {
+            self.add(census::transport(&flow), flow.service.at, flow.client);
+        }
+        let of = |(name, module): (&ModuleName, &Module)| {
+            let counts = self.counts.get(name).map_or(&[][..], Vec::as_slice);
+            (name.clone(), spread(module, self.me, counts))
+        };
+        self.state.modules.iter().map(of).collect()
+    }
+}
+
+/// Computes the spread from the number of connections in each bucket.
+fn spread(module: &Module, me: NodeId, counts: &[u64]) -> Spread {
+    let buckets = module.assignment.iter().zip(counts);
+    let owned = buckets.filter(|(bucket, _)| bucket.current == Some(me)).map(|(_, count)| *count);
+    Spread { connections: owned.clone().sum(), fullest: owned.max().unwrap_or(0) }
 }
 
 #[cfg(test)]
@@ -141,7 +191,7 @@ mod tests {
             module.assignment[bucket].current = Some(me);
         }
         module.assignment[5].current = Some(NodeId(2));
-        let counted = spread(&module, me, &[3, 4, 4, 5, 5, 5, 6]);
+        let counted = spread(&module, me, &[0, 0, 0, 1, 2, 3, 1]);
         assert_eq!(counted, Spread { connections: 3, fullest: 2 });
         assert_eq!(spread(&module, me, &[]), Spread::default());
     }
