@@ -80,7 +80,7 @@ fn value(text: &str, line: &str) -> Option<f64> {
 fn every_metric_has_its_sampled_value() {
     let text = render(full());
     for (line, wanted) in [
-        ("farm_build_info{version=\"0.2.0\",node=\"node1\"}", 1.0),
+        (concat!("farm_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\",node=\"node1\"}"), 1.0),
         ("farm_member", 1.0),
         ("farm_packets_total{verdict=\"drop\",reason=\"no_service\"}", 7.0),
         ("farm_filter_attached", 1.0),
