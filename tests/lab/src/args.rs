@@ -178,7 +178,10 @@ pub struct Bench {
     /// Only figures of this name, or whose group contains it.
     #[arg(long, value_name = "NAME")]
     pub only: Option<String>,
-    /// How long every core is kept busy, for the lease margins and for false failovers; the latter are counted as long at rest.
+    /// Labs at a time, for the failovers. These mostly wait; everything else is measured alone.
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..))]
+    pub labs: u8,
+    /// How long false failovers are counted on an idle machine, and as long while every core is busy.
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
     pub seconds_busy: u64,
     /// Name of the labs that the bench makes for itself.

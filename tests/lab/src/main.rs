@@ -116,6 +116,7 @@ fn show(args: Demo) -> Result<()> {
 fn measure(args: Bench) -> Result<()> {
     let plan = bench::Plan {
         runs: args.runs.into(),
+        labs: args.labs.into(),
         only: args.only,
         busy: std::time::Duration::from_secs(args.seconds_busy),
         name: args.name,

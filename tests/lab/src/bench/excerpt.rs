@@ -59,7 +59,6 @@ const KEEPALIVED: &[Row] = &[
 const LOAD: &[Row] = &[
     ("open connections that end while all daemons restart", "flows/rolling-restart/ended"),
     ("longest stall of a connection during that restart", "flows/rolling-restart/stall"),
-    ("false failovers while every core is busy", "busy-cores/false-expiries"),
 ];
 const COST: &[Row] = &[
     ("the filter accepts an IPv4 packet", "verdict/ipv4-accept"),

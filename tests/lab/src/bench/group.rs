@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::case::Case;
 use super::cluster::Cluster;
-use super::{flips, flows, frames, http, idle, margins, resets, routed, scale, verdict, vrrp};
+use super::{flips, flows, frames, http, idle, resets, routed, scale, steady, verdict, vrrp};
 use crate::lab::Mode;
 
 /// Figures that are measured together.
@@ -24,8 +24,8 @@ pub(super) enum Group {
     Scale,
     /// Failover against keepalived.
     Vrrp(vrrp::Rival),
-    /// False failovers, against keepalived.
-    Steady(vrrp::Rival),
+    /// False failovers and lease margins, against keepalived.
+    Steady,
     /// The lists of open connections, and the reset of their clients.
     Resets,
     /// Requests to one web server, by several ways.
@@ -34,12 +34,10 @@ pub(super) enum Group {
     Flows,
     /// A routed address in three subnets, against plain ECMP.
     Routed,
-    /// Lease margins with every core busy.
-    BusyCores,
 }
 
 impl Group {
-    /// All of them in the order of a run: what has a budget first, what strains the machine last.
+    /// All of them in the order of a run: those that share the machine first, those that strain it last.
     pub(super) fn all() -> impl Iterator<Item = Self> {
         let modes = [Mode::Directed, Mode::Flood].into_iter();
         let of = |cluster, mode, cases: &[Case]| -> Vec<Self> {
@@ -49,12 +47,13 @@ impl Group {
         let pairs = Cluster::PAIRS.into_iter().flat_map(move |pair| of(pair, Mode::Directed, &Case::CUTS));
         let alone = [Self::CommitToFlip, Self::Idle, Self::Verdict, Self::LiveFrames, Self::Scale];
         let rivals = vrrp::Rival::ALL.map(Self::Vrrp);
-        failovers
-            .chain(pairs)
-            .chain(alone)
-            .chain(rivals)
-            .chain([Self::Http, Self::Flows, Self::Routed, Self::Resets, Self::BusyCores])
-            .chain(vrrp::Rival::QUICKEST.map(Self::Steady))
+        let straining = [Self::Http, Self::Flows, Self::Routed, Self::Resets, Self::Steady];
+        rivals.into_iter().chain(failovers).chain(pairs).chain(alone).chain(straining)
+    }
+
+    /// Whether it mostly waits for timers, so that other such groups can run beside it.
+    pub(super) fn shares_machine(self) -> bool {
+        matches!(self, Self::Failover(..) | Self::Vrrp(_))
     }
 
     /// The mode of the lab. What does not depend on the mode is measured in the default one.
@@ -68,11 +67,10 @@ impl Group {
             | Self::LiveFrames
             | Self::Scale
             | Self::Vrrp(_)
-            | Self::Steady(_)
+            | Self::Steady
             | Self::Resets
             | Self::Http
-            | Self::Flows
-            | Self::BusyCores => Mode::Directed,
+            | Self::Flows => Mode::Directed,
         }
     }
 
@@ -100,12 +98,11 @@ impl fmt::Display for Group {
             Self::LiveFrames => f.write_str(frames::NAME),
             Self::Scale => f.write_str(scale::NAME),
             Self::Vrrp(rival) => write!(f, "{}/{}", vrrp::NAME, rival.name()),
-            Self::Steady(rival) => write!(f, "{}/{}", vrrp::STEADY, rival.name()),
+            Self::Steady => f.write_str(steady::NAME),
             Self::Resets => f.write_str(resets::NAME),
             Self::Http => f.write_str(http::NAME),
             Self::Flows => f.write_str(flows::NAME),
             Self::Routed => f.write_str(routed::NAME),
-            Self::BusyCores => f.write_str(margins::NAME),
         }
     }
 }

@@ -22,8 +22,6 @@ pub(super) const SERVER: Place = Place::Node(1);
 /// The node that runs the proxy, and at which forwarded frames enter the farm.
 pub(super) const OTHER: Place = Place::Node(2);
 pub(super) const PROXY_PORT: u16 = 8080;
-/// Rounds of all ways, at most.
-const ROUNDS_MAX: usize = 5;
 /// Of wrk, each time.
 const SECONDS: &str = "2s";
 const CONNECTIONS: &str = "16";
@@ -107,7 +105,7 @@ pub(super) fn measure(name: &LabName, runs: usize) -> Result<Vec<Figure>> {
     })?;
     start_haproxy(&lab, Way::Haproxy.target(), Way::Direct.target())?;
     let mut found: BTreeMap<(Reuse, Way), Vec<Run>> = BTreeMap::new();
-    for _ in 0..runs.min(ROUNDS_MAX) {
+    for _ in 0..runs {
         for reuse in Reuse::ALL {
             for way in Way::ALL {
                 let run = load(&lab, way, reuse).with_context(|| way.name())?;

@@ -1,22 +1,19 @@
-//! Lease margins with all cores busy: whether a lease expires, or a slow node is declared failed.
+//! Lease margins with all cores busy: whether a lease expires, and how close it comes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::Result;
 
 use super::figure::{Budget, Figure};
 use super::filter::{InForce, Watch};
 use super::group::Group;
-use super::journal;
 use crate::lab::Lab;
 use crate::names::Place;
 use crate::witness::BootTime;
 
-/// Name of the group.
-pub(super) const NAME: &str = "busy-cores";
 /// How often the deadlines are looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
@@ -40,26 +37,19 @@ impl Lease {
 
 /// Keeps every core busy for `busy` and watches the leases in the filters.
 pub(super) fn measure(lab: &Lab, busy: Duration) -> Result<Vec<Figure>> {
-    let began = SystemTime::now();
     let watch =
         Watch::start(lab, LOOK_EVERY, BTreeMap::<Place, Lease>::new(), |leases, node, at, in_force| {
             leases.entry(node).or_default().see(at, in_force);
         })?;
     keep_busy(busy)?;
     let leases = watch.stop();
-    let mut silent = 0;
-    for node in lab.nodes() {
-        silent += journal::events(lab, node, began)?.iter().filter(|e| e.kind == "node_silent").count();
-    }
     let smallest = leases.values().filter_map(|lease| lease.smallest_ms).min_by(f64::total_cmp);
     let lapses: Vec<Option<f64>> = leases.values().map(|lease| Some(f64::from(lease.lapses))).collect();
     let load = format!("a busy loop per core for {} s, {} nodes", busy.as_secs(), leases.len());
     let figure = |name: &str, what: &str, unit, samples: &[Option<f64>]| {
-        Figure::of(Group::BusyCores, name, format!("{what}; {load}"), unit, samples)
+        Figure::of(Group::Steady, &format!("fast/{name}"), format!("{what}; {load}"), unit, samples)
     };
     Ok(vec![
-        figure("false-expiries", "node_silent events in all journals", "events", &[Some(silent as f64)])
-            .within(Budget::NONE_AT_ALL),
         figure(
             "lapses",
             "deadlines that passed in a filter's memory, looked at every ms; per node",
@@ -71,7 +61,7 @@ pub(super) fn measure(lab: &Lab, busy: Duration) -> Result<Vec<Figure>> {
     ])
 }
 
-pub(super) fn keep_busy(busy: Duration) -> Result<()> {
+fn keep_busy(busy: Duration) -> Result<()> {
     let stop = Arc::new(AtomicBool::new(false));
     let spin = |stop: Arc<AtomicBool>| move || while !stop.load(Ordering::Relaxed) {};
     let cores = std::thread::available_parallelism()?.get();

@@ -22,9 +22,11 @@ mod routed;
 mod scale;
 mod series;
 mod stats;
+mod steady;
 mod verdict;
 mod vrrp;
 
+use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -48,11 +50,13 @@ const NODES: u8 = 3;
 pub struct Plan {
     /// Runs of everything that is repeated.
     pub runs: usize,
+    /// The most labs at a time, for the groups that can share the machine.
+    pub labs: usize,
     /// Only groups of figures whose name contains this, or of which this names a figure.
     pub only: Option<String>,
     /// How long every core is kept busy, and how long an idle machine is watched.
     pub busy: Duration,
-    /// Name of the labs that the bench makes for itself, one after the other.
+    /// Name of the labs that the bench makes for itself. Those that run side by side add a number.
     pub name: LabName,
 }
 
@@ -62,14 +66,26 @@ pub struct Plan {
 /// # Errors
 /// A lab does not come up or go down, or `note` fails.
 pub fn run(plan: &Plan, note: impl Fn(&Report) -> Result<()>) -> Result<Report> {
-    let mut stage = Stage { plan, begin: Instant::now(), lab: None };
-    let mut report = Report::begin()?;
-    for group in Group::all().filter(|group| plan.wants(*group)) {
-        report.figures.extend(stage.measure(group)?);
-        note(&report)?;
+    let (begin, mut report) = (Instant::now(), Report::begin()?);
+    let groups: Vec<Group> = Group::all().filter(|group| plan.wants(*group)).collect();
+    for batch in groups.chunk_by(|a, b| a.shares_machine() && b.shares_machine()) {
+        let (waiting, (done, results)) = (Mutex::new(batch.iter()), mpsc::channel());
+        let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).next().copied();
+        std::thread::scope(|scope| {
+            for number in 1..=plan.labs.min(batch.len()) {
+                let name = format!("{}-{number}", plan.name.as_str()).parse()?;
+                let (mut stage, done) = (Stage { plan, name, begin, lab: None }, done.clone());
+                let measure = move |group| stage.measure(group).and_then(|all| stage.clear().map(|()| all));
+                // After an error the receiver is gone, which ends this thread with its current group.
+                scope.spawn(move || std::iter::from_fn(next).map(measure).all(|all| done.send(all).is_ok()));
+            }
+            drop(done);
+            results.into_iter().try_for_each(|figures| {
+                report.add(figures?);
+                note(&report)
+            })
+        })?;
     }
-    stage.clear()?;
-    stage.say("done");
     Ok(report)
 }
 
@@ -95,6 +111,7 @@ fn application(spec: Spec) -> Result<Lab> {
 /// Where is measured: on one lab as long as it is sound and of the right mode.
 struct Stage<'a> {
     plan: &'a Plan,
+    name: LabName,
     begin: Instant,
     lab: Option<(Kind, Lab)>,
 }
@@ -115,15 +132,14 @@ impl Stage<'_> {
             Group::Failover(cluster, _, fault) => self.failovers(group, cluster, fault),
             Group::CommitToFlip => self.once(group, |lab| flips::measure(lab, runs)),
             Group::Idle => self.apart(group, idle::measure),
-            Group::BusyCores => self.once(group, |lab| margins::measure(lab, busy)),
             Group::Verdict => self.apart(group, |_| verdict::measure()),
             Group::Http => self.apart(group, |name| http::measure(name, runs)),
             Group::Routed => self.apart(group, |name| routed::measure(name, runs)),
             Group::Flows => self.apart(group, flows::measure),
             Group::Scale => self.apart(group, |name| scale::measure(name, runs)),
             Group::Vrrp(rival) => self.apart(group, |name| vrrp::measure(name, runs, rival)),
-            Group::Steady(rival) => self.apart(group, |name| vrrp::measure_steadiness(name, busy, rival)),
-            Group::Resets => self.apart(group, resets::measure),
+            Group::Steady => self.apart(group, |name| steady::measure(name, busy)),
+            Group::Resets => self.apart(group, |name| resets::measure(name, runs)),
             Group::LiveFrames => self.apart(group, |name| frames::measure(name, runs)),
         }
     }
@@ -138,7 +154,7 @@ impl Stage<'_> {
         measured.or_else(|e| self.gave_up(group, &e).map(|()| vec![Figure::failed(group, &e)]))
     }
 
-    /// What needs no farm, or one of its own by the name that it is given. Nothing else runs meanwhile.
+    /// What needs no farm, or one of its own by the name that it is given.
     fn apart(
         &mut self,
         group: Group,
@@ -146,7 +162,7 @@ impl Stage<'_> {
     ) -> Result<Vec<Figure>> {
         self.clear()?;
         self.say(&group.to_string());
-        let measured = measure(&self.plan.name);
+        let measured = measure(&self.name);
         measured.or_else(|e| self.gave_up(group, &e).map(|()| vec![Figure::failed(group, &e)]))
     }
 
@@ -156,7 +172,7 @@ impl Stage<'_> {
             self.clear()?;
         }
         if self.lab.is_none() {
-            let lab = cluster.up(&self.plan.name, mode, cared_for).context("the lab")?;
+            let lab = cluster.up(&self.name, mode, cared_for).context("the lab")?;
             self.lab = Some((kind, lab));
         }
         self.lab.as_ref().map(|(_, lab)| lab).context("made above")

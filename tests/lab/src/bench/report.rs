@@ -91,6 +91,12 @@ impl Report {
         Ok(Self { schema: SCHEMA, commits, machine, origins: BTreeMap::new(), figures: Vec::new() })
     }
 
+    /// Adds the figures of a group.
+    pub(super) fn add(&mut self, figures: Vec<Figure>) {
+        self.figures.extend(figures);
+        sort(&mut self.figures);
+    }
+
     /// Reads what [`Report::write`] wrote.
     ///
     /// # Errors
@@ -118,8 +124,7 @@ impl Report {
         let new: BTreeSet<&str> = self.figures.iter().map(|figure| figure.command.as_str()).collect();
         let kept = before.figures.iter().filter(|figure| !new.contains(figure.command.as_str()));
         let mut figures: Vec<Figure> = kept.chain(&self.figures).cloned().collect();
-        let order = commands();
-        figures.sort_by_key(|figure| order.iter().position(|command| *command == figure.command));
+        sort(&mut figures);
         let origin = |figure: &Figure| {
             let report = if new.contains(figure.command.as_str()) { self } else { before };
             (figure.command.clone(), report.origin_of(figure))
@@ -174,6 +179,12 @@ impl Report {
              shared {cores} cores.\n"
         ))
     }
+}
+
+/// Into the order of the groups.
+fn sort(figures: &mut [Figure]) {
+    let order = commands();
+    figures.sort_by_key(|figure| order.iter().position(|command| *command == figure.command));
 }
 
 fn line(figure: &Figure) -> String {

@@ -37,17 +37,33 @@ const SPAN: Duration = Duration::from_secs(10);
 const MARKERS_EVERY: Duration = Duration::from_millis(25);
 /// The hold time, and all repetitions of the ACKs.
 const LIMIT: Duration = Duration::from_secs(30);
+/// Runs of each case, at most. Its budgets bound every value, so they need no percentile.
+const RUNS_MAX: usize = 3;
 
-/// Every case, each in a lab by the name `name`.
-pub(super) fn measure(name: &LabName) -> Result<Vec<Figure>> {
+/// What one death of the server showed.
+struct Sample {
+    connections: f64,
+    rate: f64,
+    age_ms: f64,
+    all_reset_ms: Option<f64>,
+    cpu_percent: f64,
+    memory_mib: f64,
+}
+
+/// Every case, each run in a lab by the name `name`.
+pub(super) fn measure(name: &LabName, runs: usize) -> Result<Vec<Figure>> {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     ensure!(most >= (FEW + SPARE_FILES) as u64, "only {most} open files are allowed: raise ulimit -Hn");
     setrlimit(Resource::RLIMIT_NOFILE, most, most).context("files for every connection")?;
     let mut figures = Vec::new();
     for case in [(FEW, 0), MANY] {
-        let lab = up(name)?;
-        figures.extend(run(&lab, case)?);
-        lab.down()?;
+        let mut samples = Vec::new();
+        for _ in 0..runs.min(RUNS_MAX) {
+            let lab = up(name)?;
+            samples.push(run(&lab, case)?);
+            lab.down()?;
+        }
+        figures.extend(figures_of(case.0, &samples));
     }
     Ok(figures)
 }
@@ -67,7 +83,7 @@ fn up(name: &LabName) -> Result<Lab> {
     Ok(lab)
 }
 
-fn run(lab: &Lab, (count, rate): (usize, u32)) -> Result<Vec<Figure>> {
+fn run(lab: &Lab, (count, rate): (usize, u32)) -> Result<Sample> {
     let _listener = lab.namespace(VICTIM).run(listen_for_ballast)?;
     let daemon = lab.farmd(VICTIM)?.context("farmd does not run")?;
     let (idle_from, memory_before) = (processor_time(daemon)?, resident(daemon)?);
@@ -105,34 +121,39 @@ fn run(lab: &Lab, (count, rate): (usize, u32)) -> Result<Vec<Figure>> {
     let oldest = markers.iter().find(|(stream, _)| !is_reset(stream, left()));
     let age = oldest.map_or(Duration::ZERO, |(_, opened)| cut - *opened);
     let listed = shell::run(lab.command(VICTIM, "ss")?.args(["-Htn", "src", &FIRST_VIP.to_string()]))?;
+    Ok(Sample {
+        connections: listed.lines().count() as f64,
+        rate: (f64::from(short) / SPAN.as_secs_f64()).round(),
+        age_ms: age.as_secs_f64() * 1e3,
+        all_reset_ms: all_reset,
+        cpu_percent: 100.0 * busy.saturating_sub(idle).as_secs_f64() / SPAN.as_secs_f64(),
+        memory_mib: memory,
+    })
+}
 
-    let figure = |name: &str, what: &str, unit: &str, value: Option<f64>| {
-        Figure::of(Group::Resets, &format!("{count}/{name}"), what, unit, &[value])
+fn figures_of(count: usize, samples: &[Sample]) -> [Figure; 6] {
+    let figure = |name: &str, what: &str, unit: &str, value: fn(&Sample) -> Option<f64>| {
+        let values: Vec<Option<f64>> = samples.iter().map(value).collect();
+        Figure::of(Group::Resets, &format!("{count}/{name}"), what, unit, &values)
     };
-    let age =
-        figure("age", "age of the oldest connection that was not reset", "ms", Some(age.as_secs_f64() * 1e3));
+    let age = figure("age", "age of the oldest connection that was not reset", "ms", |s| Some(s.age_ms));
     let what = "from the cut until all older connections are reset; the hold is 3 s";
-    let all_reset = figure("all-reset", what, "ms", all_reset);
-    let cpu = 100.0 * busy.saturating_sub(idle).as_secs_f64() / SPAN.as_secs_f64();
-    let cpu = figure("cpu", "processor time of its farmd beyond that at rest", "%", Some(cpu));
-    let memory = figure("memory", "growth of the resident set of its farmd", "MiB", Some(memory));
+    let all_reset = figure("all-reset", what, "ms", |s| s.all_reset_ms);
+    let cpu = figure("cpu", "processor time of its farmd beyond that at rest", "%", |s| Some(s.cpu_percent));
+    let memory = figure("memory", "growth of the resident set of its farmd", "MiB", |s| Some(s.memory_mib));
     let bounded = |figure: Figure, most: f64, at: usize| {
         if count == at { figure.within(Budget::at_most(most)) } else { figure }
     };
-    let reached = (f64::from(short) / SPAN.as_secs_f64()).round();
-    Ok(vec![
-        figure(
-            "connections",
-            "open connections of the server that dies",
-            "connections",
-            Some(listed.lines().count() as f64),
-        ),
-        figure("rate", "short connections that open meanwhile", "1/s", Some(reached)),
+    [
+        figure("connections", "open connections of the server that dies", "connections", |s| {
+            Some(s.connections)
+        }),
+        figure("rate", "short connections that open meanwhile", "1/s", |s| Some(s.rate)),
         bounded(age, 250.0, FEW),
         bounded(all_reset, 3_250.0, FEW),
         bounded(cpu, 5.0, MANY.0),
         bounded(memory, 20.0, MANY.0),
-    ])
+    ]
 }
 
 /// Also of the threads that have ended: `utime` and `stime` of `/proc/PID/stat`, which count hundredths of a second.

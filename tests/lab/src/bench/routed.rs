@@ -29,8 +29,8 @@ const CONNECTIONS: usize = 90;
 const TALK: Duration = Duration::from_secs(2);
 /// A connection that gives no answer for so long counts as lost. It outlasts BFD and several retransmissions.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Rounds of each measurement, at most: a node that fails often waits ever longer for its clients.
-const ROUNDS_MAX: usize = 5;
+/// Cuts of a server, at most: a node that fails often waits ever longer for its clients.
+const CUTS_MAX: usize = 5;
 const SYNS_PER_SECOND: u32 = 1_000;
 
 /// What happens while connections are open. A join must follow a drain.
@@ -102,7 +102,7 @@ fn await_shared(lab: &Lab, nodes: &[Place]) -> Result<()> {
 }
 
 pub(super) fn measure(name: &LabName, runs: usize) -> Result<Vec<Figure>> {
-    let (lab, rounds) = (Lab::up(Spec::new(name.clone(), 3).subnets(Routing::Bird))?, runs.min(ROUNDS_MAX));
+    let lab = Lab::up(Spec::new(name.clone(), 3).subnets(Routing::Bird))?;
     lab.add_service(ECHO_PORT)?;
     // A node that was cut off keeps the sockets whose end it has missed, and they would delay its next drain.
     lab.farmctl(SERVER, &["module", "set", WEB_MODULE, "--drain", "20s"])?;
@@ -115,12 +115,12 @@ pub(super) fn measure(name: &LabName, runs: usize) -> Result<Vec<Figure>> {
     for (event, name) in Event::ALL {
         figures.extend(lost_connections(&lab, event, name)?);
     }
-    let delays = (0..rounds).map(|_| delay(&lab).map(Some)).collect::<Result<Vec<_>>>()?;
+    let delays = (0..runs.min(CUTS_MAX)).map(|_| delay(&lab).map(Some)).collect::<Result<Vec<_>>>()?;
     let what =
         "from the later of the route's withdrawal and the lease's end to the last attempt without an answer";
     figures
         .push(Figure::of(Group::Routed, "served-again", what, "ms", &delays).within(Budget::at_most(200.0)));
-    figures.extend(rates(&lab, rounds)?);
+    figures.extend(rates(&lab, runs)?);
     lab.down()?;
     Ok(figures)
 }

@@ -14,7 +14,6 @@ pub(super) use self::rival::Rival;
 use self::waiting::Waiting;
 use super::figure::{Budget, Figure};
 use super::group::Group;
-use super::margins::keep_busy;
 use crate::demo::{Load, Plan, ask, longest_gap};
 use crate::lab::Lab;
 use crate::names::{Family, LabName, Network, Place};
@@ -23,8 +22,6 @@ use crate::{FIRST_VIP, Fault, WEB_PORT, shell};
 
 /// Name of the group.
 pub(super) const NAME: &str = "against-keepalived";
-/// Name of the group that counts false failovers.
-pub(super) const STEADY: &str = "steady";
 const SERVICE: SocketAddr = SocketAddr::new(FIRST_VIP, WEB_PORT);
 /// Connections per second.
 const RATE: u32 = 250;
@@ -72,29 +69,6 @@ pub(super) fn measure(name: &LabName, runs: usize, rival: Rival) -> Result<Vec<F
         figures.extend(figures_of(rival, (fault, label), &samples, failed.as_ref()));
     }
     Ok(figures)
-}
-
-/// Counts the false failovers of `rival` during `span` on an idle machine, and as long on a busy one.
-pub(super) fn measure_steadiness(name: &LabName, span: Duration, rival: Rival) -> Result<Vec<Figure>> {
-    let lab = rival.up(name)?;
-    let at_first = rival.failovers(&lab)?;
-    std::thread::sleep(span);
-    let after_idle = rival.failovers(&lab)?;
-    keep_busy(span)?;
-    let after_busy = rival.failovers(&lab)?;
-    lab.down()?;
-    let figure = |name: &str, count: usize| {
-        let what = format!(
-            "healthy servers that were declared failed in {} s on a machine that is {name}",
-            span.as_secs()
-        );
-        Figure::of(Group::Steady(rival), name, what, "failovers", &[Some(count as f64)])
-    };
-    Ok(vec![
-        figure("idle", after_idle.saturating_sub(at_first)),
-        figure("busy", after_busy.saturating_sub(after_idle)),
-        Figure::of(Group::Steady(rival), "duration", "of each count", "s", &[Some(span.as_secs_f64())]),
-    ])
 }
 
 fn run(lab: &Lab, rival: Rival, fault: Fault) -> Result<Sample> {
@@ -226,7 +200,7 @@ mod tests {
         let met = |rival| -> Vec<Option<bool>> {
             figures_of(rival, FAULTS[2], &twice, None).iter().map(|figure| figure.met).collect()
         };
-        assert_eq!(met(Rival::QUICKEST[1]), [None, Some(false), Some(true)]);
+        assert_eq!(met(Rival::ALL[1]), [None, Some(false), Some(true)]);
         assert_eq!(met(Rival::ALL[0]), [None, None, None]);
     }
 

@@ -20,6 +20,11 @@ const NODES: u8 = 3;
 const LIMIT: Duration = Duration::from_secs(120);
 /// The node that is active when all are well.
 const FIRST: Place = Place::Node(1);
+/// VRRP's priority of each node. A higher one takes over sooner. Two close backups would take over at the same time, and
+/// clients could learn the address of the one that then yields.
+const PRIORITIES: [u8; NODES as usize] = [250, 240, 100];
+/// keepalived does not start while one of these names a process, even a killed one that has not been reaped.
+const PID_FILES: [(&str, &str); 2] = [("--pid", "keepalived.pid"), ("--vrrp_pid", "vrrp.pid")];
 
 /// The failover software under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,18 +47,16 @@ const fn keepalived(ms: u64, name: &'static str) -> Rival {
 }
 
 impl Rival {
-    pub(in crate::bench) const ALL: [Self; 7] = [
+    /// The quickest come first, so that they are measured at the same time.
+    pub(in crate::bench) const ALL: [Self; 6] = [
+        Self::QUICKEST_VRRP,
+        Self::Farm(Profile::Instant),
+        Self::FarmLeader(Profile::Instant),
         keepalived(1_000, "vrrp-1s"),
-        keepalived(50, "vrrp-50ms"),
-        Self::QUICKEST[0],
         Self::Farm(Profile::Fast),
         Self::FarmLeader(Profile::Fast),
-        Self::QUICKEST[1],
-        Self::FarmLeader(Profile::Instant),
     ];
-    /// Those whose false failovers are counted.
-    pub(in crate::bench) const QUICKEST: [Self; 2] =
-        [keepalived(10, "vrrp-10ms"), Self::Farm(Profile::Instant)];
+    pub(in crate::bench) const QUICKEST_VRRP: Self = keepalived(10, "vrrp-10ms");
 
     pub(in crate::bench) fn name(self) -> &'static str {
         match self {
@@ -81,7 +84,7 @@ impl Rival {
     }
 
     /// Three nodes with web servers whose address is served.
-    pub(super) fn up(self, name: &LabName) -> Result<Lab> {
+    pub(in crate::bench) fn up(self, name: &LabName) -> Result<Lab> {
         let spec = Spec::new(name.clone(), NODES);
         let lab = Lab::build(match self {
             Self::Keepalived { .. } => spec,
@@ -150,7 +153,7 @@ impl Rival {
     }
 
     /// How often a server has been declared failed since the lab came up.
-    pub(super) fn failovers(self, lab: &Lab) -> Result<usize> {
+    pub(in crate::bench) fn failovers(self, lab: &Lab) -> Result<usize> {
         let of = |node: Place| -> Result<usize> {
             if self.is_farm() {
                 let events = journal::events(lab, node, UNIX_EPOCH)?;
@@ -170,7 +173,10 @@ impl Rival {
         match (self, fault) {
             (_, Fault::Freeze) => {}
             (Self::Keepalived { advert, .. }, Fault::PowerOff) => {
-                // Remove the address, as a real reboot would.
+                // A real reboot removes the address and the pid files.
+                for (_, file) in PID_FILES {
+                    std::fs::remove_file(lab.directory(victim)?.join(file))?;
+                }
                 lab.namespace(victim).ip(&format!("addr flush to {FIRST_VIP}/32 dev eth0\n"))?;
                 lab.heal(victim)?;
                 lab.start_nginx(victim)?;
@@ -199,9 +205,9 @@ fn set_weight(lab: &Lab, node: Place, weight: &str) -> Result<()> {
     lab.farmctl(FIRST, &["module", "weight", WEB_MODULE, &node.to_string(), weight]).map(drop)
 }
 
-/// The lower the number of the node, the higher its priority. Real-time priority and locked memory, as farmd has.
+/// Real-time priority and locked memory, as farmd has.
 fn configuration(node: u8, advert: Duration) -> String {
-    let (priority, seconds) = (200 - u16::from(node), advert.as_secs_f64());
+    let (priority, seconds) = (PRIORITIES[usize::from(node) - 1], advert.as_secs_f64());
     format!(
         "global_defs {{\n router_id node{node}\n vrrp_version 3\n vrrp_rt_priority 10\n vrrp_no_swap\n}}\n\
          vrrp_instance farm {{\n state BACKUP\n interface eth0\n virtual_router_id 77\n priority {priority}\n \
@@ -216,8 +222,9 @@ fn start_keepalived(lab: &Lab, node: Place, advert: Duration) -> Result<()> {
     std::fs::write(&config, configuration(number, advert))?;
     let mut command = lab.namespace(node).command("keepalived")?;
     command.args(["--dont-fork", "--log-console", "--vrrp", "--use-file"]).arg(&config);
-    command.arg("--pid").arg(home.join("keepalived.pid"));
-    command.arg("--vrrp_pid").arg(home.join("vrrp.pid"));
+    for (option, file) in PID_FILES {
+        command.arg(option).arg(home.join(file));
+    }
     lab.spawn(node, Role::Keepalived, &mut command, &home.join("keepalived.log")).map(drop)
 }
 
