@@ -72,8 +72,8 @@ campaign() {
 # The test runs the same daemons natively, without storage. The rest of Farm's own time is the engine's, or emulation.
 bench() {
     cargo test --quiet --locked --workspace --lib -- --ignored --nocapture own_time_of_a_takeover | grep 'without emulation' || failed=1
-    lab bookworm --profile "${PROFILE:-standard}" drbd bench
-    lab bookworm --profile "${PROFILE:-standard}" md bench
+    lab bookworm --profile "${PROFILE:-standard}" drbd bench-takeovers bench-commits
+    lab bookworm --profile "${PROFILE:-standard}" md bench-takeovers bench-commits
 }
 
 case ${1:-main} in

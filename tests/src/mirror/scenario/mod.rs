@@ -74,8 +74,10 @@ pub enum Scenario {
     ReplaceSecondary,
     /// Clients reach a mirror on a routed address through either server
     Routed,
-    /// Measures failover, swap and throughput of PostgreSQL
-    Bench,
+    /// Time failovers and swaps of PostgreSQL
+    BenchTakeovers,
+    /// Measure the commits of PostgreSQL, also without Farm
+    BenchCommits,
 }
 
 impl Scenario {
@@ -111,7 +113,8 @@ impl Scenario {
             Self::FarmClient => neighbours::farm_client(servers, engine),
             Self::ReplaceSecondary => neighbours::replace_secondary(servers, engine),
             Self::Routed => routed::run(servers, engine),
-            Self::Bench => bench::run(servers, engine),
+            Self::BenchTakeovers => bench::takeovers(servers, engine),
+            Self::BenchCommits => bench::commits(servers, engine),
         }
     }
 }
