@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Entry;
 use crate::code::ConditionCode::{ConnectionsFailing, ConnectionsRetried};
 use crate::code::EventCode::{
-    BucketsMoved, CheckDown, KeeperFailed, LeaseLost, ModuleOpened, ModuleUnusable, NodeAway, NodeIdle,
-    NodeLeaving, NodeSilent, QuorumLost, ScriptFailed,
+    BucketsMoved, CheckDown, ClientsReset, KeeperFailed, LeaseLost, ModuleOpened, ModuleUnusable, NodeAway,
+    NodeIdle, NodeLeaving, NodeSilent, QuorumLost, ScriptFailed,
 };
 use crate::code::{EventCode, EventRow, Part};
 use crate::time::UnixTime;
@@ -94,17 +94,24 @@ pub(super) struct Incident<'r> {
 
 /// The incidents in the order of their start. `live` is what the reading node observes now.
 pub(super) fn merge<'r>(record: &'r [Entry], live: &'r [Entry]) -> Vec<Incident<'r>> {
-    let periods = periods(record, live);
+    let periods = without_refuted(periods(record, live));
     let mut incidents: Vec<Incident<'r>> = Vec::new();
+    // The id of the latest move away from each node. It causes the resets there, even after a long drain.
+    let mut moves: BTreeMap<&str, &str> = BTreeMap::new();
     for (position, period) in periods.iter().enumerate() {
         let (entry, part) = (period.entry, period.entry.part());
+        if entry.kind == BucketsMoved {
+            moves.extend(entry.subjects().map(|node| (node, entry.id.as_str())));
+        }
+        let moved = moves.get(entry.resource.as_str()).filter(|_| entry.kind == ClientsReset);
+        let cause = moved.copied().unwrap_or(&entry.cause);
         let from = incidents.len().saturating_sub(CANDIDATES);
         let (is_fault, is_request) = (matches!(part, Part::Fault(_)), part == Part::Asked);
         let home =
             (from..incidents.len()).rev().find(|i| (is_fault || is_request) && incidents[*i].admits(entry));
         if !is_fault || entry.kind == QuorumLost {
             for (i, incident) in incidents.iter_mut().enumerate().skip(from) {
-                if Some(i) != home && incident.leads_to(entry) {
+                if Some(i) != home && incident.leads_to(entry, cause) {
                     incident.events.push(entry);
                     let moved = entry.also.iter().filter(|_| entry.kind == BucketsMoved);
                     incident.modules.extend(moved.map(String::as_str));
@@ -163,6 +170,28 @@ fn periods<'r>(record: &'r [Entry], live: &'r [Entry]) -> Vec<Period<'r>> {
     }
     all.retain(|period| period.entry.part() != Part::Nothing);
     all
+}
+
+/// A leader that is cut off reports its peers as unreachable, and never reports their return. These reports are wrong if a
+/// node that has kept its quorum reports that leader.
+fn without_refuted(mut periods: Vec<Period<'_>>) -> Vec<Period<'_>> {
+    let mut refuted = BTreeSet::new();
+    for lost in periods.iter().filter(|period| period.entry.kind == QuorumLost) {
+        let (node, at) = (&lost.entry.node, lost.entry.at.0);
+        let until = lost.end.map_or(u64::MAX, |end| end.at.0).min(at + QUIET);
+        let from = periods.partition_point(|period| period.entry.at.0 + TOGETHER < at);
+        let events = |code: EventCode| {
+            let around = periods[from..].iter().map(|period| period.entry);
+            let around = around.take_while(move |entry| entry.at.0 <= until);
+            around.filter(move |entry| entry.kind == code && entry.observation.is_none())
+        };
+        let has_quorum = |name: &String| events(QuorumLost).all(|other| other.node != *name);
+        if events(NodeSilent).any(|report| report.resource == *node && has_quorum(&report.node)) {
+            refuted.extend(events(NodeSilent).filter(|report| report.node == *node).map(|report| &report.id));
+        }
+    }
+    periods.retain(|period| !refuted.contains(&period.entry.id));
+    periods
 }
 
 fn lead<'r>(before: &[Period<'r>], first: &Entry) -> Option<&'r Entry> {
@@ -290,11 +319,11 @@ impl<'r> Incident<'r> {
             .any(|event| event.kind == BucketsMoved && event.subjects().any(|name| name == node))
     }
 
-    /// Whether an event is an action or a consequence of this incident.
-    fn leads_to(&self, entry: &Entry) -> bool {
+    /// Whether an event is an action or a consequence of this incident. `cause` is the id of the entry that caused it, or empty.
+    fn leads_to(&self, entry: &Entry, cause: &str) -> bool {
         let (at, has) = (entry.at.0, |name: &str| self.resources.contains(name));
         let is_named = entry.also.iter().any(|name| has(name));
-        if !entry.cause.is_empty() && self.events.iter().rev().any(|event| event.id == entry.cause) {
+        if !cause.is_empty() && self.events.iter().rev().any(|event| event.id == cause) {
             true
         } else if entry.kind == BucketsMoved {
             let lost =

@@ -322,12 +322,17 @@ fn failover(incident: &Incident<'_>) -> Option<Fact> {
         return Some(fact!("clients_refused_for", "{name} accepted no clients for {length}", name, length));
     };
     let nodes = Fact::all_of(moved.subjects());
+    let is_reset = incident.events.iter().any(|event| event.kind == ClientsReset);
     if incident.is_request() {
-        return Some(fact!(
-            "clients_moved",
-            "those of {nodes} moved to other nodes; no connection was cut",
-            nodes
-        ));
+        return Some(if is_reset {
+            fact!(
+                "clients_moved_late",
+                "those of {nodes} moved to other nodes; the connections that remained there were cut",
+                nodes
+            )
+        } else {
+            fact!("clients_moved", "those of {nodes} moved to other nodes; no connection was cut", nodes)
+        });
     }
     let Some(active) = incident.events.iter().find(|e| e.kind == BucketsActivated && e.at >= moved.at) else {
         return Some(fact!("clients_waiting", "those of {nodes} are not served yet", nodes));
@@ -338,7 +343,7 @@ fn failover(incident: &Incident<'_>) -> Option<Fact> {
     // A server that returns within the hold time keeps its connections.
     let has_returned =
         incident.end().is_some() && moved.subjects().any(|node| node == incident.cause.resource);
-    let are_kept = has_returned && incident.events.iter().all(|event| event.kind != ClientsReset);
+    let are_kept = has_returned && !is_reset;
     let are_cut = EventRow::of(&incident.cause.kind).cuts && !are_kept;
     Some(if are_cut { Fact::sequence([waited, cut]) } else { waited })
 }
