@@ -55,16 +55,16 @@ pub enum Attract {
     None,
 }
 
-/// Timing: lease renewal / lease / election.
+/// How soon a server counts as failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Profile {
-    /// 25 ms / 100 ms / 75–150 ms.
+    /// Leases of 100 ms.
     Fast,
-    /// 100 ms / 500 ms / 300–600 ms.
+    /// Leases of 500 ms.
     Standard,
-    /// 250 ms / 2 s / 1–2 s.
+    /// Leases of 2 s.
     Virtual,
-    /// 5 ms / 18 ms / 75–150 ms, for dedicated servers on one switch.
+    /// Leases of 18 ms, for dedicated servers on one switch.
     Instant,
 }
 

@@ -144,7 +144,7 @@ async fn maintenance_on(
 ) -> Result<Exit, Error> {
     let said = name.clone().unwrap_or_else(|| "this node".into());
     let daemon = Daemon::connect(global).await?;
-    let fate = if terms.no_drain { "are cut" } else { "stay until they end" };
+    let fate = if terms.no_drain { "are cut" } else { "stay until they end or the drain times out" };
     let answer = begin_maintenance(&daemon, name, terms).await?;
     done(out, &answer, &format!("{said} is in maintenance; open connections {fate}"))
 }

@@ -411,7 +411,7 @@ pub enum Profile {
     Standard,
     /// 250 / 2,000 / 1,000–2,000 ms.
     Virtual,
-    /// 5 / 20 / 75–150 ms.
+    /// 5 / 18 / 75–150 ms.
     Instant,
 }
 

@@ -158,12 +158,13 @@ pub enum Module {
     /// Set the weights of several nodes in one change
     Weights(Weights),
     /// Set options of a module
+    #[command(group = clap::ArgGroup::new("times").args(["drain", "hold"]).multiple(true).required(true))]
     Set {
         /// The module
         #[arg(value_parser = module_name)]
         module: String,
         /// Drain timeout: open connections that last longer are cut. 30s, 10m, up to 24h
-        #[arg(long, value_parser = drain, value_name = "TIME", required_unless_present = "hold")]
+        #[arg(long, value_parser = drain, value_name = "TIME")]
         drain: Option<Duration>,
         /// Hold time: the connections of a failed server are reset unless it returns within this time. 0s, 3s, up to 24h
         #[arg(long, value_parser = drain, value_name = "TIME")]
