@@ -2,6 +2,8 @@
 
 /// Two servers that are set up together get their packages within this time.
 const SETUP_SECONDS: u64 = 24 * 3600;
+/// Logs and configurations differ by less than this.
+const NOISE_BYTES: u64 = 1 << 20;
 
 /// The regular files of a directory or a volume.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -34,6 +36,13 @@ impl Content {
         lags(Self::total(own), Self::total(peer))
             || own.iter().zip(peer).any(|(own, peer)| lags(*own, *peer) && own.bytes < peer.bytes)
     }
+
+    /// Whether a directory has less than half of the peer's data.
+    fn is_much_smaller(own: &[Self], peer: &[Self]) -> bool {
+        let lacks =
+            |own: &Self, peer: &Self| peer.bytes.saturating_sub(own.bytes) > own.bytes.max(NOISE_BYTES);
+        own.iter().zip(peer).any(|(own, peer)| lacks(own, peer))
+    }
 }
 
 /// The copy of one server.
@@ -50,6 +59,8 @@ pub struct Measured {
 pub enum Objection {
     /// The peer's files may be newer, as after a later installation. A person is asked, and a script continues.
     Question,
+    /// The peer has much more data. One written log makes old files look new, so a person is asked whatever the times say.
+    Smaller,
     /// The files are old. They become the data only by force.
     Refusal,
 }
@@ -70,13 +81,16 @@ impl Objection {
         if (is_restored && has_missed_writes) || Content::is_older(own, peer, SETUP_SECONDS) {
             return Some(Self::Refusal);
         }
+        if Content::is_much_smaller(own, peer) {
+            return Some(Self::Smaller);
+        }
         Content::is_older(own, peer, 0).then_some(Self::Question)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Objection::{Question, Refusal};
+    use super::Objection::{Question, Refusal, Smaller};
     use super::*;
 
     const LATER: u64 = 2 * SETUP_SECONDS;
@@ -99,6 +113,9 @@ mod tests {
             (edited, used, false, Some(Refusal)),
             (edited, copy(40, 11, 10), true, Some(Refusal)),
             (copy(99, 2 * LATER, 2 * LATER), used, true, Some(Refusal)),
+            (copy(40, LATER + 1, 10), copy(3 << 20, LATER, 10), false, Some(Smaller)),
+            (copy(2 << 20, LATER + 1, 10), copy(4 << 20, LATER, 10), false, None),
+            (copy(40, LATER + 1, 10), used, false, None),
             (used, used, true, None),
             (used, Default::default(), true, None),
         ] {

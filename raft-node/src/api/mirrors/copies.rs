@@ -68,6 +68,14 @@ pub(super) async fn compare(
             node,
             peer
         )
+    } else if objection == Some(Objection::Smaller) {
+        fact!(
+            "copies_smaller",
+            "{peer} has much more data than {node}: {module} would start without it",
+            node,
+            peer,
+            module
+        )
     } else if known[0].is_some_and(|copy| copy.is_restored) {
         fact!(
             "copies_restored",
@@ -85,7 +93,7 @@ pub(super) async fn compare(
             module
         )
     };
-    let peer_may_be_newer = objection == Some(Objection::Question);
+    let peer_may_be_newer = matches!(objection, Some(Objection::Question | Objection::Smaller));
     let described = [describe(node, own), describe(peer, other)];
     Copies {
         shown: Fact::sequence(described.into_iter().chain(peer_may_be_newer.then(|| reason.clone()))),
@@ -94,7 +102,7 @@ pub(super) async fn compare(
     }
 }
 
-/// Refuses to add the directories at the positions `added` with the files of the primary, if the secondary's are much newer.
+/// Refuses to add the directories at the positions `added` with the files of the primary, if the secondary's are much newer or larger.
 pub(super) async fn ensure_added_are_recent(
     handles: &Handles,
     state: &ClusterState,
@@ -118,9 +126,10 @@ pub(super) async fn ensure_added_are_recent(
             is_restored: false,
         };
         let [own, other] = [&answers.0, &answers.1].map(|answer| answer.clone().map(part));
+        let objection = Objection::to(own.as_ref().ok(), other.as_ref().ok());
         if own.is_err()
             || other.is_err()
-            || Objection::to(own.as_ref().ok(), other.as_ref().ok()) == Some(Objection::Refusal)
+            || matches!(objection, Some(Objection::Smaller | Objection::Refusal))
         {
             let fact = fact!(
                 "mirror_newer_on_secondary",
