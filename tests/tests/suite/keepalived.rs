@@ -58,12 +58,14 @@ fn talk(farm: &Farm, at: SocketAddr) -> Result<Talk> {
 /// Waits until one of `servers` has the address, and checks that it answers.
 fn await_active(farm: &Farm, servers: &[Place]) -> Result<Place> {
     let active = |status: &farm_lab::Status| servers.iter().copied().find(|s| status.shared(MODULE, &[*s]));
+    // One node answers both questions, because another one may lag. A witness has no filter to explain.
+    let asked = servers[0];
     let status =
-        farm.await_status(THREE, &format!("one of {servers:?} is active"), LIMIT, |s| active(s).is_some())?;
+        farm.await_status(asked, &format!("one of {servers:?} is active"), LIMIT, |s| active(s).is_some())?;
     // The shares change with Prepare, in which the previous server still takes new clients.
     shell::await_value("the address has moved", LIMIT, || {
         let (client, service) = ((Place::Client.address(), 40_000).into(), Service::tcp(VIP, ECHO.port()));
-        let phase = farm.explain(THREE, client, service)?.phase;
+        let phase = farm.explain(asked, client, service)?.phase;
         Ok(["activate", "stable"].contains(&phase.as_str()).then_some(()))
     })?;
     farm.await_applied()?;
