@@ -80,7 +80,7 @@ impl Profile {
         match self {
             Self::Fast => Duration::from_millis(100),
             Self::Standard => Duration::from_millis(500),
-            Self::Instant => Duration::from_millis(20),
+            Self::Instant => Duration::from_millis(18),
         }
     }
 }
