@@ -104,6 +104,23 @@ fn held_in_turn(load: Load<'_>, expected: &[Place]) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_drill_of_the_active_server_passes_although_clients_wait_for_its_successor() -> Result<()> {
+    let farm = Farm::up("sb-drill", Mode::Directed)?;
+    let start = format!("sleep 2\n{SERVE}");
+    let module = Module::write("kind = \"standby\"", "[priorities]\nnode2 = 200", &[("start_prim", &start)])?;
+    module.start(&farm)?;
+    module.await_rest(&farm)?;
+    let mut drill = farm.command(Place::Client, "farmctl")?;
+    drill.env("FARM_SOCKET", farm.socket(ONE)?).current_dir(farm.directory(Place::Client)?);
+    let output = drill.args(["drill", "node2", "--yes", "--json"]).output()?;
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+    let mut services = report["clients"].as_array().into_iter().flatten();
+    ensure!(output.status.success() && services.any(|service| service["failed"] != 0), "{report}");
+    Ok(())
+}
+
+#[test]
 fn a_swap_closes_stops_starts_and_opens_in_this_order() -> Result<()> {
     let farm = Farm::up("sb-order", Mode::Directed)?;
     let scripts = [

@@ -96,8 +96,7 @@ pub async fn run(drill: Drill, global: &Global, out: &mut Output<'_>) -> Result<
     // The file is created before the failure, because an error must not appear only afterwards.
     let path = how.report.unwrap_or_else(|| format!("farm-drill-{}.txt", stamp()).into());
     let mut file = create_report(&path).map_err(|error| Problem::unwritable(&path, &error))?;
-    let mirrors = MirrorView::all(&before).filter(|mirror| mirror.agreed.primary == plan.name);
-    let restarted = mirrors.flat_map(|mirror| services(&before, mirror.name, how.port)).collect();
+    let restarted = only_on(&before, &plan.name).flat_map(|name| services(&before, name, how.port)).collect();
     let services = services(&before, &request.module, how.port);
     let (here, away): (Vec<SocketAddr>, Vec<SocketAddr>) =
         services.into_iter().partition(|at| probe::is_here(*at));
@@ -157,6 +156,16 @@ async fn order(
 ) -> Result<v1::DrillResponse, Error> {
     let request = v1::DrillRequest { dry_run, ..request.clone() };
     daemon.call(ORDINARY, async |mut c| c.drill(request).await).await
+}
+
+/// The modules whose application runs only on `node`: mirrors, and standby modules with `start_prim`.
+fn only_on<'a>(status: &'a v1::StatusResponse, node: &'a str) -> impl Iterator<Item = &'a str> {
+    let mirrors = MirrorView::all(status).filter(move |mirror| mirror.agreed.primary == node);
+    let standbys = status.modules.iter().filter_map(move |entry| {
+        let (module, standby) = (entry.module.as_ref()?, entry.standby.as_ref()?);
+        (standby.active == node && standby.stop_after_ms.is_some()).then_some(module.name.as_str())
+    });
+    mirrors.map(|mirror| mirror.name).chain(standbys)
 }
 
 /// The TCP services to measure. A range is measured only at `port`, because most of its ports have no listener.

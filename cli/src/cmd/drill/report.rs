@@ -72,7 +72,7 @@ pub(super) struct Report {
     pub clients: Vec<Clients>,
     /// Services whose address is this machine's own.
     pub here: Vec<SocketAddr>,
-    /// Services of mirrors whose primary fails. They are unavailable until the application has started again.
+    /// Services whose application runs only on the failing node. They are unavailable until it has started again.
     pub restarted: Vec<SocketAddr>,
     pub why: Vec<String>,
 }
