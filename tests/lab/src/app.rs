@@ -172,7 +172,7 @@ impl App {
         let first = Place::Node(1);
         self.apply(lab, first)?;
         lab.farmctl(first, &["module", "start", &self.name, "--wait"])?;
-        self.await_served_by(lab, &lab.nodes().collect::<Vec<_>>())
+        self.await_served_by(lab, &lab.servers().collect::<Vec<_>>())
     }
 
     /// Who answers `count` new connections of the client, each of a port of its own.

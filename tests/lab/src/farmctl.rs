@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::Output;
 use std::time::Duration;
 
-use anyhow::{Context, Error, Result, bail};
+use anyhow::{Context, Error, Result, bail, ensure};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -277,6 +277,20 @@ impl Lab {
         let text = self.farmctl(node, &with_json)?;
         serde_json::from_str(&text)
             .with_context(|| format!("farmctl {} answered {text}", with_json.join(" ")))
+    }
+
+    /// Makes the router the exclusive tie-break of two servers.
+    ///
+    /// # Errors
+    /// The cluster refuses it, or its self-test fails.
+    pub fn set_tie_break(&self) -> Result<()> {
+        /// An unused address on the lab's link.
+        const LOCK: &str = "10.77.0.99";
+        let router = Place::Router.address().to_string();
+        let set = ["cluster", "tie-break", "exclusive", "--address", LOCK, &router];
+        let said = self.farmctl(Place::Node(1), &set)?;
+        ensure!(said.contains("passed"), "{said}");
+        Ok(())
     }
 
     /// The cluster as `node` sees it.

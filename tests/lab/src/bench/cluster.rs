@@ -1,15 +1,12 @@
 //! The clusters whose failovers are measured: three servers, and two with a witness or a tie-break.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use super::figure::Budget;
 use super::{NODES, application};
 use crate::lab::{Lab, Mode, Spec};
 use crate::names::{LabName, Place};
 use crate::{Status, WEB_MODULE};
-
-/// An unused address on the lab's link.
-const LOCK: &str = "10.77.0.99";
 
 /// The kind of cluster, by what decides after a server fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,10 +56,7 @@ impl Cluster {
         let spec = if self == Self::Witness { spec.witness() } else { spec };
         let lab = if cared_for { application(spec) } else { Lab::up(spec) }?;
         if self == Self::Router {
-            let router = Place::Router.address().to_string();
-            let set = ["cluster", "tie-break", "exclusive", "--address", LOCK, &router];
-            let said = lab.farmctl(Place::Node(1), &set)?;
-            ensure!(said.contains("passed"), "{said}");
+            lab.set_tie_break()?;
         }
         Ok(lab)
     }
