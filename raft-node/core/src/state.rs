@@ -12,7 +12,7 @@ use crate::model::{
     BUCKETS, HashKey, Maintenance, Membership, Module, ModuleName, Node, Pending, Profile, Readiness, Role,
     ServiceKey, VirtualIp,
 };
-use crate::restart::{self, Restart, Restarts};
+use crate::restart::{Restart, Restarts};
 use crate::rolling::RollingRestart;
 use crate::standby::Lock;
 use crate::tiebreak::TieBreak;
@@ -188,12 +188,6 @@ impl ClusterState {
             && self.takes_part(node)
             && module.weight(node.id).0 > 0
             && module.is_reached_by(node)
-    }
-
-    /// Longest lease that `node` may still hold.
-    #[must_use]
-    pub fn longest_lease(&self, node: NodeId) -> Span {
-        self.lease_bound.max(restart::outstanding(&self.restarts, node).unwrap_or_default())
     }
 
     /// The planned restart of `node` that is under way.

@@ -111,6 +111,13 @@ fn a_faster_profile_is_no_failure_of_the_nodes_that_have_not_applied_it_yet() {
 }
 
 #[test]
+fn an_earlier_profile_with_longer_leases_does_not_prolong_the_hold() {
+    let state =
+        ClusterState { lease_bound: Timing::of(Profile::Virtual).lease, ..draining(Some(500)).state() };
+    assert_eq!(settles_after(&state, 125, |_| true, |_| true), Some(400));
+}
+
+#[test]
 fn a_hold_that_ended_without_a_quorum_begins_again() {
     let state = draining(None).state();
     assert_eq!(settles_after(&state, 10_000, |_| true, |_| true), Some(3_000));
