@@ -173,7 +173,8 @@ fn periods<'r>(record: &'r [Entry], live: &'r [Entry]) -> Vec<Period<'r>> {
 }
 
 /// A leader that is cut off reports its peers as unreachable, and never reports their return. These reports are wrong if a
-/// node that has kept its quorum reports that leader.
+/// node that has kept its quorum reports that leader, or if the log then takes its buckets. Every node has the log,
+/// whereas the reporting node may be down.
 fn without_refuted(mut periods: Vec<Period<'_>>) -> Vec<Period<'_>> {
     let mut refuted = BTreeSet::new();
     for lost in periods.iter().filter(|period| period.entry.kind == QuorumLost) {
@@ -186,8 +187,14 @@ fn without_refuted(mut periods: Vec<Period<'_>>) -> Vec<Period<'_>> {
             around.filter(move |entry| entry.kind == code && entry.observation.is_none())
         };
         let has_quorum = |name: &String| events(QuorumLost).all(|other| other.node != *name);
-        if events(NodeSilent).any(|report| report.resource == *node && has_quorum(&report.node)) {
-            refuted.extend(events(NodeSilent).filter(|report| report.node == *node).map(|report| &report.id));
+        let is_reported =
+            events(NodeSilent).any(|report| report.resource == *node && has_quorum(&report.node));
+        let own = || events(NodeSilent).filter(|report| report.node == *node);
+        let is_replaced = events(BucketsMoved).any(|moved| {
+            moved.subjects().any(|name| name == node) && own().all(|report| report.at <= moved.at)
+        });
+        if is_reported || is_replaced {
+            refuted.extend(own().map(|report| &report.id));
         }
     }
     periods.retain(|period| !refuted.contains(&period.entry.id));
