@@ -31,6 +31,8 @@ const HEADLINES: [(&str, usize, &str); 4] = [
     ("the daemon freezes: gap for new connections", 0, "daemon-frozen/gap"),
     ("the daemon freezes: servers that accept the same client", 0, "daemon-frozen/holders-frozen"),
 ];
+/// The tables of `docs/figures.md` show no median of fewer runs.
+const RUNS_FOR_MEDIAN: usize = 20;
 const FAILOVERS: &[Row] = &[
     ("a server is stopped on purpose", "failover/directed/graceful-leave/client/gap"),
     APPLICATION,
@@ -92,17 +94,18 @@ impl Report {
     /// # Errors
     /// One of its figures was not measured.
     pub fn headlines(&self) -> Result<String> {
-        let titles = RIVALS.map(|(title, _)| title).join(" | ");
-        let mut table = format!("| median (runs) | {titles} |\n|---|---|---|---|\n");
-        let mut figures = Vec::new();
+        let (mut rows, mut figures) = (String::new(), Vec::new());
         for (what, group, name) in HEADLINES {
             let row = RIVALS.iter().map(|(_, groups)| self.figure(&headline(groups[group], name)));
             let row = row.collect::<Result<Vec<_>>>()?;
             let cells = row.iter().copied().map(median).collect::<Result<Vec<_>>>()?;
-            let _ = writeln!(table, "| {what} | {} |", cells.join(" | "));
+            let _ = writeln!(rows, "| {what} | {} |", cells.join(" | "));
             figures.extend(row);
         }
-        Ok(format!("{table}\n{}", self.origin(&figures)?))
+        let tried = |figure: &&Figure| figure.value.map_or(0, |value| value.runs) + figure.without_value;
+        let runs = figures.iter().map(tried).min().unwrap_or(0);
+        let (titles, rule) = (RIVALS.map(|(title, _)| title).join(" | "), "|---".repeat(RIVALS.len() + 1));
+        Ok(format!("| median of {runs} runs | {titles} |\n{rule}|\n{rows}\n{}", self.origin(&figures)?))
     }
 
     /// The blocks of `docs/figures.md`, by name. The block `missed` names the missed budgets that no table shows.
@@ -165,17 +168,21 @@ impl Report {
             .with_context(|| format!("{name} was not measured"))
     }
 
+    /// Figures that were measured once have one value instead of a distribution.
     fn excerpt(&self, title: &str, rows: &[Row]) -> Result<String> {
-        let mut table =
-            format!("| {title} | runs | mean | median | highest | budget |\n|---|---|---|---|---|---|\n");
         let figures = rows.iter().map(|(_, name)| self.figure(name)).collect::<Result<Vec<_>>>()?;
+        let are_single = figures.iter().all(|figure| runs(figure) == "1");
+        let columns: &[&str] = if are_single { &["one run"] } else { &["runs", "mean", "median", "highest"] };
+        let rule = "|---".repeat(columns.len() + 2);
+        let mut table = format!("| {title} | {} | budget |\n{rule}|\n", columns.join(" | "));
         for ((what, _), figure) in rows.iter().zip(figures.iter().copied()) {
-            let values =
-                figure.value.map(|value| [value.mean, value.p50, value.max].map(|n| amount(n, figure)));
-            let values = values.map_or("- | - | -".to_owned(), |values| values.join(" | "));
+            let cell = |value: Option<f64>| value.map_or("-".to_owned(), |value| amount(value, figure));
+            let median = figure.value.filter(|value| value.runs >= RUNS_FOR_MEDIAN).map(|value| value.p50);
+            let [mean, median, highest] =
+                [figure.value.map(|value| value.mean), median, figure.value.map(|value| value.max)].map(cell);
+            let values = if are_single { mean } else { [runs(figure), mean, median, highest].join(" | ") };
             let budget = figure.budget.map(|budget| format!("{}: {}", budget.text(), verdict(figure)));
-            let _ =
-                writeln!(table, "| {what} | {} | {values} | {} |", runs(figure), budget.unwrap_or_default());
+            let _ = writeln!(table, "| {what} | {values} | {} |", budget.unwrap_or_default());
         }
         Ok(format!("{table}\n{}", self.origin(&figures)?))
     }
@@ -185,13 +192,15 @@ fn headline(rival: &str, figure: &str) -> String {
     format!("{}/{rival}/{figure}", vrrp::NAME)
 }
 
-/// The median, and the number of runs. A figure without any value stands for something that did not happen.
+/// A figure without any value stands for something that did not happen. One that lacks only some says so.
 fn median(figure: &Figure) -> Result<String> {
-    if let Some(value) = figure.value {
-        return Ok(format!("{} ({})", amount(value.p50, figure), runs(figure)));
-    }
-    ensure!(figure.complaints.is_empty() && figure.without_value > 0, "{} was not measured", figure.name);
-    Ok(format!("never ({})", figure.without_value))
+    let is_measured = figure.value.is_some() || figure.without_value > 0;
+    ensure!(is_measured && figure.complaints.is_empty(), "{} was not measured", figure.name);
+    Ok(match (figure.value, figure.without_value) {
+        (None, _) => "never".to_owned(),
+        (Some(value), 0) => amount(value.p50, figure),
+        (Some(value), without) => format!("{} ({without} never)", amount(value.p50, figure)),
+    })
 }
 
 /// Times are whole numbers, because the runs differ by more than a fraction.
@@ -227,8 +236,12 @@ mod tests {
 
     #[test]
     fn a_row_has_its_runs_and_its_verdict() -> Result<()> {
-        let met = report(&[Some(100.0), Some(120.0)])?.excerpt(GAP, FAILOVERS)?;
-        assert!(met.contains("dies | 2 | 110 ms | 100 ms | 120 ms | p99 <= 200: met |"), "{met}");
+        let met = report(&[Some(100.0), Some(120.0)].repeat(10))?.excerpt(GAP, FAILOVERS)?;
+        assert!(met.contains("dies | 20 | 110 ms | 100 ms | 120 ms | p99 <= 200: met |"), "{met}");
+        let few = report(&[Some(100.0), Some(120.0)])?.excerpt(GAP, FAILOVERS)?;
+        assert!(few.contains("dies | 2 | 110 ms | - | 120 ms | p99 <= 200: met |"), "{few}");
+        let once = report(&[Some(100.0)])?.excerpt(GAP, FAILOVERS)?;
+        assert!(once.contains("| one run | budget |") && once.contains("dies | 100 ms | p99"), "{once}");
         let missed = report(&[None])?.excerpt(GAP, FAILOVERS)?;
         assert!(
             missed.contains("dies | 0 + 1 without value | - | - | - | p99 <= 200: **missed** |"),
@@ -239,10 +252,12 @@ mod tests {
 
     #[test]
     fn the_headlines_show_farm_beside_keepalived() -> Result<()> {
-        let mut report = report(&[Some(3_010.0)])?;
+        let mut report = report(&[Some(30.0); 2])?;
+        report.figures.insert(0, figure("against-keepalived/vrrp-1s/daemon-frozen/gap", &[Some(7.0), None]));
         report.figures.insert(0, figure("against-keepalived/vrrp-10ms/daemon-frozen/gap", &[None, None]));
         let table = report.headlines()?;
-        assert!(table.contains("new connections | 3010 ms (1) | never (2) | 3010 ms (1) |"), "{table}");
+        assert!(table.starts_with("| median of 2 runs |"), "{table}");
+        assert!(table.contains("new connections | 30 ms | never | 7 ms (1 never) |"), "{table}");
         Ok(())
     }
 
