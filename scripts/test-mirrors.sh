@@ -12,6 +12,7 @@
 # `farm-lab exec --name bookworm node1 -- farmctl status` asks its daemon. After a failure, the logs are in target/mirrors.
 #
 #   BUILT=DIR   a release build of farmd and farmctl; without it, they are built
+#   LABS="3 4"  only the labs with these numbers, to continue an interrupted run on the same commit; 0 is user-mode Linux
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -30,13 +31,17 @@ build() {
     chmod -R a+rX "$FARM_BIN_DIR"
 }
 
+is_wanted() { [[ " ${LABS:-$1} " = *" $1 "* ]]; }
+
 labs=0 failed=0
 lab() {
-    local image
-    image=$(scripts/guest-disk.sh "$1-mirror")
+    local image verdict=passed
     labs=$((labs + 1))
-    echo "lab $labs: $1"
-    "$FARM_BIN_DIR/farm-mirror-lab" run --name "$1" --image "$image" --logs "$target/mirrors/$labs" "${@:2}" || failed=1
+    is_wanted "$labs" || return 0
+    image=$(scripts/guest-disk.sh "$1-mirror")
+    echo "lab $labs: $*"
+    "$FARM_BIN_DIR/farm-mirror-lab" run --name "$1" --image "$image" --logs "$target/mirrors/$labs" "${@:2}" || verdict=failed failed=1
+    echo "lab $labs $verdict"
 }
 
 main() {
@@ -47,7 +52,9 @@ main() {
 
 all() {
     local release engine
-    cargo test --locked --workspace --test kernel -- --include-ignored || failed=1
+    if is_wanted 0; then
+        cargo test --locked --workspace --test kernel -- --include-ignored || failed=1
+    fi
     lab bookworm planted-bugs
     for release in bookworm trixie; do
         for engine in drbd md; do
