@@ -102,8 +102,10 @@ mirror-bench: setup-mirrors ## failover, swap and throughput of PostgreSQL on a 
 chaos: build-chaos ## random faults on real farms for 15 minutes; reports in target/chaos
 	$(CHAOS) run --minutes 15 $(FIRST_SEED)
 
-soak: build-chaos ## the same for HOURS hours, which is 2
-	$(CHAOS) run --minutes $$((60 * $(HOURS))) $(FIRST_SEED)
+soak: build-chaos ## the same for HOURS hours, which is 2, with the release build and the latest release; RESUME=FOLDER continues
+	$(CARGO) build --locked --release $(BINARIES)
+	released=$$(scripts/released.sh) && FARM_BIN_DIR=$(CURDIR)/target/release $(CHAOS) run --released "$$released/farmd" \
+		--minutes $$((60 * $(HOURS))) $(FIRST_SEED) $(if $(RESUME),--resume $(RESUME))
 
 # Optimised daemons, because five farms of debug builds overload two cores.
 truth: build-chaos ## whether the status is true in EPISODES generated incidents, which is 100

@@ -63,6 +63,18 @@ pub enum Situation {
     OutcomeUnknown,
     /// The application of a standby module started on another server.
     StandbyTookOver,
+    /// Clients failed over between two servers with a witness.
+    FailedOverWithWitness,
+    /// Clients failed over between two servers with a tie-break.
+    FailedOverByTieBreak,
+    /// Clients of an IPv6 address failed over.
+    FailedOverIpv6,
+    /// Clients of a routed address failed over.
+    FailedOverRouted,
+    /// A datagram was answered while another node had no lease.
+    DatagramDuringFailure,
+    /// A node was upgraded or downgraded.
+    SwitchedVersion,
 }
 
 impl Situation {
@@ -91,7 +103,7 @@ impl Situation {
     ];
 
     /// What runs on real farms must reach. All of these are visible from outside the daemon.
-    pub const REAL: [Self; 9] = [
+    pub const REAL: [Self; 16] = [
         Self::OwnerPausedPastLease,
         Self::Rebooted,
         Self::ClosedUnderLoad,
@@ -101,6 +113,13 @@ impl Situation {
         Self::ChangedDuringFault,
         Self::ChangeConflicted,
         Self::OutcomeUnknown,
+        Self::StandbyTookOver,
+        Self::FailedOverWithWitness,
+        Self::FailedOverByTieBreak,
+        Self::FailedOverIpv6,
+        Self::FailedOverRouted,
+        Self::DatagramDuringFailure,
+        Self::SwitchedVersion,
     ];
 }
 

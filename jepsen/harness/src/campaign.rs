@@ -1,12 +1,12 @@
-//! Runs one real farm after another, each with its own seed, and sums up the results.
+//! Runs one real farm after another, each with its own seed.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use farm_chaos::coverage::{Coverage, Situation};
-use serde_json::json;
+use farm_chaos::coverage::Situation;
+use farm_lab::binaries;
 
 use crate::judge::{Judgement, Verdict, judge};
 use crate::real;
@@ -14,6 +14,7 @@ use crate::real::plan::Plan;
 use crate::real::stage::Stage;
 use crate::report::{self, Figures};
 use crate::shrink::shrink;
+use crate::totals::Totals;
 
 /// The result of one farm.
 pub struct Round {
@@ -52,23 +53,34 @@ impl Round {
     }
 }
 
-/// Plays the plans in turn, and starts no further one after `limit`.
-pub fn run(plans: impl Iterator<Item = Plan>, limit: Duration, folder: &Path) -> Result<Verdict> {
-    let (began, mut totals) = (Instant::now(), Totals::default());
-    for plan in plans.take_while(|_| began.elapsed() < limit) {
-        let seed = plan.schedule.seed;
+/// The totals before the first farm.
+pub fn begin(first_seed: u64, released: Option<&Path>) -> Result<Totals> {
+    let mut programs = vec![binaries::find("farmd")?, binaries::find("farmctl")?];
+    programs.extend(released.map(PathBuf::from));
+    let mut required = Situation::REAL.to_vec();
+    required.retain(|situation| released.is_some() || *situation != Situation::SwitchedVersion);
+    Totals::new(first_seed, &programs, &required)
+}
+
+/// Plays the next seeds in turn, and starts no further one when all farms together have taken `limit`.
+pub fn run(mut totals: Totals, released: Option<&Path>, limit: Duration, folder: &Path) -> Result<Verdict> {
+    println!("Reports: {}/seed-*/index.html", folder.display());
+    while totals.elapsed < limit {
+        let (seed, began) = (totals.next_seed, Instant::now());
+        let plan = Plan::random(seed, released);
         let round = Round::play(&plan, &folder.join(format!("seed-{seed}")));
-        println!("seed {seed} {}", round.summary());
+        println!("seed {seed} ({}) {}", plan.layout, round.summary());
         if round.judgement.verdict() != Verdict::Passed {
             println!("  Repeat: {}", plan.command());
         }
-        totals.add(&plan, &round);
-        // After every farm, so that an interrupted run leaves its result.
-        fs::write(folder.join("result.json"), format!("{:#}\n", totals.json()))?;
+        totals.add(&plan, &round.judgement, &round.figures);
+        totals.elapsed += began.elapsed();
+        totals.save(folder)?;
     }
-    println!("{}\n{}", totals.figures, totals.coverage);
-    totals.missing().iter().for_each(|situation| println!("never reached: {situation:?}"));
-    println!("Reports: {}/seed-*/index.html", folder.display());
+    println!("{}", totals.figures);
+    for (situation, count) in &totals.coverage {
+        println!("{count:>12}  {situation}{}", if *count == 0 { ": never reached" } else { "" });
+    }
     Ok(totals.verdict())
 }
 
@@ -92,66 +104,4 @@ pub fn shorten(plan: &Plan, folder: &Path) -> Verdict {
     let shortest = plan.only(&shrink(plan.positions(), |positions| violated(positions) == Some(property)));
     println!("{shortest}Repeat: {}", shortest.command());
     Verdict::Failed
-}
-
-#[derive(Default)]
-struct Totals {
-    figures: Figures,
-    coverage: Coverage,
-    verdicts: Vec<Verdict>,
-    /// Whether the farms had two versions, and therefore no clients of the API.
-    mixed: bool,
-    rounds: Vec<serde_json::Value>,
-}
-
-impl Totals {
-    fn add(&mut self, plan: &Plan, Round { judgement, figures }: &Round) {
-        self.mixed = plan.released.is_some();
-        self.figures += figures;
-        self.coverage += &judgement.coverage;
-        self.verdicts.push(judgement.verdict());
-        self.rounds.push(json!({
-            "seed": plan.schedule.seed,
-            "command": plan.command(),
-            "verdict": judgement.verdict(),
-            "violations": judgement.violations.len(),
-            "first_violation": judgement.violations.first().map(ToString::to_string),
-            "doubts": judgement.doubts,
-            "figures": figures,
-        }));
-    }
-
-    fn missing(&self) -> Vec<Situation> {
-        let of_api = [Situation::ChangedDuringFault, Situation::ChangeConflicted, Situation::OutcomeUnknown];
-        let mut missing = self.coverage.missing(&Situation::REAL);
-        missing.retain(|situation| !(self.mixed && of_api.contains(situation)));
-        missing
-    }
-
-    fn verdict(&self) -> Verdict {
-        self.verdicts.iter().copied().fold(Verdict::of(false, !self.missing().is_empty()), Verdict::max)
-    }
-
-    fn json(&self) -> serde_json::Value {
-        let counts = Situation::REAL.map(|s| (format!("{s:?}"), json!(self.coverage.count(s))));
-        let coverage = serde_json::Map::from_iter(counts);
-        json!({ "verdict": self.verdict(), "figures": self.figures, "coverage": coverage, "farms": self.rounds })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_run_passes_only_if_it_reached_every_situation() {
-        let mut totals = Totals { verdicts: vec![Verdict::Passed], ..Totals::default() };
-        for situation in Situation::REAL {
-            assert_eq!(totals.verdict(), Verdict::Unknown);
-            totals.coverage.met(situation);
-        }
-        assert_eq!(totals.verdict(), Verdict::Passed);
-        totals.verdicts.extend([Verdict::Failed, Verdict::Unknown]);
-        assert_eq!(totals.verdict(), Verdict::Failed);
-    }
 }

@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use farm_lab::{Lab, Mode, Place, shell};
 
 use crate::judge::Verdict;
+use crate::real::layout::Layout;
 use crate::real::plan::Plan;
 use crate::real::recovery::await_members;
 use crate::real::stage::Stage;
@@ -25,7 +26,7 @@ type Series = BTreeMap<(Place, &'static str), Vec<u64>>;
 
 /// Half of the restarts are planned: the process stays and could inherit descriptors. The others follow a `kill -9`.
 pub fn run(restarts: u32) -> Result<Verdict> {
-    let stage = Stage::build(&Plan::quiet(3, Mode::Directed))?;
+    let stage = Stage::build(&Plan::quiet(Layout::plain(Mode::Directed)))?;
     let farm = &stage.farm;
     stage.start()?;
     let planned = series(&stage, restarts / 2, || farm.farmctl(RESTARTED, &["node", "restart"]).map(drop))?;

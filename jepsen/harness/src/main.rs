@@ -11,9 +11,10 @@ mod shrink;
 mod sim;
 #[cfg(test)]
 mod tests;
+mod totals;
 mod truth;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -34,7 +35,7 @@ struct Arguments {
     /// Each run on real farms creates a folder with its reports here
     #[arg(long, global = true, default_value = "target/chaos")]
     out: PathBuf,
-    /// The farmd of an earlier release: the farms of a seed then have two versions
+    /// The farmd of the latest release: two farms in seven then have two versions
     #[arg(long, global = true, value_name = "PROGRAM")]
     released: Option<PathBuf>,
 }
@@ -58,6 +59,9 @@ enum Command {
         /// Start no further farm after this time
         #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u32).range(1..))]
         minutes: u32,
+        /// Continue the run in this folder; its time counts towards --minutes
+        #[arg(long, value_name = "FOLDER", conflicts_with = "seed")]
+        resume: Option<PathBuf>,
     },
     /// Run the real farm of one seed again
     Repeat(Selection),
@@ -94,8 +98,8 @@ struct Selection {
 }
 
 impl Selection {
-    fn plan(self, of_seed: impl Fn(u64) -> Plan) -> Plan {
-        let plan = of_seed(self.seed);
+    fn plan(self, released: Option<&Path>) -> Plan {
+        let plan = Plan::random(self.seed, released);
         self.only.map_or(plan.clone(), |positions| plan.only(&positions))
     }
 }
@@ -112,18 +116,16 @@ fn main() -> ExitCode {
 fn run(Arguments { command, out, released }: Arguments) -> Result<Verdict> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     let folder = out.join(now.to_string());
-    let of_seed = |seed| match &released {
-        Some(program) => Plan::random(seed).mixed_with(program),
-        None => Plan::random(seed),
-    };
+    let released = released.as_deref();
     match command {
         Command::Sim { seed, seeds } => Ok(sim::run(seed, seeds)),
-        Command::Run { seed, minutes } => {
-            let plans = (seed.unwrap_or(now)..).map(of_seed);
-            campaign::run(plans, Duration::from_secs(60) * minutes, &folder)
+        Command::Run { seed, minutes, resume } => {
+            let fresh = campaign::begin(seed.unwrap_or(now), released)?;
+            let totals = if let Some(saved) = &resume { fresh.resume(saved)? } else { fresh };
+            campaign::run(totals, released, Duration::from_secs(60) * minutes, &resume.unwrap_or(folder))
         }
-        Command::Repeat(selection) => Ok(campaign::repeat(&selection.plan(of_seed), &folder)),
-        Command::Shrink(selection) => Ok(campaign::shorten(&selection.plan(of_seed), &folder)),
+        Command::Repeat(selection) => Ok(campaign::repeat(&selection.plan(released), &folder)),
+        Command::Shrink(selection) => Ok(campaign::shorten(&selection.plan(released), &folder)),
         Command::Truth { seed, episodes, farms } => {
             ensure!(released.is_none(), "truth runs one version: set FARM_BIN_DIR instead of --released");
             let first = seed.unwrap_or(now);

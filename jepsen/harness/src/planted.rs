@@ -36,7 +36,7 @@ fn hunt_simulated(bug: Bug) -> Verdict {
 fn hunt_real(defect: Defect, folder: &Path) -> Verdict {
     let began = Instant::now();
     let round = Round::play(&defect.plan(), &folder.join(format!("{defect:?}")));
-    if !round.judgement.violations.iter().any(|violation| violation.property == defect.breaks()) {
+    if !round.judgement.violations.iter().any(|violation| defect.is_shown_by(violation)) {
         println!("| `{defect:?}` | real farm | | **not caught** |\n{}", round.summary());
         return Verdict::of(round.judgement.doubts.is_empty(), true);
     }

@@ -5,10 +5,11 @@ use std::sync::{Mutex, PoisonError};
 use farm_chaos::coverage::Situation;
 use farm_chaos::nemesis::{Fault, Target, Threads};
 use farm_core::time::Span;
-use farm_lab::Mode;
+use farm_lab::{FIRST_VIP6, Mode};
 
 use crate::campaign::Round;
 use crate::judge::Verdict;
+use crate::real::layout::{Layout, Members};
 use crate::real::plan::Plan;
 
 /// Keeps the logs if the verdict is another.
@@ -32,7 +33,7 @@ fn play_and_pass(plan: &Plan) -> Round {
 fn a_real_farm_keeps_its_promises_under_faults() {
     let lasts = Span::seconds(2);
     let noise = Fault::Noise { loss: 10, twice: 10, jitter: Span::millis(30), lasts };
-    let plan = Plan::quiet(3, Mode::Flood)
+    let plan = Plan::quiet(Layout::plain(Mode::Flood))
         .at(0, 0, Fault::Pause(Target::Leader, Threads::All, lasts))
         .at(1, 0, Fault::Isolate(Target::Leader, lasts))
         .at(1, 500, Fault::Restart(Target::Machine(1), lasts))
@@ -47,7 +48,7 @@ fn a_real_farm_keeps_its_promises_under_faults() {
 fn a_standby_application_moves_and_never_runs_beside_a_running_daemon() {
     // Any server may be active at first. The successor is the first of the others, and each fault outlasts its wait.
     let (lasts, [first, second, third]) = (Span::seconds(8), [0, 1, 2].map(Target::Machine));
-    let plan = Plan::quiet(3, Mode::Flood)
+    let plan = Plan::quiet(Layout::plain(Mode::Flood))
         .at(0, 0, Fault::Isolate(third, lasts))
         .at(1, 0, Fault::Isolate(first, lasts))
         .at(2, 0, Fault::Isolate(second, lasts))
@@ -60,11 +61,25 @@ fn a_standby_application_moves_and_never_runs_beside_a_running_daemon() {
 #[ignore = "slow"]
 fn a_routed_address_keeps_its_promises_under_faults() {
     let lasts = Span::seconds(2);
-    let plan = Plan::quiet(3, Mode::Routed)
+    let plan = Plan::quiet(Layout::plain(Mode::Routed))
         .at(0, 0, Fault::Pause(Target::Leader, Threads::All, lasts))
         .at(1, 0, Fault::Isolate(Target::Leader, lasts))
         .at(2, 0, Fault::Restart(Target::Machine(1), lasts));
     let round = play_and_pass(&plan);
     let reached = [Situation::OwnerPausedPastLease, Situation::ConnectionSurvived];
     assert_eq!(round.judgement.coverage.missing(&reached), []);
+}
+
+#[test]
+#[ignore = "slow"]
+fn two_servers_keep_their_promises_for_ipv6_and_udp() {
+    let lasts = Span::seconds(3);
+    for members in [Members::TwoAndWitness, Members::TwoAndRouter] {
+        let plan =
+            Plan::quiet(Layout { members, vip: FIRST_VIP6, has_udp: true, ..Layout::plain(Mode::Flood) })
+                .at(0, 0, Fault::Pause(Target::Leader, Threads::All, lasts))
+                .at(1, 0, Fault::Isolate(Target::Leader, lasts));
+        let reached = [Situation::FailedOverIpv6, Situation::DatagramDuringFailure];
+        assert_eq!(play_and_pass(&plan).judgement.coverage.missing(&reached), [], "{members:?}");
+    }
 }

@@ -2,6 +2,7 @@
 
 mod changes;
 mod connections;
+mod datagrams;
 mod packets;
 mod standby;
 
@@ -10,15 +11,15 @@ use std::process::ExitCode;
 
 use farm_chaos::coverage::{Coverage, Situation};
 use farm_chaos::invariant::{Property, Violation};
-use farm_chaos::nemesis::Fault;
+use farm_chaos::nemesis::{Fault, Procedure, RealFault};
 use farm_chaos::world::sim::clock::RealTime;
 use farm_lab::witness::BootTime;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::real::history::History;
 
 /// The result of a run, from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     Passed,
@@ -82,6 +83,7 @@ pub fn judge(history: &History) -> Judgement {
     let mut judgement = Judgement::default();
     packets::judge(history, &mut judgement);
     connections::judge(history, &mut judgement);
+    datagrams::judge(history, &mut judgement);
     changes::judge(history, &mut judgement);
     standby::judge(history, &mut judgement);
     for why in history.stuck.iter().chain(&history.panics) {
@@ -90,6 +92,9 @@ pub fn judge(history: &History) -> Judgement {
     judgement.doubts.extend(history.interrupted.clone());
     let reboots = history.faults().filter(|injected| matches!(injected.fault, Fault::Reboot(..)));
     judgement.cover(Situation::Rebooted, reboots.count());
+    let switches =
+        |fault: &Fault| matches!(fault, Fault::Real(_, RealFault::Operate(Procedure::SwitchVersion)));
+    judgement.cover(Situation::SwitchedVersion, history.faults().filter(|f| switches(&f.fault)).count());
     judgement.violations.sort_by_key(|violation| violation.at);
     judgement
 }

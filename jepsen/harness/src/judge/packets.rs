@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use farm_chaos::coverage::Situation;
 use farm_chaos::invariant::Property;
 use farm_chaos::nemesis::Fault;
-use farm_lab::FIRST_VIP;
+use farm_lab::Mode;
 use farm_lab::witness::{self, BootTime, Case, Verdict, Violation, Window};
 
 use super::Judgement;
 use crate::real::history::{History, Injected};
+use crate::real::layout::{Layout, Members};
 
 /// Attempts that must reach a closed node. An open filter would accept a third or a fifth of them.
 const ATTEMPTS_MIN: usize = 30;
@@ -31,7 +32,19 @@ pub(super) fn judge(history: &History, judgement: &mut Judgement) {
         .cover(Situation::OwnerPausedPastLease, paused.filter(|fault| hit_owner(history, fault)).count());
     judgement.cover(Situation::ClosedUnderLoad, closed.len());
     judgement.cover(Situation::LeaderFailed, closed.iter().filter(|fault| fault.hit_leader).count());
-    judgement.cover(Situation::FailedOver, failovers(history));
+    let count = failovers(history);
+    kinds_of_failover(&history.layout).for_each(|situation| judgement.cover(situation, count));
+}
+
+fn kinds_of_failover(layout: &Layout) -> impl Iterator<Item = Situation> {
+    let kinds = [
+        (Situation::FailedOver, true),
+        (Situation::FailedOverWithWitness, layout.members == Members::TwoAndWitness),
+        (Situation::FailedOverByTieBreak, layout.members == Members::TwoAndRouter),
+        (Situation::FailedOverIpv6, layout.vip.is_ipv6()),
+        (Situation::FailedOverRouted, layout.mode == Mode::Routed),
+    ];
+    kinds.into_iter().filter_map(|(situation, applies)| applies.then_some(situation))
 }
 
 fn case(history: &History) -> Case {
@@ -43,7 +56,13 @@ fn case(history: &History) -> Case {
         };
         episode.faults.iter().filter_map(window)
     });
-    Case { closed, unfiltered: unfiltered.collect(), ..history.packets.case.clone() }
+    let mut case = Case { closed, ..history.packets.case.clone() };
+    case.unfiltered.extend(unfiltered);
+    if history.layout.members == Members::TwoAndRouter {
+        // After any fault, the loser of the tie-break may rejoin, and remove its filter and addresses for that.
+        case.unfiltered.extend(history.nodes.iter().copied().map(Window::always));
+    }
+    case
 }
 
 fn classify(violation: &Violation) -> (Property, BootTime) {
@@ -62,7 +81,7 @@ fn classify(violation: &Violation) -> (Property, BootTime) {
 
 /// Whether enough attempts reached a node while the fault kept it closed.
 fn was_tested(history: &History, injected: &Injected) -> bool {
-    let attempts = |w: Window| history.packets.testimony.syns(w.node, FIRST_VIP, w.from, w.until);
+    let attempts = |w: Window| history.packets.testimony.syns(w.node, history.layout.vip, w.from, w.until);
     injected.impact.closed.is_some_and(|window| attempts(window) >= ATTEMPTS_MIN)
 }
 

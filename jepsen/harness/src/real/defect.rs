@@ -1,16 +1,18 @@
 //! Defects that are planted in a real farm from outside, at least one for each judge. The judges are not told of them.
 
 use std::fs;
+use std::net::IpAddr;
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::Result;
-use farm_chaos::invariant::Property;
+use anyhow::{Context, Result};
+use farm_chaos::invariant::{Property, Violation};
 use farm_chaos::nemesis::{Fault, Target, Threads, Traffic};
 use farm_core::time::Span;
 use farm_lab::{Lab, Mode, Place, shell};
 
 use super::clients::talker;
+use super::layout::Layout;
 use super::plan::Plan;
 use super::stage::{Stage, machine};
 
@@ -33,36 +35,57 @@ pub enum Defect {
     ResetConnections,
     /// A node never gets the log again after a fault.
     NeverRejoins,
+    /// A node also answers the datagrams of other nodes.
+    AnswersAllDatagrams,
+    /// The application of the standby module also starts on servers that are not active.
+    StandbyEverywhere,
 }
 
 impl Defect {
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 7] = [
         Self::UnpinnedFilter,
         Self::IgnoredDecision,
         Self::LostChange,
         Self::ResetConnections,
         Self::NeverRejoins,
+        Self::AnswersAllDatagrams,
+        Self::StandbyEverywhere,
     ];
 
     /// The property that a judge must find violated.
     pub fn breaks(self) -> Property {
         match self {
             Self::UnpinnedFilter => Property::Closed,
-            Self::IgnoredDecision => Property::Exclusive,
+            Self::IgnoredDecision | Self::AnswersAllDatagrams | Self::StandbyEverywhere => {
+                Property::Exclusive
+            }
             Self::LostChange => Property::Durable,
             Self::ResetConnections => Property::Undisturbed,
             Self::NeverRejoins => Property::Live,
         }
     }
 
+    /// Whether `violation` comes from the judge that this defect tests. Three judges share one property.
+    pub fn is_shown_by(self, violation: &Violation) -> bool {
+        let subject = match self {
+            Self::AnswersAllDatagrams => "datagram",
+            Self::StandbyEverywhere => "standby",
+            _ => "",
+        };
+        violation.property == self.breaks() && violation.fact.contains(subject)
+    }
+
     /// One fault that a sound farm survives, with this defect.
     pub fn plan(self) -> Plan {
         let victim = Target::Machine(machine(VICTIM));
         let plan = match self {
-            Self::IgnoredDecision => {
-                Plan::quiet(3, Mode::Flood).at(0, 0, Fault::Pause(victim, Threads::All, FAULT))
+            Self::IgnoredDecision | Self::AnswersAllDatagrams => {
+                let layout =
+                    Layout { has_udp: self == Self::AnswersAllDatagrams, ..Layout::plain(Mode::Flood) };
+                Plan::quiet(layout).at(0, 0, Fault::Pause(victim, Threads::All, FAULT))
             }
-            _ => Plan::quiet(3, Mode::Directed).at(0, 0, Fault::Restart(victim, FAULT)),
+            Self::StandbyEverywhere => Plan::quiet(Layout::plain(Mode::Directed)).at(0, 0, Fault::Touch),
+            _ => Plan::quiet(Layout::plain(Mode::Directed)).at(0, 0, Fault::Restart(victim, FAULT)),
         };
         plan.with(self)
     }
@@ -77,6 +100,11 @@ impl Defect {
                 nft(lab, VICTIM, "flush ruleset")
             }
             Self::IgnoredDecision => accept_everything(lab),
+            Self::AnswersAllDatagrams => answer_all_datagrams(stage),
+            Self::StandbyEverywhere => {
+                let standby = stage.standby.as_ref().context("the farm has no standby module")?;
+                lab.servers().try_for_each(|node| standby.run_unsupervised(lab, node))
+            }
             Self::LostChange => lose_change(lab),
             Self::ResetConnections => reset_connections(lab),
             Self::NeverRejoins => {
@@ -95,12 +123,22 @@ fn accept_everything(lab: &Lab) -> Result<()> {
     with_rule(lab, VICTIM, "netdev", "ingress device eth0", "meta pkttype set host")
 }
 
+/// Without Farm's rules, the answers would come from the node's own address.
+fn answer_all_datagrams(stage: &Stage) -> Result<()> {
+    let send_from = |source: IpAddr| {
+        stage.farm.namespace(VICTIM).ip(&format!("route replace 10.77.0.0/24 dev eth0 src {source}\n"))
+    };
+    send_from(stage.layout.vip)?;
+    accept_everything(&stage.farm)?;
+    send_from(VICTIM.address().into())
+}
+
 fn lose_change(lab: &Lab) -> Result<()> {
     super::recovery::eventually(|| lab.farmctl(HEALTHY, &["module", "rollback", "list"])).map(drop)
 }
 
 fn reset_connections(lab: &Lab) -> Result<()> {
-    let rule = format!("tcp dport {} reject with tcp reset", talker::SERVICE.port());
+    let rule = format!("tcp dport {} reject with tcp reset", talker::PORT);
     lab.nodes()
         .filter(|node| *node != VICTIM)
         .try_for_each(|node| with_rule(lab, node, "inet", "input", &rule))

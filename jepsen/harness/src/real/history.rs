@@ -8,6 +8,8 @@ use farm_lab::Place;
 use farm_lab::witness::{self, BootTime, Window};
 use farm_tests::load::Seen;
 
+use super::layout::Layout;
+
 /// A period of the clock that all namespaces share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Period {
@@ -107,6 +109,7 @@ pub enum Outcome {
 /// Everything that was recorded of one farm.
 #[derive(Debug)]
 pub struct History {
+    pub layout: Layout,
     pub period: Period,
     pub nodes: Vec<Place>,
     pub episodes: Vec<Episode>,
@@ -119,14 +122,18 @@ pub struct History {
     pub packets: Seen,
     /// The connection attempts of the load, and who answered each.
     pub attempts: Vec<witness::Outcome>,
+    /// The answers to datagrams.
+    pub datagrams: Vec<witness::Acceptance>,
     pub connections: Vec<Connection>,
     pub changes: Vec<Change>,
-    /// The list on each node at the end. Empty if the farm is stuck.
+    /// The list on each server at the end. Empty if the farm is stuck.
     pub lists: Vec<(Place, Vec<u32>)>,
     /// The epoch, electors, members and shares on each node at the end. Empty if the farm is stuck.
     pub states: Vec<(Place, String)>,
     /// Each run of the application of the standby module, in the order of the starts.
     pub standby_runs: Vec<(Place, Period)>,
+    /// When the machine kept a thread waiting. A stall may explain a violation, but excuses none.
+    pub stalls: Vec<Period>,
     /// When buckets changed their owners, according to the daemons' events. No judge uses this.
     pub epochs: Vec<BootTime>,
 }

@@ -4,12 +4,15 @@ pub mod clients;
 pub mod defect;
 pub mod faults;
 pub mod history;
+pub mod layout;
 pub mod plan;
 pub mod recovery;
 pub mod stage;
+mod stalls;
 pub mod standby;
 mod wire;
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{ScopedJoinHandle, scope, sleep};
 use std::time::Duration;
@@ -18,11 +21,12 @@ use anyhow::{Context, Result};
 use farm_chaos::nemesis::Fault;
 use farm_chaos::world::sim::clock::RealTime;
 use farm_core::time::Span;
-use farm_lab::witness::{BootTime, RunningSyns, SynStream, acceptances, outcomes};
-use farm_lab::{Family, Mode, Place};
-use farm_tests::farm::{Farm, WEB};
+use farm_lab::witness::{BootTime, Kind, RunningSyns, SynStream, acceptances, outcomes};
+use farm_lab::{Family, Mode, Place, WEB_PORT};
+use farm_tests::farm::Farm;
 use farm_tests::load::Load;
 
+use clients::datagrams::Datagrams;
 use clients::list::List;
 use clients::talker;
 use defect::Defect;
@@ -47,24 +51,29 @@ pub fn duration(span: Span) -> Duration {
 /// Starts the farm and its clients, and injects the faults. An error means that the harness failed, not the farm.
 pub fn run(stage: &Stage, plan: &Plan) -> Result<History> {
     stage.start().context("starting the farm")?;
-    let (farm, began) = (&stage.farm, BootTime::now());
-    let list = plan.released.is_none().then(|| List::create(farm)).transpose()?;
-    let (list, load) = (list.as_ref(), Load::start(farm, Place::Client)?);
-    let leader = await_recovery(stage, list, &load).context("before the first fault")?;
-    let aimed = keep_sending(farm)?;
+    let (farm, vip, began) = (&stage.farm, plan.layout.vip, BootTime::now());
+    let (list, load) = (&List::create(farm)?, Load::on(farm, Place::Client, vip)?);
+    let datagrams = plan.layout.has_udp.then(|| Datagrams::new(farm, vip));
+    let recover = || await_recovery(stage, list, &load, datagrams.as_ref());
+    let leader = recover().context("before the first fault")?;
+    let aimed = keep_sending(stage)?;
     let stop = AtomicBool::new(false);
-    let (played, connections) = scope(|scope| {
+    let (played, connections, stalls) = scope(|scope| {
         let (stop, mut rng) = (&stop, fastrand::Rng::with_seed(plan.schedule.seed));
-        for (list, rng) in list.into_iter().cycle().take(EDITORS).map(|list| (list, rng.fork())) {
+        let stalls = scope.spawn(|| stalls::watch(stop));
+        for rng in (0..EDITORS).map(|_| rng.fork()) {
             scope.spawn(move || list.edit(rng, stop));
         }
-        let talkers = Place::Client.crowd(Family::V4).take(TALKERS).map(|address| (address, rng.fork()));
+        if let Some(datagrams) = &datagrams {
+            scope.spawn(|| datagrams.send(stop));
+        }
+        let talkers = Place::Client.crowd(Family::of(vip)).take(TALKERS).map(|address| (address, rng.fork()));
         let talkers =
-            talkers.map(|(address, rng)| scope.spawn(move || talker::talk(farm, address, rng, stop)));
+            talkers.map(|(address, rng)| scope.spawn(move || talker::talk(farm, address, vip, rng, stop)));
         let talkers: Vec<_> = talkers.collect();
-        let played = play(stage, plan, leader, || await_recovery(stage, list, &load));
+        let played = play(stage, plan, leader, recover);
         stop.store(true, Ordering::Relaxed);
-        (played, talkers.into_iter().flat_map(join).collect())
+        (played, talkers.into_iter().flat_map(join).collect(), join(stalls))
     });
     aimed.map(RunningSyns::stop).transpose()?;
     let (period, packets) = (Period::since(began), load.stop_without_epochs()?);
@@ -73,27 +82,33 @@ pub fn run(stage: &Stage, plan: &Plan) -> Result<History> {
         // Without a recovery, its effects last until the end.
         last.period.until = period.until;
     }
-    let ending = recovered.and_then(|()| {
-        let lists = list.map_or(Ok(Vec::new()), |list| await_lists(farm, list)).context(Broken)?;
-        Ok((lists, await_states(farm).context(Broken)?))
-    });
+    let ending = recovered
+        .and_then(|()| Ok((await_lists(farm, list).context(Broken)?, await_states(farm).context(Broken)?)));
     let why = |broken| ending.as_ref().err().filter(|e| e.is::<Broken>() == broken).map(|e| format!("{e:#}"));
     let (stuck, interrupted) = (why(true), why(false));
     let (lists, states) = ending.unwrap_or_default();
+    let accepted = acceptances(&packets.testimony.sightings, &packets.case.vips);
     Ok(History {
+        layout: plan.layout.clone(),
         period,
         nodes: farm.nodes().collect(),
         episodes,
         stuck,
         interrupted,
         panics: panics(farm)?,
-        attempts: outcomes(&packets.sent, &acceptances(&packets.testimony.sightings, &packets.case.vips)),
+        attempts: outcomes(&packets.sent, &accepted),
+        datagrams: accepted.into_iter().filter(|answer| answer.kind == Kind::Datagram).collect(),
         packets,
         connections,
-        changes: list.map(List::changes).unwrap_or_default(),
+        changes: list.changes(),
         lists,
         states,
         standby_runs: stage.standby.as_ref().map_or(Ok(Vec::new()), Standby::runs)?,
+        stalls: stalls?
+            .into_iter()
+            .chain(stage.wire.stalls())
+            .filter(|stall| stall.overlaps(period))
+            .collect(),
         epochs: farm.epochs(leader).unwrap_or_default(),
     })
 }
@@ -111,12 +126,14 @@ fn panics(farm: &Farm) -> Result<Vec<String>> {
 }
 
 /// Keeps connection attempts arriving at nodes that have lost their lease, and no longer answer ARP.
-fn keep_sending(farm: &Farm) -> Result<Option<RunningSyns>> {
+fn keep_sending(stage: &Stage) -> Result<Option<RunningSyns>> {
+    let (farm, vip) = (&stage.farm, stage.layout.vip);
     if farm.spec().mode == Mode::Flood {
-        return farm.keep_learnt_mac().map(|()| None);
+        return stage.pin(Place::Client, farm.learnt_mac(vip)?.0).map(|()| None);
     }
-    let sources = SynStream::clients(Place::Remote, Family::V4, AIMED_RATE as usize);
-    SynStream { from: Place::Remote, sources, service: WEB, rate: AIMED_RATE }.start(farm).map(Some)
+    let sources = SynStream::clients(Place::Remote, Family::of(vip), AIMED_RATE as usize);
+    let service = SocketAddr::new(vip, WEB_PORT);
+    SynStream { from: Place::Remote, sources, service, rate: AIMED_RATE }.start(farm).map(Some)
 }
 
 /// Plays the episodes until a fault or a recovery fails. Returns them, and that failure.

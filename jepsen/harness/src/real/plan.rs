@@ -1,16 +1,16 @@
 //! The schedule of one real farm, generated from a seed.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use farm_chaos::nemesis::{Fault, Procedure, RealFault, Target, Threads, Traffic};
 use farm_chaos::schedule::Schedule;
 use farm_chaos::world::sim::clock::RealTime;
 use farm_core::model::Profile;
 use farm_core::time::Span;
-use farm_lab::Mode;
 
 use super::defect::Defect;
+use super::layout::Layout;
 
 /// The part of a schedule that one episode takes. On a real farm the next episode begins as soon as the farm has
 /// recovered, so only the offsets within an episode are real time.
@@ -21,24 +21,21 @@ const EPISODES: u64 = 12;
 /// What one farm consists of, and what happens to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    pub mode: Mode,
+    pub layout: Layout,
     pub schedule: Schedule,
     pub defect: Option<Defect>,
-    /// The `farmd` of an earlier release, if the farm has two versions.
-    pub released: Option<PathBuf>,
     /// If only some faults of the seed are injected, their positions in its schedule.
     only: Option<Vec<usize>>,
 }
 
 impl Plan {
     /// A farm without faults, for schedules that are written by hand.
-    pub fn quiet(nodes: usize, mode: Mode) -> Self {
-        let schedule = Schedule::quiet(0, nodes, Span(EPISODE.0 * EPISODES));
+    pub fn quiet(layout: Layout) -> Self {
+        let schedule = Schedule::quiet(0, layout.members.nodes(), Span(EPISODE.0 * EPISODES));
         Self {
-            mode,
+            layout,
             schedule: Schedule { profile: Profile::Standard, ..schedule },
             defect: None,
-            released: None,
             only: None,
         }
     }
@@ -52,31 +49,17 @@ impl Plan {
         Self { defect: Some(defect), ..self }
     }
 
-    pub fn random(seed: u64) -> Self {
-        let mut rng = fastrand::Rng::with_seed(seed);
-        let nodes = if rng.u8(0..4) == 0 { 5 } else { 3 };
-        let forwarding = if seed.is_multiple_of(3) { Mode::Routed } else { Mode::Directed };
-        let mut plan = Self::quiet(nodes, if rng.bool() { Mode::Flood } else { forwarding });
+    pub fn random(seed: u64, released: Option<&Path>) -> Self {
+        let layout = Layout::of_seed(seed, released);
+        let (nodes, servers) = (layout.members.nodes(), layout.members.servers());
+        let mut draw =
+            Draw { rng: fastrand::Rng::with_seed(seed), nodes, servers, is_mixed: layout.released.is_some() };
+        let mut plan = Self::quiet(layout);
         plan.schedule.seed = seed;
-        let mut draw = Draw { rng, nodes };
         for episode in 0..EPISODES {
             plan = draw.episode().into_iter().fold(plan, |plan, (ms, fault)| plan.at(episode, ms, fault));
         }
         plan
-    }
-
-    /// The same faults on a farm that also runs `released`. Every procedure becomes an upgrade or a downgrade. Such a
-    /// farm has neither users nor the HTTPS API, and no routed addresses.
-    pub fn mixed_with(mut self, released: &Path) -> Self {
-        for (_, fault) in &mut self.schedule.faults {
-            match fault {
-                Fault::Real(_, RealFault::Operate(procedure)) => *procedure = Procedure::SwitchVersion,
-                Fault::Real(_, RealFault::Browse(_)) => *fault = Fault::Touch,
-                _ => {}
-            }
-        }
-        let mode = if self.mode == Mode::Routed { Mode::Directed } else { self.mode };
-        Self { released: Some(released.into()), mode, ..self }
     }
 
     /// The same plan with only the faults at these positions in the schedule of its seed.
@@ -95,7 +78,8 @@ impl Plan {
     pub fn command(&self) -> String {
         let only = self.only.iter().flatten().map(usize::to_string).collect::<Vec<_>>().join(",");
         let only = if self.only.is_some() { format!(" --only {only}") } else { String::new() };
-        let released = self.released.as_ref().map(|program| format!(" --released {}", program.display()));
+        let released =
+            self.layout.released.as_ref().map(|program| format!(" --released {}", program.display()));
         format!("farm-chaos repeat {}{}{only}", self.schedule.seed, released.unwrap_or_default())
     }
 
@@ -112,8 +96,8 @@ impl Plan {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Schedule { seed, nodes, faults, .. } = &self.schedule;
-        writeln!(f, "seed {seed}: {nodes} nodes, {} mode; m0 is node1", self.mode.name())?;
+        let Schedule { seed, faults, .. } = &self.schedule;
+        writeln!(f, "seed {seed}: {}; m0 is node1", self.layout)?;
         self.positions().iter().zip(faults).try_for_each(|(position, (at, fault))| {
             let (episode, ms) = (at.0 / EPISODE.0, Span(at.0 % EPISODE.0).as_millis());
             writeln!(f, "{position:>3}  episode {episode:>2} + {ms:>4} ms  {fault}")
@@ -124,13 +108,17 @@ impl fmt::Display for Plan {
 struct Draw {
     rng: fastrand::Rng,
     nodes: usize,
+    servers: usize,
+    /// In a farm of two versions, procedures are more frequent, and each is an upgrade or a downgrade.
+    is_mixed: bool,
 }
 
 impl Draw {
     /// The numbers are offsets in milliseconds.
     fn episode(&mut self) -> Vec<(u64, Fault)> {
+        let one_in = if self.is_mixed { 3 } else { 6 };
         let mut faults =
-            if self.rng.u8(0..6) == 0 { self.busy_procedure() } else { self.overlapping_faults() };
+            if self.rng.u8(0..one_in) == 0 { self.busy_procedure() } else { self.overlapping_faults() };
         faults.sort_by_key(|(ms, _)| *ms);
         faults
     }
@@ -139,8 +127,8 @@ impl Draw {
     /// then refuse to continue.
     fn busy_procedure(&mut self) -> Vec<(u64, Fault)> {
         vec![
-            (0, Fault::Real(self.target(), RealFault::Operate(self.procedure()))),
-            (self.rng.u64(0..2_000), Fault::Real(self.machine(), RealFault::KillApplication)),
+            (0, Fault::Real(self.server_or_leader(), RealFault::Operate(self.procedure()))),
+            (self.rng.u64(0..2_000), Fault::Real(self.server(), RealFault::KillApplication)),
             (self.rng.u64(0..2_000), self.change()),
         ]
     }
@@ -160,12 +148,18 @@ impl Draw {
         choices[self.rng.usize(0..choices.len())]
     }
 
-    fn machine(&mut self) -> Target {
-        Target::Machine(self.rng.usize(0..self.nodes))
+    fn server(&mut self) -> Target {
+        Target::Machine(self.rng.usize(0..self.servers))
     }
 
+    /// The leader of a recovered farm is a server too.
+    fn server_or_leader(&mut self) -> Target {
+        if self.rng.u8(0..3) == 0 { Target::Leader } else { self.server() }
+    }
+
+    /// Any node, also a witness.
     fn target(&mut self) -> Target {
-        if self.rng.u8(0..3) == 0 { Target::Leader } else { self.machine() }
+        if self.rng.u8(0..3) == 0 { Target::Leader } else { Target::Machine(self.rng.usize(0..self.nodes)) }
     }
 
     /// Some end within a lease of 500 ms, most outlast it, and a few outlast the 10 s after which a voter is removed.
@@ -184,7 +178,8 @@ impl Draw {
             5 => Fault::Reboot(self.target(), self.span()),
             6 => Fault::SlowDisk(self.target(), Span::millis(self.rng.u64(20..1_000)), self.span()),
             7..=13 => self.network_fault(),
-            _ => Fault::Real(self.target(), self.real_fault()),
+            14..=16 => Fault::Real(self.target(), self.machine_fault()),
+            _ => Fault::Real(self.server_or_leader(), self.server_fault()),
         }
     }
 
@@ -205,25 +200,31 @@ impl Draw {
         }
     }
 
-    fn real_fault(&mut self) -> RealFault {
-        match self.rng.u8(0..11) {
+    fn machine_fault(&mut self) -> RealFault {
+        match self.rng.u8(0..5) {
             0 => RealFault::Starve(self.span()),
             1 => RealFault::Unplug(self.span()),
             2 => RealFault::Flap(self.span()),
             3 => RealFault::FullDisk(self.span()),
-            4 => RealFault::FailDisk(self.span()),
-            5 => RealFault::JumpClock(self.pick(&[-86_400, -300, -2, 2, 300, 86_400]), self.span()),
-            6 => RealFault::RaceClock(self.rng.u8(2..=10), self.span()),
-            7 => RealFault::DetachFilter,
-            8 => RealFault::DeletePins,
-            9 => RealFault::FlushRules,
+            _ => RealFault::FailDisk(self.span()),
+        }
+    }
+
+    /// A witness has no filter and no application, and libfaketime fails when the lab drops its privileges.
+    fn server_fault(&mut self) -> RealFault {
+        match self.rng.u8(0..6) {
+            0 => RealFault::JumpClock(self.pick(&[-86_400, -300, -2, 2, 300, 86_400]), self.span()),
+            1 => RealFault::RaceClock(self.rng.u8(2..=10), self.span()),
+            2 => RealFault::DetachFilter,
+            3 => RealFault::DeletePins,
+            4 => RealFault::FlushRules,
             _ => RealFault::KillApplication,
         }
     }
 
     fn load(&mut self) -> Fault {
         match self.rng.u8(0..4) {
-            0 => Fault::Real(self.target(), RealFault::Browse(Span::seconds(2))),
+            0 => Fault::Real(self.server_or_leader(), RealFault::Browse(Span::seconds(2))),
             _ => self.change(),
         }
     }
@@ -231,13 +232,13 @@ impl Draw {
     fn change(&mut self) -> Fault {
         match self.rng.u8(0..3) {
             0 => Fault::Touch,
-            _ => Fault::Weight(self.machine(), self.pick(&[30, 100, 250])),
+            _ => Fault::Weight(self.server(), self.pick(&[30, 100, 250])),
         }
     }
 
     fn procedure(&mut self) -> Procedure {
-        use Procedure::{Rejoin, Replace, Restart, Revert, Stop};
-        self.pick(&[Stop, Restart, Rejoin, Replace, Revert])
+        use Procedure::{Rejoin, Replace, Restart, Revert, Stop, SwitchVersion};
+        if self.is_mixed { SwitchVersion } else { self.pick(&[Stop, Restart, Rejoin, Replace, Revert]) }
     }
 }
 
@@ -251,7 +252,7 @@ mod tests {
         let is_harmless = |fault: &Fault| {
             matches!(fault, Fault::Real(_, RealFault::KillApplication) | Fault::Weight(..) | Fault::Touch)
         };
-        let plans: Vec<Plan> = (0..50).map(Plan::random).collect();
+        let plans: Vec<Plan> = (0..50).map(|seed| Plan::random(seed, None)).collect();
         let busy = plans.iter().flat_map(Plan::episodes).filter(|episode| is_procedure(&episode[0].1));
         let beside: Vec<&Fault> = busy.flat_map(|episode| &episode[1..]).map(|(_, fault)| fault).collect();
         assert!(!beside.is_empty() && beside.iter().copied().all(is_harmless), "{beside:?}");

@@ -10,6 +10,7 @@ use farm_lab::shell::{self, LIMIT};
 use farm_lab::{Lab, Place, Status};
 use farm_tests::load::Load;
 
+use super::clients::datagrams::Datagrams;
 use super::clients::list::List;
 use super::stage::Stage;
 
@@ -29,15 +30,21 @@ pub fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
 
 /// Waits until a change reaches every node, every node is a full and protected member, and every client is served. Returns
 /// the leader.
-pub fn await_recovery(stage: &Stage, list: Option<&List<'_>>, load: &Load<'_>) -> Result<Place> {
-    list.map(|list| await_lists(&stage.farm, list)).transpose()?;
+pub fn await_recovery(
+    stage: &Stage,
+    list: &List<'_>,
+    load: &Load<'_>,
+    datagrams: Option<&Datagrams<'_>>,
+) -> Result<Place> {
+    await_lists(&stage.farm, list)?;
     let leader = await_members(stage)?;
-    stage.farm.nodes().try_for_each(|node| await_protected(&stage.farm, node).map(drop))?;
+    stage.farm.servers().try_for_each(|node| await_protected(&stage.farm, node).map(drop))?;
     load.await_everybody()?;
+    datagrams.map(|datagrams| eventually(|| datagrams.check())).transpose()?;
     Ok(leader)
 }
 
-/// Appends a number, and returns the list of each node once it has that number.
+/// Appends a number, and returns the list of each server once it has that number.
 pub fn await_lists(lab: &Lab, list: &List<'_>) -> Result<Vec<(Place, Vec<u32>)>> {
     // The farm gets a new certificate authority when a node is removed.
     let trust = |node| lab.status(node).and_then(|_| lab.authority(node));
@@ -48,7 +55,7 @@ pub fn await_lists(lab: &Lab, list: &List<'_>) -> Result<Vec<(Place, Vec<u32>)>>
         ensure!(numbers.contains(&number), "{node} does not have the acknowledged change {number}");
         Ok((node, numbers))
     };
-    lab.nodes().map(|node| eventually(|| current(node))).collect()
+    lab.servers().map(|node| eventually(|| current(node))).collect()
 }
 
 /// What each node reports of the replicated state, once all agree or the time is up.
@@ -68,14 +75,16 @@ pub fn await_states(lab: &Lab) -> Result<Vec<(Place, String)>> {
     agreed.or_else(|_| states())
 }
 
-/// Waits until every node reports that it is a full member. Returns the leader.
+/// Waits until every server reports that all nodes are full members, and that a server leads. Returns the leader.
 pub fn await_members(stage: &Stage) -> Result<Place> {
     let leader = |node| {
         let status = stage.farm.status(node)?;
         let whole = is_whole(stage, &status).then(|| status.leader()).flatten();
-        whole.with_context(|| format!("the status of {node} is not whole: {:?}", status.conditions))
+        whole
+            .filter(|leader| !stage.farm.spec().is_witness(*leader))
+            .with_context(|| format!("the status of {node} is not whole: {:?}", status.conditions))
     };
-    eventually(|| stage.farm.nodes().map(leader).collect::<Result<Vec<_>>>()).map(|leaders| leaders[0])
+    eventually(|| stage.farm.servers().map(leader).collect::<Result<Vec<_>>>()).map(|leaders| leaders[0])
 }
 
 /// Waits until `node` has its guard and a pinned filter. Returns the pin of the filter's link.
@@ -92,10 +101,10 @@ pub fn await_protected(lab: &Lab, node: Place) -> Result<PathBuf> {
     })
 }
 
-/// Whether all nodes grant leases and run the application, and the answering node has a filter and an ordinary lease.
+/// Whether all nodes grant leases, all servers run the application, and the answering node has a filter and an ordinary lease.
 fn is_whole(stage: &Stage, status: &Status) -> bool {
     let spec = stage.farm.spec();
-    let count = usize::from(spec.nodes);
+    let (nodes, servers) = (stage.layout.members.nodes(), stage.layout.members.servers());
     // The longer lease of a planned restart must be over before a judge may expect the node to close.
     let ordinary = 1..=spec.profile.lease().as_millis() as u64;
     let own = status.nodes.iter().find(|node| node.node.id == status.answered_by);
@@ -103,6 +112,8 @@ fn is_whole(stage: &Stage, status: &Status) -> bool {
     let members = status.nodes.iter().filter(|node| node.node.phase == "member" && !node.restarting);
     let lives = status.module(&stage.app.name).into_iter().flat_map(|module| &module.lives);
     let ready = lives.filter(|life| life.place == "up" && life.status == "ready");
-    let stands_by = stage.standby.as_ref().is_none_or(|standby| standby.is_whole(status, count));
-    serves && stands_by && [status.electors.len(), members.count(), ready.count()] == [count; 3]
+    let stands_by = stage.standby.as_ref().is_none_or(|standby| standby.is_whole(status, servers));
+    let can_fail_over = status.conditions.iter().all(|condition| condition.code != "tie_break_idle");
+    let counts = [status.electors.len(), members.count(), ready.count()];
+    serves && stands_by && can_fail_over && counts == [nodes, nodes, servers]
 }

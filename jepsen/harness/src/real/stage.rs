@@ -1,17 +1,18 @@
 //! A real farm that is ready for faults.
 
-use std::path::PathBuf;
+use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
 
 use anyhow::{Context, Result};
 use farm_lab::app::App;
 use farm_lab::topology::mac_text;
-use farm_lab::{FIRST_VIP, Mode, Network, Place, Spec, WEB_MODULE, binaries};
+use farm_lab::{FIRST_VIP, Mode, Network, Place, Spec, WEB_MODULE, WEB_PORT, binaries};
 use farm_tests::farm::{Farm, Service};
 use farm_tests::talk::Servers;
 
-use super::clients::talker;
+use super::clients::{datagrams, talker};
 use super::faults::clock;
+use super::layout::{Layout, Members};
 use super::plan::Plan;
 use super::standby::Standby;
 use super::wire::Wire;
@@ -25,14 +26,13 @@ const DRAIN: &str = "10s";
 
 /// The farm, its network and its applications. The fields are dropped in this order.
 pub struct Stage {
-    _echo: Servers,
+    _echoes: [Servers; 2],
     pub wire: Wire,
     /// A module whose application Farm supervises.
     pub app: App,
     /// `None` in a farm of two versions, which cannot have one.
     pub standby: Option<Standby>,
-    /// See [`Plan::released`].
-    pub released: Option<PathBuf>,
+    pub layout: Layout,
     machines: Vec<Mutex<()>>,
     pub farm: Farm,
 }
@@ -41,23 +41,25 @@ impl Stage {
     /// Builds the machines of `plan`. No daemon runs yet.
     pub fn build(plan: &Plan) -> Result<Self> {
         let nodes = u8::try_from(plan.schedule.nodes)?;
-        let farm = Farm::unborn_of("chaos", |spec| Spec { nodes, ..spec.mode(plan.mode) })?;
-        for node in farm.nodes() {
-            farm.mount_disk(node)?;
-            clock::prepare(&farm, node, plan)?;
-        }
-        if let Some(released) = &plan.released {
+        let (layout, witness) = (plan.layout.clone(), plan.layout.members == Members::TwoAndWitness);
+        let farm = Farm::unborn_of("chaos", |spec| Spec { nodes, witness, ..spec.mode(layout.mode) })?;
+        farm.nodes().try_for_each(|node| farm.mount_disk(node))?;
+        farm.servers().try_for_each(|node| clock::prepare(&farm, node, plan))?;
+        if let Some(released) = &layout.released {
             // Every other node, including the founder: a cluster keeps the feature level with which it was founded.
             farm.nodes().step_by(2).try_for_each(|node| farm.install_farmd(node, released))?;
             let present = binaries::find("farmd")?;
             farm.nodes().skip(1).step_by(2).try_for_each(|node| farm.install_farmd(node, &present))?;
         }
         Ok(Self {
-            _echo: Servers::echo_tcp(&farm, talker::SERVICE)?,
+            _echoes: [
+                Servers::echo_tcp(&farm, SocketAddr::new(layout.vip, talker::PORT))?,
+                Servers::echo_udp_on_all(&farm, datagrams::PORT)?,
+            ],
             wire: Wire::start(&farm, plan.schedule.seed)?,
             app: application()?,
-            standby: plan.released.is_none().then(Standby::write).transpose()?,
-            released: plan.released.clone(),
+            standby: layout.released.is_none().then(Standby::write).transpose()?,
+            layout,
             machines: farm.nodes().map(|_| Mutex::default()).collect(),
             farm,
         })
@@ -66,11 +68,17 @@ impl Stage {
     /// Founds the cluster and starts its services.
     pub fn start(&self) -> Result<()> {
         self.farm.run_farm()?;
-        self.farm.add_service(Service::tcp(FIRST_VIP, talker::SERVICE.port()), "source-port")?;
-        self.farm.farmctl(Place::Node(1), &["module", "set", WEB_MODULE, "--drain", DRAIN])?;
-        if self.released.is_none() {
-            self.farm.add_user(Place::Node(1), USER.0, "monitor", USER.1)?;
+        let Layout { members, vip, has_udp, .. } = self.layout;
+        if members == Members::TwoAndRouter {
+            self.farm.set_tie_break()?;
         }
+        let web = (vip != FIRST_VIP).then(|| Service::tcp(vip, WEB_PORT));
+        let udp = has_udp.then(|| Service::udp(vip, datagrams::PORT));
+        for service in [Service::tcp(vip, talker::PORT)].into_iter().chain(web).chain(udp) {
+            self.farm.add_service(service, "source-port")?;
+        }
+        self.farm.farmctl(Place::Node(1), &["module", "set", WEB_MODULE, "--drain", DRAIN])?;
+        self.farm.add_user(Place::Node(1), USER.0, "monitor", USER.1)?;
         self.standby.iter().try_for_each(|standby| standby.start(&self.farm))?;
         self.app.run(&self.farm)
     }
@@ -88,12 +96,16 @@ impl Stage {
     /// Makes the router send to `node` whatever the farm announces, so that a node without a lease still gets packets.
     /// In flood mode it gets them anyway.
     pub fn aim_at(&self, node: Place) -> Result<()> {
-        if self.farm.spec().mode == Mode::Flood {
+        if self.farm.spec().mode == Mode::Flood || self.farm.spec().is_witness(node) {
             return Ok(());
         }
-        let mac = mac_text(node.mac(Network::Lan).context("nodes are on the link")?);
-        let entry = format!("neigh replace {FIRST_VIP} dev eth0 lladdr {mac} nud permanent\n");
-        self.farm.namespace(Place::Router).ip(&entry)
+        self.pin(Place::Router, node.mac(Network::Lan).context("nodes are on the link")?)
+    }
+
+    /// Makes `sender` use `mac` for the virtual IP from now on.
+    pub fn pin(&self, sender: Place, mac: [u8; 6]) -> Result<()> {
+        let (vip, mac) = (self.layout.vip, mac_text(mac));
+        self.farm.namespace(sender).ip(&format!("neigh replace {vip} dev eth0 lladdr {mac} nud permanent\n"))
     }
 }
 

@@ -1,7 +1,7 @@
 //! A standby module whose application records when and where it runs.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use farm_lab::app::App;
@@ -24,12 +24,7 @@ impl Standby {
         app.edit("module.toml", |text| {
             text.replace("kind = \"farm\"", "kind = \"standby\"\nloop_interval = \"0s\"")
         })?;
-        // /proc/uptime is the boot clock, which no fault changes.
-        let beat = format!(
-            "while read -r now _ </proc/uptime; do echo $FARM_NODE $$ $now >>{}; sleep 0.1; done &\nexec",
-            beats.display()
-        );
-        app.edit("bin/start_both", |text| text.replace("exec", &beat))?;
+        app.edit("bin/start_both", |text| text.replace("exec", &format!("{} &\nexec", reporter(&beats))))?;
         let bin = app.directory().join("bin");
         std::fs::rename(bin.join("start_both"), bin.join("start_prim"))?;
         Ok(Self { app, beats })
@@ -38,6 +33,12 @@ impl Standby {
     pub fn start(&self, lab: &Lab) -> Result<()> {
         self.app.apply(lab, Place::Node(1))?;
         lab.farmctl(Place::Node(1), &["module", "start", &self.app.name, "--wait"]).map(drop)
+    }
+
+    /// Runs the reporting part of the application on `node` for a second, without Farm.
+    pub fn run_unsupervised(&self, lab: &Lab, node: Place) -> Result<()> {
+        let name = format!("FARM_NODE={node}");
+        lab.exec(node, "env", &[&name, "timeout", "1", "sh", "-c", &reporter(&self.beats)]).map(drop)
     }
 
     /// Whether one of `count` servers runs the application, and all others are ready to.
@@ -60,4 +61,12 @@ impl Standby {
         runs.sort_by_key(|(_, period)| period.from);
         Ok(runs)
     }
+}
+
+/// A shell loop that reports to `beats`. `/proc/uptime` is the boot clock, which no fault changes.
+fn reporter(beats: &Path) -> String {
+    format!(
+        "while read -r now _ </proc/uptime; do echo $FARM_NODE $$ $now >>{}; sleep 0.1; done",
+        beats.display()
+    )
 }

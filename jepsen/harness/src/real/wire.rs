@@ -10,7 +10,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result};
 use farm_chaos::nemesis::Traffic;
@@ -24,6 +24,8 @@ use nix::unistd::gettid;
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::duration;
+use super::history::Period;
+use super::stalls::{Stalls, TICK};
 
 /// Neither delay nor loss.
 pub const CLEAR: Weather = Weather { delay_min: Span::ZERO, delay_max: Span::ZERO, loss: 0, twice: 0 };
@@ -39,12 +41,11 @@ const DESTINATION_PORT: u32 = 36;
 const FRAME_MAX: usize = 2048;
 /// Holds the burst of a snapshot that is sent to a new node.
 const RECEIVE_BUFFER: usize = 8 << 20;
-/// How soon an idle thread notices that it must stop.
-const IDLE: Duration = Duration::from_millis(100);
 
 /// The network between the nodes. They cannot communicate after it is dropped.
 pub struct Wire {
     network: Arc<Mutex<Network>>,
+    stalls: Arc<Mutex<Stalls>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
@@ -56,16 +57,22 @@ impl Wire {
         let (network, stop) = (Arc::<Mutex<Network>>::default(), Arc::<AtomicBool>::default());
         let rng = fastrand::Rng::with_seed(seed);
         let relay = Relay { socket, ports, network: network.clone(), rng, queue: BTreeMap::new() };
-        let mut wire = Self { network, stop: stop.clone(), thread: None };
+        let stalls = Arc::new(Mutex::new(Stalls::new()));
+        let mut wire = Self { network, stalls: stalls.clone(), stop: stop.clone(), thread: None };
         wire.network().weather = CLEAR;
         let (tell, told) = mpsc::channel();
         wire.thread = Some(std::thread::spawn(move || {
             let _ = tell.send(gettid());
-            relay.run(&stop);
+            relay.run(&stop, &stalls);
         }));
         // A switch does not wait for a processor. With normal priority, a busy machine delays renewals beyond a lease.
         shell::run(Command::new("chrt").args(["--rr", "--pid", "1", &told.recv()?.to_string()]))?;
         Ok(wire)
+    }
+
+    /// When no frame was carried, because the thread did not run.
+    pub fn stalls(&self) -> Vec<Period> {
+        self.stalls.lock().expect("no thread panics with the lock").found.clone()
     }
 
     /// The cuts and delays that are in force.
@@ -139,7 +146,7 @@ struct Relay {
 }
 
 impl Relay {
-    fn run(mut self, stop: &AtomicBool) {
+    fn run(mut self, stop: &AtomicBool, stalls: &Mutex<Stalls>) {
         let mut frame = [0; FRAME_MAX];
         while !stop.load(Ordering::Relaxed) {
             self.wait();
@@ -147,14 +154,15 @@ impl Relay {
                 self.enqueue(&frame[..length]);
             }
             self.deliver();
+            stalls.lock().expect("no thread panics with the lock").tick();
         }
     }
 
     /// Waits until a frame arrives or is due.
     fn wait(&self) {
-        let next = self.queue.keys().next().map_or(IDLE, |due| due.saturating_duration_since(Instant::now()));
+        let next = self.queue.keys().next().map_or(TICK, |due| due.saturating_duration_since(Instant::now()));
         // Rounded up, because a timeout of 0 ms would spin.
-        let timeout = PollTimeout::from(next.min(IDLE).as_millis() as u16 + 1);
+        let timeout = PollTimeout::from(next.min(TICK).as_millis() as u16 + 1);
         // An interrupted wait only ends early.
         let _ = poll(&mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)], timeout);
     }

@@ -5,11 +5,11 @@ use std::ops::AddAssign;
 
 use farm_lab::witness::{Content, Mac, Side, Sighting};
 use farm_lab::{Network, Place};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::real::history::History;
 
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Figures {
     /// Time under load.
     seconds: u64,
@@ -19,6 +19,8 @@ pub struct Figures {
     packets: usize,
     connections: usize,
     changes: usize,
+    /// The longest stall of the machine, if there was a notable one.
+    stall_ms: Option<u64>,
 }
 
 impl Figures {
@@ -31,6 +33,7 @@ impl Figures {
             packets: packets.count(),
             connections: history.connections.len(),
             changes: history.changes.len(),
+            stall_ms: history.stalls.iter().map(|stall| stall.length().as_millis() as u64).max(),
         }
     }
 }
@@ -49,15 +52,17 @@ impl AddAssign<&Self> for Figures {
         self.packets += other.packets;
         self.connections += other.connections;
         self.changes += other.changes;
+        self.stall_ms = self.stall_ms.max(other.stall_ms);
     }
 }
 
 impl fmt::Display for Figures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seconds, faults, packets, connections, changes } = self;
+        let Self { seconds, faults, packets, connections, changes, stall_ms } = self;
         write!(
             f,
             "{seconds} s, {faults} faults, {packets} packets, {connections} connections, {changes} changes"
-        )
+        )?;
+        stall_ms.map_or(Ok(()), |ms| write!(f, "; the machine stalled for up to {ms} ms"))
     }
 }

@@ -49,7 +49,8 @@ pub fn write(plan: &Plan, history: &History, round: &Round, folder: &Path) -> Re
     let lists = history.lists.iter().map(|(node, list)| format!("{node} ends with {list:?}"));
     write_lines(&folder.join("changes.txt"), changes.chain(lists))?;
     let faults = history.faults().map(|f| format!("{} {} {:?}", period(f.period), f.fault, f.impact.victims));
-    write_lines(&folder.join("timeline.txt"), faults)?;
+    let stalls = history.stalls.iter().map(|stall| format!("{} the machine stalled", period(*stall)));
+    write_lines(&folder.join("timeline.txt"), faults.chain(stalls))?;
     write_lines(&folder.join("attempts.txt"), attempts(history))?;
     if let Some(first) = round.judgement.violations.first() {
         write_lines(

@@ -31,7 +31,7 @@ pub(super) fn render(plan: &Plan, history: &History, round: &Round) -> Markup {
             head { meta charset="utf-8"; title { (title) } style { (PreEscaped(STYLE)) } }
             body {
                 h1 class=(verdict) { (title) }
-                p { (history.nodes.len()) " nodes in " (plan.mode.name()) " mode: " (round.figures) "." }
+                p { (plan.layout) ": " (round.figures) "." }
                 p { "Repeat: " code { (plan.command()) } }
                 @for violation in round.judgement.violations.iter().take(VIOLATIONS_MAX) { p.failed { (violation) } }
                 @for doubt in &round.judgement.doubts { p.unknown { (doubt) } }

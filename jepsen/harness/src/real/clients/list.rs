@@ -39,7 +39,7 @@ impl<'a> List<'a> {
         let token = lab.create_token(first, "chaos", "admin")?;
         let caller = |node| Caller::new(lab, node).map(|caller| caller.with_token(&token));
         caller(first)?.api("PUT", PATH, &upload(&[]))?.json(200)?;
-        let callers = lab.nodes().map(|node| Ok((node, caller(node)?.with_timeout(TIMEOUT))));
+        let callers = lab.servers().map(|node| Ok((node, caller(node)?.with_timeout(TIMEOUT))));
         Ok(Self {
             callers: callers.collect::<Result<_>>()?,
             next: AtomicU32::new(1),

@@ -6,13 +6,13 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use farm_lab::witness::BootTime;
-use farm_lab::{FIRST_VIP, Lab, Place};
+use farm_lab::{Lab, Place};
 use farm_tests::talk::Talk;
 
 use crate::real::history::{Connection, End, Period};
 
-/// The echo service.
-pub const SERVICE: SocketAddr = SocketAddr::new(FIRST_VIP, 7000);
+/// The port of the echo service.
+pub const PORT: u16 = 7000;
 
 /// Each connection has its own port, below the kernel's ephemeral ports.
 const PORTS: std::ops::Range<u16> = 20_000..30_000;
@@ -20,12 +20,18 @@ const PORTS: std::ops::Range<u16> = 20_000..30_000;
 const BLOCKS: std::ops::Range<u8> = 15..60;
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Talks from `address` until `stop` is set.
-pub fn talk(lab: &Lab, address: IpAddr, mut rng: fastrand::Rng, stop: &AtomicBool) -> Vec<Connection> {
+/// Talks from `address` to `vip` until `stop` is set.
+pub fn talk(
+    lab: &Lab,
+    address: IpAddr,
+    vip: IpAddr,
+    mut rng: fastrand::Rng,
+    stop: &AtomicBool,
+) -> Vec<Connection> {
     let mut connections = Vec::new();
     for port in PORTS.take_while(|_| !stop.load(Ordering::Relaxed)) {
         // The packet observer accounts for attempts that no node answers.
-        match Talk::open(lab, Place::Client, SocketAddr::new(address, port), SERVICE) {
+        match Talk::open(lab, Place::Client, SocketAddr::new(address, port), SocketAddr::new(vip, PORT)) {
             Ok(talk) => connections.push(converse(talk, rng.u8(BLOCKS), stop)),
             Err(_) => sleep(PAUSE),
         }

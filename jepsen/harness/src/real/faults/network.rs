@@ -8,6 +8,7 @@ use farm_lab::{Lab, Place};
 
 use super::{outlast_lease, wait};
 use crate::real::history::Impact;
+use crate::real::layout::Members;
 use crate::real::stage::{Stage, machine, node};
 use crate::real::wire::CLEAR;
 
@@ -24,13 +25,21 @@ pub fn cut(stage: &Stage, link: Link, traffic: &[Traffic], lasts: Span) -> Impac
 
 /// Clients still reach the isolated node.
 pub fn isolate(stage: &Stage, node: Place, lasts: Span) -> Result<Impact> {
+    if stage.layout.members == Members::TwoAndRouter {
+        // Both servers reach the router, so either may continue.
+        return Ok(split(stage, 1 << machine(node), lasts));
+    }
     while_cut(stage, &across(stage, 1 << machine(node)), Traffic::ALL, || outlast_lease(stage, node, lasts))
 }
 
 pub fn split(stage: &Stage, mask: u32, lasts: Span) -> Impact {
     while_cut(stage, &across(stage, mask), Traffic::ALL, || wait(lasts));
     let (inside, outside): (Vec<Place>, _) = stage.farm.nodes().partition(|node| is_in(mask, *node));
-    Impact { victims: std::cmp::min_by_key(inside, outside, Vec::len), ..Impact::default() }
+    let has_quorum = |side: &Vec<Place>| 2 * side.len() > stage.layout.members.nodes();
+    Impact {
+        victims: [inside, outside].into_iter().filter(|side| !has_quorum(side)).flatten().collect(),
+        ..Impact::default()
+    }
 }
 
 pub fn noise(stage: &Stage, loss: u8, twice: u8, jitter: Span, lasts: Span) -> Impact {

@@ -6,8 +6,8 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, ensure};
 use farm_chaos::nemesis::Procedure;
 use farm_core::time::Span;
-use farm_lab::{FIRST_VIP, Lab, Place, WEB_MODULE, binaries};
-use farm_tests::farm::{Farm, Service, copy};
+use farm_lab::{FIRST_VIP, Lab, Place, Status, WEB_MODULE, binaries};
+use farm_tests::farm::{Farm, LIMIT, Service, copy};
 use farm_tests::web::{self, Caller};
 
 use super::{clock, outlast_lease, wait};
@@ -76,7 +76,7 @@ fn restart(lab: &Lab, node: Place) -> Result<()> {
 }
 
 fn switch_version(stage: &Stage, node: Place) -> Result<()> {
-    let released = stage.released.clone().context("the farm has only one version")?;
+    let released = stage.layout.released.clone().context("the farm has only one version")?;
     let runs_release = fs::read(stage.farm.directory(node)?.join("farmd"))? == fs::read(&released)?;
     stage.farm.install_farmd(node, &if runs_release { binaries::find("farmd")? } else { released })?;
     restart(&stage.farm, node)
@@ -108,7 +108,8 @@ fn replace(stage: &Stage, node: Place) -> Result<Impact> {
 fn invite(stage: &Stage, node: Place) -> Result<()> {
     let (farm, name) = (&stage.farm, node.to_string());
     let member = farm.others(node)[0];
-    farm.await_members(member, farm.others(node).len())?;
+    let is_gone = |status: &Status| status.nodes.iter().all(|other| other.node.name != name);
+    farm.await_status(member, &format!("{node} is no member"), LIMIT, is_gone)?;
     // The switch forwards up to a second after a cable is plugged in, and a join does not wait that long.
     eventually(|| web::ask(farm, node, member.address().into(), "/healthz"))?;
     farm.join(node, member)?;
