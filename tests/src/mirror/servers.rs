@@ -10,7 +10,6 @@ use farm_lab::{Lab, LabName, Place, Spec, Status, binaries, shell};
 
 use super::client::Route;
 use super::{Guest, LIMIT};
-use crate::builds;
 
 const WITNESS: Place = Place::Node(3);
 
@@ -21,19 +20,17 @@ pub struct Servers {
     /// `node1` and `node2`.
     pub guests: [Guest; 2],
     pub(super) image: PathBuf,
-    /// The directory of the release with which the lab begins. Its `farmctl` stays in use after an upgrade.
-    released: Option<PathBuf>,
 }
 
 impl Servers {
-    /// Builds the lab, with the guests still off. `scripts/guest-disk.sh` creates `image`, and `scripts/released.sh` `released`.
+    /// Builds the lab, with the guests still off. `scripts/guest-disk.sh` creates `image`.
     ///
     /// # Errors
     /// As [`Lab::build`], or the image is missing.
-    pub fn build(name: LabName, image: &Path, released: Option<&Path>) -> Result<Self> {
+    pub fn build(name: LabName, image: &Path) -> Result<Self> {
         let (lab, image) = (Lab::build(Spec::new(name, 3).witness())?, std::path::absolute(image)?);
         let guests = [Guest::new(&lab, Place::Node(1), &image)?, Guest::new(&lab, Place::Node(2), &image)?];
-        Ok(Self { lab, guests, image, released: released.map(std::path::absolute).transpose()? })
+        Ok(Self { lab, guests, image })
     }
 
     /// Boots the guests, installs Farm, and creates the cluster with the timing `profile`.
@@ -45,12 +42,7 @@ impl Servers {
             guest.power_on()?;
             guest.configure()
         })?;
-        if let Some(released) = &self.released {
-            self.on_both(|guest| install_package(guest, &builds::deb(released, builds::RELEASED)))?;
-            self.lab.install_farmd(WITNESS, &released.join("farmd"))?;
-        } else {
-            self.install()?;
-        }
+        self.install()?;
         self.lab.start_farmd(WITNESS)?;
         self.farmctl(Place::Node(1), &format!("cluster init --profile {profile}"))?;
         self.await_rest()?;
@@ -87,14 +79,9 @@ impl Servers {
             systemctl kill --signal=KILL farmd || true; systemctl start farm-applications
             until [ -S /run/farm/farmd.sock ]; do sleep 0.3; done";
         let files = tempfile::tempdir()?;
-        builds::install(files.path())?;
+        crate::builds::install(files.path())?;
         shell::run(Command::new("sh").args(["-ec", PACK]).current_dir(&files))?;
         self.on_both(|guest| guest.feed(UNPACK, File::open(files.path().join("farm.tar"))?))
-    }
-
-    pub(super) fn upgrade_witness(&self) -> Result<()> {
-        self.lab.install_farmd(WITNESS, &binaries::find("farmd")?)?;
-        self.farmctl(WITNESS, "node restart").map(drop)
     }
 
     /// Removes the witness, and sets the router as an exclusive tie-break.
@@ -148,11 +135,7 @@ impl Servers {
     /// # Errors
     /// It failed. The error has all that it printed.
     pub fn farmctl(&self, node: Place, arguments: &str) -> Result<String> {
-        let program = match &self.released {
-            Some(released) => released.join("farmctl"),
-            None => binaries::find("farmctl")?,
-        };
-        let mut farmctl = self.lab.command(node, program)?;
+        let mut farmctl = self.lab.command(node, binaries::find("farmctl")?)?;
         farmctl.args(arguments.split_whitespace()).arg(format!("--timeout={}s", LIMIT.as_secs()));
         let output = farmctl.current_dir(self.definitions()?).output()?;
         let [printed, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
@@ -200,11 +183,4 @@ impl Servers {
         }
         Ok(())
     }
-}
-
-/// The package starts or replaces the daemon, because the guest has a configuration.
-pub(super) fn install_package(guest: &Guest, package: &Path) -> Result<()> {
-    const INSTALL: &str = "cat >farm.deb; dpkg --install farm.deb; rm farm.deb; sync
-        until [ -S /run/farm/farmd.sock ]; do sleep 0.3; done";
-    guest.feed(INSTALL, File::open(package)?).map(drop)
 }
