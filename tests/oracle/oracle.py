@@ -228,7 +228,7 @@ def make_world(mode, step, me, lease=True):
 
 PASS, DROP = ("pass", None), ("drop", None)
 PROBER = "prober"
-NEW, OLD, TCP_FRAGMENT = "new", "old", "tcp-fragment"
+NEW, OLD, SEGMENT, TCP_FRAGMENT = "new", "old", "segment", "tcp-fragment"
 
 
 def change(mode, step, me, sender, kind):
@@ -239,6 +239,7 @@ def change(mode, step, me, sender, kind):
       P's hand, before Activate. P bounces new flows only.
     - Nobody returns to P, unmarked, what P sent; nobody returns to C what C marked: such frames come from
       tables of before a reboot and would go round.
+    - The exception is an unmarked TCP segment between P and C: it returns with the mark (ADR 49).
     - A TCP fragment without known ports is P's in an open change. It carries no SYN. With known ports every
       fragment is a frame of its flow.
     - An error about a datagram goes where the next datagram goes.
@@ -264,7 +265,7 @@ def change(mode, step, me, sender, kind):
     if me == P:
         if step == "prepare" or kind == TCP_FRAGMENT:
             return "accept"
-        if sender == (C, True) or (sender == (C, False) and kind != NEW):
+        if sender == (C, True) or (sender == (C, False) and kind == OLD):
             return "drop"
         return to(C, marked=True)
     if me == C:
@@ -272,6 +273,8 @@ def change(mode, step, me, sender, kind):
             return "accept"
         if from_p:
             return "accept" if kind == NEW else "drop"
+        if sender == (P, False) and kind == SEGMENT:
+            return to(P, marked=True)
         return "drop" if sender == (P, False) else to(P)
     if not direct:
         return "drop"
@@ -410,11 +413,11 @@ def packets():
     yield "syn with sixty bytes of ip header", ip(options=[IPOption_NOP()] * 40) / tcp("S"), NEW
     yield "syn, client set the mark", ip(tos=MARK << 2 | 2) / tcp("S"), NEW
     yield "syn, client set another code point", ip(tos=46 << 2) / tcp("S"), NEW
-    yield "ack", ip() / tcp("A"), OLD
-    yield "syn-ack", ip() / tcp("SA"), OLD
-    yield "syn-rst", ip() / tcp("SR"), OLD
-    yield "fin-ack with data", ip() / tcp("FA") / body, OLD
-    yield "rst", ip() / tcp("R"), OLD
+    yield "ack", ip() / tcp("A"), SEGMENT
+    yield "syn-ack", ip() / tcp("SA"), SEGMENT
+    yield "syn-rst", ip() / tcp("SR"), SEGMENT
+    yield "fin-ack with data", ip() / tcp("FA") / body, SEGMENT
+    yield "rst", ip() / tcp("R"), SEGMENT
     yield "udp", ip() / UDP(sport=40002, dport=UDP_PORT) / body, NEW
     yield "echo request", ip() / ICMP(type=8, id=5, seq=1) / body, NEW
     # Nodes know the ports of the later fragments of a packet whose first they saw: here of those with KNOWN.
@@ -422,9 +425,9 @@ def packets():
     yield "udp, last fragment", ip(id=KNOWN, frag=9, proto=17) / body, NEW
     yield "udp, last fragment without the first", ip(id=OTHER, frag=9, proto=17) / body, NEW
     yield "icmp fragment", ip(frag=9, proto=1) / body, NEW
-    yield "tcp, first fragment", ip(id=KNOWN, flags="MF") / tcp("A") / body, OLD
-    yield "tcp, middle fragment", ip(id=KNOWN, flags="MF", frag=20, proto=6) / body, OLD
-    yield "tcp, last fragment", ip(id=KNOWN, frag=40, proto=6) / body, OLD
+    yield "tcp, first fragment", ip(id=KNOWN, flags="MF") / tcp("A") / body, SEGMENT
+    yield "tcp, middle fragment", ip(id=KNOWN, flags="MF", frag=20, proto=6) / body, SEGMENT
+    yield "tcp, last fragment", ip(id=KNOWN, frag=40, proto=6) / body, SEGMENT
     yield "tcp, last fragment without the first", ip(id=OTHER, frag=40, proto=6) / body, TCP_FRAGMENT
     yield "tcp, fragmented syn", ip(id=OTHER, flags="MF") / tcp("S") / body, None
     yield "tcp, fragment that overwrites the flags", ip(id=KNOWN, frag=1, proto=6) / body, None
@@ -439,7 +442,7 @@ def packets():
     yield "echo reply", ip() / ICMP(type=0, id=5, seq=1), None
     yield "icmp redirect", ip() / ICMP(type=5) / IPerror(src=VIP, dst=CLIENT) / TCPerror(sport=80, dport=1), None
     yield "icmp timestamp", ip() / ICMP(type=13, ts_ori=0, ts_rx=0, ts_tx=0), None
-    yield "ack, padded", ip(len=40) / tcp("A") / Raw(bytes(6)), OLD
+    yield "ack, padded", ip(len=40) / tcp("A") / Raw(bytes(6)), SEGMENT
     yield "syn that ends within its header", ip(len=33) / tcp("S"), None
     yield "ack in the padding", ip(len=20) / tcp("A"), None
     yield "udp that ends within its ports", ip(len=23) / UDP(sport=40002, dport=UDP_PORT), None
@@ -447,8 +450,8 @@ def packets():
     yield "tcp, first fragment with its flags in the padding", ip(id=OTHER, flags="MF", len=28) / tcp("A"), None
     yield "udp, last fragment of nothing", ip(id=KNOWN, frag=9, proto=17, len=20) / body, None
     yield "packet that ends within its own header", ip(len=16) / tcp("A"), None
-    yield "ack put together by the kernel", ip(len=0) / tcp("A") / body, OLD
-    yield "ack with its last hop", ip(ttl=1) / tcp("A"), OLD
+    yield "ack put together by the kernel", ip(len=0) / tcp("A") / body, SEGMENT
+    yield "ack with its last hop", ip(ttl=1) / tcp("A"), SEGMENT
     yield "syn with no hop left", ip(ttl=0) / tcp("S"), NEW
     yield "syn with two hops left", ip(ttl=2) / tcp("S"), NEW
     yield "short tcp", ip(proto=6) / Raw(b"\x9c\x41\x00\x50"), None
@@ -487,14 +490,14 @@ def packets6():
     yield "syn by network", ip() / tcp("S", BY_NETWORK), NEW
     yield "syn, client set the mark", ip(tc=MARK << 2 | 2, fl=0xFFFFF) / tcp("S"), NEW
     yield "syn, client set another code point", ip(tc=46 << 2) / tcp("S"), NEW
-    yield "ack", ip() / tcp("A"), OLD
-    yield "fin-ack with data", ip() / tcp("FA") / body, OLD
+    yield "ack", ip() / tcp("A"), SEGMENT
+    yield "fin-ack with data", ip() / tcp("FA") / body, SEGMENT
     yield "udp", ip() / udp() / body, NEW
     yield "echo request", ip() / ICMPv6EchoRequest(id=5, seq=1) / body, NEW
     yield "syn, hop-by-hop options", ip() / IPv6ExtHdrHopByHop(options=[pad()]) / tcp("S"), NEW
     yield "syn, long destination options", ip() / IPv6ExtHdrDestOpt(options=[pad(248), pad(248)]) / tcp("S"), NEW
     routing = IPv6ExtHdrRouting(type=4, segleft=0)
-    yield "ack, routing header", ip() / routing / tcp("A"), OLD
+    yield "ack, routing header", ip() / routing / tcp("A"), SEGMENT
     six = IPv6ExtHdrHopByHop(options=[pad()]) / IPv6ExtHdrDestOpt(options=[pad()]) / routing
     six = six / IPv6ExtHdrFragment(id=9) / IPv6ExtHdrDestOpt(options=[pad()]) / IPv6ExtHdrDestOpt(options=[pad(12)])
     yield "syn, six extension headers", ip() / six / tcp("S"), NEW
@@ -504,8 +507,8 @@ def packets6():
     yield "udp, last fragment", ip() / IPv6ExtHdrFragment(offset=9, nh=17, id=9) / body, NEW
     yield "udp, last fragment without the first", ip() / IPv6ExtHdrFragment(offset=9, nh=17, id=9 << 16) / body, NEW
     yield "icmp fragment", ip() / IPv6ExtHdrFragment(offset=9, nh=58, id=9) / body, NEW
-    yield "tcp, first fragment", ip() / IPv6ExtHdrFragment(m=1, id=9) / tcp("A") / body, OLD
-    yield "tcp, last fragment", ip() / IPv6ExtHdrFragment(offset=40, nh=6, id=9) / body, OLD
+    yield "tcp, first fragment", ip() / IPv6ExtHdrFragment(m=1, id=9) / tcp("A") / body, SEGMENT
+    yield "tcp, last fragment", ip() / IPv6ExtHdrFragment(offset=40, nh=6, id=9) / body, SEGMENT
     yield "tcp, last fragment without the first", ip() / IPv6ExtHdrFragment(offset=40, nh=6, id=9 << 16) / body, TCP_FRAGMENT
     yield "tcp, fragmented syn", ip() / IPv6ExtHdrFragment(m=1, id=9) / tcp("S") / body, None
     yield "tcp, fragment that overwrites the flags", ip() / IPv6ExtHdrFragment(offset=1, nh=6, id=9) / body, None
@@ -523,7 +526,7 @@ def packets6():
     yield "listener report", ip() / ICMPv6MLReport(), None
     yield "short tcp", ip(nh=6) / Raw(b"\x9c\x41\x00\x50"), None
     yield "short icmp", ip(nh=58) / Raw(b"\x80\x00\x00"), None
-    yield "ack, padded", ip(plen=20) / tcp("A") / Raw(bytes(6)), OLD
+    yield "ack, padded", ip(plen=20) / tcp("A") / Raw(bytes(6)), SEGMENT
     yield "syn that ends within its header", ip(plen=13) / tcp("S"), None
     yield "ack in the padding", ip(plen=0) / tcp("A"), None
     yield "udp that ends within its ports", ip(plen=3) / udp(), None
@@ -533,8 +536,8 @@ def packets6():
     yield "tcp, first fragment with its flags in the padding", ip(plen=16) / split / tcp("A"), None
     yield "udp, last fragment of nothing", ip(plen=8) / IPv6ExtHdrFragment(offset=9, nh=17, id=9) / body, None
     big = IPv6ExtHdrHopByHop(options=[pad()])
-    yield "ack put together by the kernel", ip(plen=0) / big / tcp("A") / body, OLD
-    yield "ack with its last hop", ip(hlim=1) / tcp("A"), OLD
+    yield "ack put together by the kernel", ip(plen=0) / big / tcp("A") / body, SEGMENT
+    yield "ack with its last hop", ip(hlim=1) / tcp("A"), SEGMENT
     yield "syn with no hop left", ip(hlim=0) / tcp("S"), NEW
     yield "syn with two hops left", ip(hlim=2) / tcp("S"), NEW
     yield "extension header cut short", ip(nh=60) / Raw(b"\x06"), None
@@ -757,7 +760,7 @@ def packets_in_vlan(proof):
     body = Raw(b"0123456789abcdefghijklmn")
     yield "syn", ip / tcp("S"), NEW
     yield "syn to another network's service", ip / tcp("S", TCP_PORT + VLAN_PORT - port), None
-    yield "ack with sixty bytes of ip header", IP(src=CLIENT, dst=VIP, options=[IPOption_NOP()] * 40) / tcp("A"), OLD
+    yield "ack with sixty bytes of ip header", IP(src=CLIENT, dst=VIP, options=[IPOption_NOP()] * 40) / tcp("A"), SEGMENT
     yield "udp, last fragment", IP(src=CLIENT, dst=VIP, frag=9, proto=17) / body, NEW
     quoted = IPerror(src=VIP, dst=CLIENT, options=[IPOption_NOP()] * 8) / TCPerror(sport=port, dport=40001)
     yield "unreachable", IP(src="10.9.9.9", dst=VIP) / ICMP(type=3, code=4) / quoted, OLD
@@ -766,7 +769,7 @@ def packets_in_vlan(proof):
     yield "IPv6 syn", ip6 / tcp("S"), NEW
     yield "IPv6 syn to another network's service", ip6 / tcp("S", TCP_PORT + VLAN_PORT - port), None
     options = IPv6ExtHdrDestOpt(options=[PadN(optdata=bytes(20))])
-    yield "IPv6 ack with options", ip6 / options / options / tcp("A"), OLD
+    yield "IPv6 ack with options", ip6 / options / options / tcp("A"), SEGMENT
     quoted = IPv6(src=VIP6, dst=CLIENT6) / tcp("A", 40001)
     quoted[TCP].sport, quoted[TCP].dport = port, 40001
     yield "IPv6 too big", IPv6(src="fd09::9", dst=VIP6) / ICMPv6PacketTooBig(mtu=1280) / quoted, OLD

@@ -16,11 +16,15 @@
 //!   a connected socket left from when the client was its own, and a datagram has no SYN that tells. So may any other
 //!   node: two of them that took the same datagram would be two acceptors of one flow. Activate waits until P's connected
 //!   sockets are drained or given up; from then on datagrams are C's alone.
-//! - Three rules end every walk (after three forwards at most, checked over all mixtures of table versions). A third
-//!   node never sends on what a node sent on. C never returns to P what P sent on: unmarked, it comes from P's older
-//!   table, in which C is P's peer the other way round. P returns to C what C sent on only once: C marks nothing, unless
-//!   its table is from before a reboot. Who sent a frame on is known by its MAC ([`sender`]); where something between the
-//!   nodes changes that, the packet's own count of hops ends the walk ([`crate::rewrite`]).
+//! - TCP segments in directed mode are an exception to the table, because a socket in TIME_WAIT may be older than a
+//!   connection with the same ports on the other party. Whoever has such a socket asks the other first, with an unmarked
+//!   frame. A party without a socket returns that frame with the mark, and a marked frame goes no further. Only a FIN stays
+//!   with C's socket in TIME_WAIT at once: otherwise no connection could close while P is dead.
+//! - For other frames, three rules end every walk (after three forwards at most, checked over all mixtures of table
+//!   versions). A third node never sends on what a node sent on. C never returns to P what P sent on: unmarked, it comes
+//!   from P's older table, in which C is P's peer the other way round. P returns to C what C sent on only once: C marks
+//!   nothing, unless its table is from before a reboot. Who sent a frame on is known by its MAC ([`sender`]); where
+//!   something between the nodes changes that, the packet's own count of hops ends the walk ([`crate::rewrite`]).
 //! - TCP fragments whose first one is not known ([`crate::fragment`]) have no ports to look a socket up by, and never
 //!   carry a SYN: in an open change they belong to P.
 //! - In flood mode every node has the frame already. Nobody sends anything on but P the new flows it
@@ -173,6 +177,7 @@ impl Question {
             Phase::Stable => self.third(self.current()),
             Phase::MoveClosed => self.closed(env),
             Phase::Prepare if self.me == self.previous() => Verdict::Accept(Acceptance::Owner),
+            _ if self.is_segment_for_party() => self.segment(env),
             Phase::Move if self.me == self.previous() => self.leaving(self.holds_any(env)),
             Phase::Activate if self.me == self.previous() => self.leaving(self.holds(env)),
             Phase::Prepare | Phase::Move if self.me == self.current() => self.entering(env),
@@ -200,6 +205,40 @@ impl Question {
         match self.from {
             Sender::Direct | Sender::Prober => self.send(acceptor, Course::Owner),
             Sender::Node { .. } => Verdict::Drop(Reason::FromNode),
+        }
+    }
+
+    /// Is it a TCP segment that P and C can send to each other, and is this node one of them?
+    #[inline(always)]
+    fn is_segment_for_party(&self) -> bool {
+        let is_party = self.me == self.current() || self.me == self.previous();
+        let is_shared = self.previous() != NodeIndex::NOBODY;
+        self.mode == Mode::Directed && self.flow.kind == Kind::Segment && is_party && is_shared
+    }
+
+    /// An open connection on either party comes before a socket in TIME_WAIT.
+    #[inline(always)]
+    fn segment(&self, env: &impl Env) -> Verdict {
+        let is_current = self.me == self.current();
+        let (other, question) =
+            if is_current { (self.previous(), Course::Previous) } else { (self.current(), Course::Owner) };
+        let (is_from_other, marked) = match self.from {
+            Sender::Node { node, marked } if node == other => (true, marked),
+            Sender::Node { .. } | Sender::Direct | Sender::Prober => (false, false),
+        };
+        let accept = Verdict::Accept(Acceptance::Socket);
+        match env.socket(&self.flow) {
+            Socket::Flow | Socket::Listener { cookie: true } => accept,
+            Socket::TimeWait { fin } if is_from_other || (fin && is_current) => accept,
+            Socket::TimeWait { .. } if is_current || self.from == Sender::Direct => {
+                self.send(other, question)
+            }
+            // Unmarked, it could circle among three nodes with different tables.
+            Socket::TimeWait { .. } => self.send(other, Course::Bounce),
+            Socket::None | Socket::Listener { .. } if marked => Verdict::Drop(Reason::NoSocket),
+            Socket::None | Socket::Listener { .. } => {
+                self.send(other, if is_current && !is_from_other { question } else { Course::Bounce })
+            }
         }
     }
 
@@ -311,7 +350,7 @@ impl Question {
     }
 
     /// Does this host hold the flow? In UDP only a connected socket does. A SYN that meets a connection in TIME_WAIT opens
-    /// a new one.
+    /// a new one, and an ICMP error may be about such a new one.
     #[inline(always)]
     fn holds_any(&self, env: &impl Env) -> bool {
         let has_sockets = matches!(self.flow.protocol, protocol::TCP | protocol::UDP);
@@ -320,12 +359,10 @@ impl Question {
             Kind::Segment => {
                 matches!(
                     env.socket(&self.flow),
-                    Socket::Flow | Socket::TimeWait | Socket::Listener { cookie: true }
+                    Socket::Flow | Socket::TimeWait { .. } | Socket::Listener { cookie: true }
                 )
             }
-            Kind::Error if has_sockets => {
-                matches!(env.socket(&self.flow), Socket::Flow | Socket::TimeWait)
-            }
+            Kind::Error if has_sockets => matches!(env.socket(&self.flow), Socket::Flow),
             Kind::Error | Kind::Echo => false,
             Kind::TcpFragment | Kind::DatagramFragment | Kind::Solicitation => false,
         }

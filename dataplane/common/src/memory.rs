@@ -189,7 +189,7 @@ pub fn accepted(known: Option<Known>, kind: Kind, end: End, now: BootTime) -> Op
 pub fn socket(known: Option<Known>, kind: Kind) -> Socket {
     match (known.map(Known::stage), kind) {
         (None, _) => Socket::None,
-        (Some(Stage::Open | Stage::Closing), Kind::Syn) => Socket::TimeWait,
+        (Some(Stage::Open | Stage::Closing), Kind::Syn) => Socket::TimeWait { fin: false },
         (Some(Stage::Opening | Stage::Open | Stage::Closing), _) => Socket::Flow,
     }
 }
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn it_stands_in_for_a_socket() {
         assert_eq!(socket(after(&[SYN]), Kind::Syn), Socket::Flow, "like a request socket");
-        assert_eq!(socket(after(&[SYN, DATA]), Kind::Syn), Socket::TimeWait, "another flow");
+        assert_eq!(socket(after(&[SYN, DATA]), Kind::Syn), Socket::TimeWait { fin: false }, "another flow");
         assert_eq!(socket(after(&[SYN, DATA]), Kind::Segment), Socket::Flow);
         assert_eq!(socket(after(&[SYN, DATA, FIN]), Kind::Segment), Socket::Flow);
         assert_eq!(socket(after(&[DATAGRAM]), Kind::Error), Socket::Flow);

@@ -154,8 +154,11 @@ pub enum Socket {
         /// The frame acknowledges a SYN cookie that this host issued.
         cookie: bool,
     },
-    /// A connection in TIME_WAIT.
-    TimeWait,
+    /// A connection in TIME_WAIT. The kernel also keeps one in this form that waits for the client's FIN.
+    TimeWait {
+        /// The frame has the flag FIN.
+        fin: bool,
+    },
     /// A request socket, a connection in any other state, or a connected UDP socket.
     Flow,
 }
@@ -180,7 +183,7 @@ pub enum Course {
     Owner,
     /// From the current owner to the previous one, who may hold the flow.
     Previous,
-    /// From the previous owner to the current one. The only course that is marked.
+    /// From the previous owner to the current one, or a segment back to the one that asked. The only course that is marked.
     Bounce,
     /// A unicast solicitation, to the node that answers.
     Solicitation,
@@ -342,7 +345,7 @@ impl Reason {
             Self::AcceptFragment => "accepted: fragment of an old connection of a moving bucket",
             Self::ForwardOwner => "sent to the bucket's owner",
             Self::ForwardPrevious => "sent to the bucket's previous owner, who may hold the connection",
-            Self::ForwardBounce => "sent by the previous owner to the new one",
+            Self::ForwardBounce => "sent by the previous owner to the new one, or returned",
             Self::ForwardArp => "unicast ARP or ND request sent to the node that answers",
             Self::ArpAnswered => "ARP or ND request answered",
             Self::Malformed => "dropped: malformed header",

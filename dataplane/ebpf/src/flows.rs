@@ -61,7 +61,7 @@ pub fn recall(flow: &Flow, is_in_range: bool) -> u32 {
     match memory::socket(known, flow.kind) {
         Socket::Flow => HELD,
         // A SYN begins another flow, whoever takes it: the former one is nobody's.
-        Socket::TimeWait => {
+        Socket::TimeWait { .. } => {
             let _ = FARM_FLOWS.remove(&key);
             UNKNOWN
         }

@@ -16,6 +16,7 @@ use farm_common::bytes::{Bytes, Window};
 use farm_common::decide::Env;
 use farm_common::flow::{Address, Family, Flow, Kind, protocol};
 use farm_common::layout::{Port, Slot};
+use farm_common::memory::{self, End};
 use farm_common::parse::Ethernet;
 use farm_common::verdict::{BootTime, Socket};
 
@@ -48,7 +49,8 @@ impl Env for Host<'_> {
     fn socket(&self, _: &Flow) -> Socket {
         match ask(self.ctx.ctx, self.slot, self.port) {
             FLOW => Socket::Flow,
-            TIME_WAIT => Socket::TimeWait,
+            TIME_WAIT => Socket::TimeWait { fin: false },
+            TIME_WAIT_AND_FIN => Socket::TimeWait { fin: true },
             COOKIE => Socket::Listener { cookie: true },
             LISTENER => Socket::Listener { cookie: false },
             _ => Socket::None,
@@ -113,6 +115,7 @@ const FLOW: u32 = 1;
 const TIME_WAIT: u32 = 2;
 const LISTENER: u32 = 3;
 const COOKIE: u32 = 4;
+const TIME_WAIT_AND_FIN: u32 = 5;
 
 /// What TCP has. `size` bytes of the tuple count.
 #[inline(always)]
@@ -148,11 +151,18 @@ fn look_up_udp(ctx: *mut c_void, tuple: *const bpf_sock_tuple, size: u32) -> u32
 fn examine(ctx: *mut c_void, socket: *mut bpf_sock, cookies: bool) -> u32 {
     // SAFETY: not null, and the reference is held.
     match unsafe { (*socket).state } {
+        BPF_TCP_TIME_WAIT if has_fin(ctx) => TIME_WAIT_AND_FIN,
         BPF_TCP_TIME_WAIT => TIME_WAIT,
         BPF_TCP_LISTEN if cookies && acknowledges_cookie(ctx, socket) => COOKIE,
         BPF_TCP_LISTEN => LISTENER,
         _ => FLOW,
     }
+}
+
+#[inline(always)]
+fn has_fin(ctx: *mut c_void) -> bool {
+    let packet = Packet::of(&XdpContext::new(ctx.cast()));
+    Ethernet::parse(&packet).is_some_and(|ethernet| memory::end(&ethernet, &packet) == End::Half)
 }
 
 /// Does the segment acknowledge a SYN cookie of this listener? Any error means no: cookies off, none

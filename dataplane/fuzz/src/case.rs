@@ -134,12 +134,13 @@ impl Case {
     }
 }
 
-const SOCKETS: [Socket; 5] = [
+const SOCKETS: [Socket; 6] = [
     Socket::None,
     Socket::Listener { cookie: false },
     Socket::Listener { cookie: true },
-    Socket::TimeWait,
+    Socket::TimeWait { fin: false },
     Socket::Flow,
+    Socket::TimeWait { fin: true },
 ];
 
 thread_local! {

@@ -18,6 +18,7 @@ use program_support::{
     shell, table,
 };
 
+const FIN: u8 = 0x01;
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 /// This node is P, in Move: what it does not hold goes to node 2.
@@ -231,17 +232,23 @@ fn datagrams_are_the_new_owner_s_from_activate_on() {
 }
 
 #[test]
-fn a_closed_connection_keeps_its_segments_but_not_a_new_syn() {
+fn a_closed_connection_gets_the_segments_that_the_other_owner_does_not_want() {
     in_both(|family| {
-        let kernel = leaving();
+        let mut kernel = leaving();
         let (mut near, server, port, _listener) = established(family);
         // Who closes first keeps TIME_WAIT.
         server.shutdown(Shutdown::Write).unwrap();
         assert_eq!(near.read(&mut [0; 1]).unwrap(), 0);
         near.shutdown(Shutdown::Write).unwrap();
         drop(server);
-        assert_eq!(action(&kernel, family, port, ACK), "pass");
+        assert_eq!(action(&kernel, family, port, FIN | ACK), "tx");
         assert_eq!(action(&kernel, family, port, SYN), "tx", "a new connection, not this node's");
+        let mut returned = (family.segment)(node_mac(ME), port, ACK, 1, 1);
+        returned[6..12].copy_from_slice(&node_mac(2));
+        assert_eq!(kernel.run(&returned).action, "pass");
+        kernel.publish(&table(ME, Mode::Directed, Phase::Activate, 2, ME));
+        assert_eq!(action(&kernel, family, port, ACK), "tx");
+        assert_eq!(action(&kernel, family, port, FIN | ACK), "pass", "the previous owner may be dead");
     });
 }
 

@@ -44,6 +44,7 @@ mod refusals;
 mod released;
 mod resets;
 mod restart;
+mod reuse;
 mod rolling;
 mod routed;
 mod safekit;

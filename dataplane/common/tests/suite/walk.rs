@@ -57,6 +57,8 @@ enum Packet {
     Cookie(usize),
     /// A SYN while this node has the last connection in TIME_WAIT.
     Recycled(usize),
+    /// A segment whose ports are in TIME_WAIT at one node, and may be in use again at another.
+    Reused { closed: usize, open: Option<usize>, fin: bool },
     /// Belongs to no flow.
     Stray(Sort),
 }
@@ -65,7 +67,7 @@ impl Packet {
     fn sort(self) -> Sort {
         match self {
             Self::New(sort) | Self::Held(sort, _) | Self::Stray(sort) => sort,
-            Self::Cookie(_) => SEGMENT,
+            Self::Cookie(_) | Self::Reused { .. } => SEGMENT,
             Self::Recycled(_) => SYN,
         }
     }
@@ -74,10 +76,10 @@ impl Packet {
         match self {
             Self::Held(_, holder) if holder == node => Socket::Flow,
             Self::Cookie(holder) if holder == node => Socket::Listener { cookie: true },
-            Self::Recycled(holder) if holder == node => Socket::TimeWait,
-            Self::New(_) | Self::Held(..) | Self::Cookie(_) | Self::Recycled(_) | Self::Stray(_) => {
-                Socket::Listener { cookie: false }
-            }
+            Self::Recycled(holder) if holder == node => Socket::TimeWait { fin: false },
+            Self::Reused { open, .. } if open == Some(node) => Socket::Flow,
+            Self::Reused { closed, fin, .. } if closed == node => Socket::TimeWait { fin },
+            _ => Socket::Listener { cookie: false },
         }
     }
 
@@ -321,6 +323,7 @@ fn check_vector(world: &World, entry: usize) -> Result<(), String> {
             for packet in [segment, Packet::Cookie(holder), error] {
                 expect(world, packet, entry, |walk| walk.accepted == [holder])?;
             }
+            check_reuse(world, holder, entry)?;
         }
     }
     // Nobody's segments may end in a reset by one node, never by two, except by P whose drain timed out.
@@ -334,6 +337,27 @@ fn check_vector(world: &World, entry: usize) -> Result<(), String> {
     })
 }
 
+/// The segments of `holder` reach it, whoever has their ports in TIME_WAIT.
+fn check_reuse(world: &World, holder: usize, entry: usize) -> Result<(), String> {
+    for (closed, fin) in (0..world.views.len()).flat_map(|node| [(node, false), (node, true)]) {
+        let packet = Packet::Reused { closed, open: (closed != holder).then_some(holder), fin };
+        let may_take = fin && current(&world.history[world.views[closed]]) == closed;
+        // A closed connection can wait until all nodes have applied Activate.
+        let is_under_way = world
+            .views
+            .iter()
+            .any(|view| *view != world.views[0] || phase(&world.history[*view]) != Phase::Activate);
+        let may_lose = closed == holder && !may_take && is_under_way;
+        let is_right = |walk: &Walk| match walk.accepted[..] {
+            [] => may_lose,
+            [node] if node == closed && may_take => true,
+            _ => walk.accepted.contains(&holder),
+        };
+        expect(world, packet, entry, is_right)?;
+    }
+    Ok(())
+}
+
 /// New flows have one acceptor at most, wherever they enter; each frame once; and no walk loops.
 fn one_acceptor(world: &World) -> Result<(), String> {
     let mut acceptors = BTreeSet::new();
@@ -345,6 +369,10 @@ fn one_acceptor(world: &World) -> Result<(), String> {
     let nodes = 0..world.views.len();
     for (holder, entry) in nodes.clone().flat_map(|holder| nodes.clone().map(move |entry| (holder, entry))) {
         expect(world, Packet::Held(SYN, holder), entry, |walk| walk.accepted.len() <= 1)?;
+        let late = world.walk(Packet::Reused { closed: holder, open: None, fin: false }, entry);
+        if late.forwards > 2 * FORWARDS {
+            return Err(format!("views {:?}: the segment of a closed connection loops", world.views));
+        }
     }
     let World { views, mode, claims, .. } = world;
     if acceptors.len() <= 1 {
@@ -356,7 +384,10 @@ fn one_acceptor(world: &World) -> Result<(), String> {
 
 fn expect(world: &World, packet: Packet, entry: usize, good: impl Fn(&Walk) -> bool) -> Result<(), String> {
     let walk = world.walk(packet, entry);
-    if good(&walk) && walk.forwards <= FORWARDS {
+    // If a party is the client itself, its question looks like a client's frame, and the other one asks back.
+    let asks_back =
+        world.claims.is_some() && matches!(packet, Packet::Reused { .. } | Packet::Stray(SEGMENT));
+    if good(&walk) && walk.forwards <= FORWARDS + usize::from(asks_back) {
         return Ok(());
     }
     let World { views, mode, claims, .. } = world;
@@ -573,6 +604,11 @@ fn drops_errors_about_datagrams(question: &Question, host: &Host) -> Verdict {
     }
 }
 
+fn takes_time_wait_for_a_connection(question: &Question, host: &Host) -> Verdict {
+    let is_closed = question.flow.kind == Kind::Segment && matches!(host.socket, Socket::TimeWait { .. });
+    decide(question, &Host { socket: if is_closed { Socket::Flow } else { host.socket }, alive: host.alive })
+}
+
 fn ignores_the_lease(question: &Question, host: &Host) -> Verdict {
     decide(question, &Host { socket: host.socket, alive: true })
 }
@@ -601,5 +637,6 @@ fn planted_mistakes_are_found() {
     assert!(found_by_planned(takes_a_listener_for_an_established_socket), "two acceptors of one SYN");
     assert!(found_by_planned(resets_what_the_other_holds), "a reset inside the window");
     assert!(found_by_planned(keeps_datagrams_for_every_connected_socket), "a datagram served twice");
+    assert!(found_by_planned(takes_time_wait_for_a_connection), "a reused port stalls");
     assert!(found_by_planned(drops_errors_about_datagrams), "path MTU unknown to the new owner");
 }
