@@ -41,6 +41,8 @@ pub(super) struct Presence {
     running_since: BootTime,
     /// The failure timeout at the last update.
     timeout: Span,
+    /// Until when a lease of a slower profile may last, if this leader saw the profile change.
+    slower_until: BootTime,
     last: BootTime,
     /// Whether `update` has run before.
     looked: bool,
@@ -80,6 +82,7 @@ impl Presence {
             awake_since: now,
             running_since: now,
             timeout: Span::ZERO,
+            slower_until: now,
             last: now,
             looked: false,
             nodes: BTreeMap::new(),
@@ -102,7 +105,7 @@ impl Presence {
         observed: &Observed,
         timing: &Timing,
     ) -> Vec<Notice> {
-        self.follow_clock(now, timing);
+        self.follow_clock(now, timing, state.lease_bound);
         self.nodes.retain(|id, _| state.nodes.contains_key(id));
         let served: BTreeMap<NodeId, bool> = self.nodes.iter().map(|(id, s)| (*id, s.is_there())).collect();
         let mut notices = Vec::new();
@@ -142,7 +145,7 @@ impl Presence {
         notices
     }
 
-    fn follow_clock(&mut self, now: BootTime, timing: &Timing) {
+    fn follow_clock(&mut self, now: BootTime, timing: &Timing, lease_bound: Span) {
         let pause = now.since(std::mem::replace(&mut self.last, now));
         if pause >= timing.silence() {
             self.awake_since = self.awake_since.max(now);
@@ -154,7 +157,12 @@ impl Presence {
         let before = std::mem::replace(&mut self.timeout, timing.silence());
         if before > self.timeout {
             self.awake_since = self.awake_since.max(now + before);
+            self.slower_until = now + before + timing::wait(lease_bound);
         }
+    }
+
+    pub(super) fn slower_until(&self) -> BootTime {
+        self.slower_until
     }
 
     fn damping(&self, timing: &Timing) -> Damping {

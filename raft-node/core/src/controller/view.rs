@@ -163,14 +163,15 @@ impl<'a> View<'a> {
     }
 
     /// Whether W has passed since the last renewal of `node`, so that its lease has expired. This assumes that the
-    /// other electors receive the same renewals as this one, and that no lease of an earlier profile is left. P1 does not
-    /// depend on it.
+    /// other electors receive the same renewals as this one, and that this leader saw a recent change of the profile. P1
+    /// does not depend on it.
     pub(super) fn has_lapsed(&self, node: NodeId) -> bool {
         let heard = self.controller.presence.last_heard(node, self.observed);
         // `lease_bound` never shrinks, so it would delay every reset in a farm that once had a slower profile.
         let asked = self.observed.heard.get(&node).map_or(self.state.lease_bound, |renewal| renewal.lease);
         let longer = restart::outstanding(&self.state.restarts, node).unwrap_or_default();
         self.now.since(heard) > timing::wait(asked.max(longer).max(self.timing.lease))
+            && self.now >= self.controller.presence.slower_until()
     }
 
     /// Whether every node that may hold a lease has reported `epoch`. A node that responds but lags is skipped after a

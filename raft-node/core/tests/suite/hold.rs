@@ -118,6 +118,20 @@ fn an_earlier_profile_with_longer_leases_does_not_prolong_the_hold() {
 }
 
 #[test]
+fn a_drain_outlasts_the_last_lease_of_a_slower_profile() {
+    let mut world = draining(Some(0));
+    for profile in [Profile::Virtual, Profile::Fast] {
+        world.propose(Body::ProfileSet(profile));
+        world.run(60);
+    }
+    victim(&mut world).cut = true;
+    world.run(Timing::of(Profile::Virtual).lease.as_millis());
+    assert!(is_held(&world), "{}", world.tail());
+    world.run(2_000);
+    assert!(!is_held(&world), "{}", world.tail());
+}
+
+#[test]
 fn a_hold_that_ended_without_a_quorum_begins_again() {
     let state = draining(None).state();
     assert_eq!(settles_after(&state, 10_000, |_| true, |_| true), Some(3_000));
