@@ -4,7 +4,7 @@ use farm_proto::v1::{
     self, ChangeEffect, LifeStatus, ModuleAction, ModuleApplyResponse, Place, ResourceState,
 };
 
-use super::words::{Names, service, time};
+use super::words::{Names, service, span, time};
 use super::{mirror, standby};
 use crate::view::mirror::MirrorView;
 
@@ -142,6 +142,10 @@ pub fn module(status: &v1::ModuleStatus, of: &v1::StatusResponse) -> String {
     text.extend(MirrorView::of(of, status).as_ref().map(mirror::details));
     text.push_str(&standby::details(status, &names));
     text.extend(status.rolling_restart.as_ref().map(rolling));
+    if let Some(module) = &status.module {
+        text.extend(module.hold_ms.map(|ms| format!("  hold time: {}\n", span(ms))));
+        text.extend(module.drain_ms.map(|ms| format!("  drain timeout: {}\n", span(ms))));
+    }
     for life in &status.lives {
         let node = names.name(life.node);
         if life.loops > 0 {
