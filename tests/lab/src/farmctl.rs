@@ -289,7 +289,7 @@ impl Lab {
         let router = Place::Router.address().to_string();
         let set = ["cluster", "tie-break", "exclusive", "--address", LOCK, &router];
         let said = self.farmctl(Place::Node(1), &set)?;
-        ensure!(said.contains("passed"), "{said}");
+        ensure!(said.contains(": passed"), "{said}");
         Ok(())
     }
 

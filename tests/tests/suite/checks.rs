@@ -152,9 +152,7 @@ fn who_is_cut_off_stops_what_must_not_run_unseen_and_keeps_the_rest() -> Result<
 #[ignore = "slow"]
 fn who_is_overruled_stops_what_must_not_run_unseen_before_it_joins_anew() -> Result<()> {
     let farm = Farm::of("check-over", 2, |spec| spec.mode(Mode::Directed))?;
-    let set =
-        farm.farmctl(ONE, &["cluster", "tie-break", "exclusive", "--address", "10.77.0.99", "10.77.0.1"])?;
-    ensure!(set.contains(": passed"), "{set}");
+    farm.set_tie_break()?;
     let app = App::nginx("shop", VIP, PORT)?;
     let check = "\n[[check]]\nname = \"touch\"\ncluster = \"lease\"\n[scripts]\nstop_timeout = \"1s\"\n";
     app.edit("module.toml", |text| text.to_owned() + check)?;

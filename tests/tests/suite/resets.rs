@@ -256,6 +256,8 @@ fn a_module_without_files_gets_its_hold_from_a_command() -> Result<()> {
     farm.add_service(Service::tcp(service.ip(), PORT), "source-port")?;
     farm.farmctl(ONE, &["module", "set", WEB_MODULE, "--hold", "5s"])?;
     farm.await_applied()?;
+    let shown = farm.farmctl(ONE, &["module", "show", WEB_MODULE])?;
+    ensure!(shown.contains("hold time: 5s"), "{shown}");
     cut_and_check(&farm, open(&farm, [service].into_iter())?, Duration::from_secs(5))
 }
 

@@ -365,7 +365,7 @@ fn a_server_of_last_resort_gets_the_clients_of_a_farm_only_without_the_others() 
 #[ignore = "slow"]
 fn two_servers_with_a_tie_break() -> Result<()> {
     let farm = Farm::of("sb-two", 2, |spec| spec.mode(Mode::Directed))?;
-    farm.farmctl(ONE, &["cluster", "tie-break", "exclusive", "--address", "10.77.0.99", "10.77.0.1"])?;
+    farm.set_tie_break()?;
     let scripts = [("start_prim", SERVE), ("stop_prim", "")];
     let module = Module::write("kind = \"standby\"", "[priorities]\nnode2 = 200", &scripts)?;
     module.start(&farm)?;

@@ -132,10 +132,7 @@ fn five_die_one_after_the_other_as_far_as_the_check_foretells_and_return() -> Re
 #[ignore = "slow"]
 fn with_a_router_that_decides_the_last_of_five_serves_alone() -> Result<()> {
     let farm = Farm::of("survivor", 5, |spec| spec.mode(Mode::Flood))?;
-    let one = Place::Node(1);
-    let set =
-        farm.farmctl(one, &["cluster", "tie-break", "exclusive", "--address", "10.77.0.99", "10.77.0.1"])?;
-    ensure!(set.contains(": passed"), "{set}");
+    farm.set_tie_break()?;
     let (mut wake, begun) = (Wake::of(&farm)?, BootTime::now());
     while wake.alive.len() > 1 {
         wake.lose_the_leader()?;

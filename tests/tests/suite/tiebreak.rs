@@ -25,8 +25,7 @@ fn other(server: Place) -> Place {
 /// Two servers that a router decides between.
 fn up(prefix: &str, mode: Mode) -> Result<Farm> {
     let farm = Farm::of(prefix, 2, |spec| spec.mode(mode))?;
-    let set = farm.farmctl(ONE, &["cluster", "tie-break", "exclusive", "--address", LOCK, ROUTER])?;
-    ensure!(set.contains(": passed"), "{set}");
+    farm.set_tie_break()?;
     Ok(farm)
 }
 
