@@ -130,7 +130,8 @@ impl Cluster {
             cluster.apply(&Command::any(Body::NodeJoin(node(number, Role::Server))));
         }
         if size.nodes == 2 {
-            cluster.apply(&Command::any(Body::NodeJoin(node(3, Role::Witness))));
+            cluster
+                .apply(&Command::any(Body::NodeJoin(Node { links: Vec::new(), ..node(3, Role::Witness) })));
         }
         for number in 0..size.services {
             cluster.apply(&Command::any(service(number, number % size.modules)));

@@ -178,8 +178,8 @@ pub struct Bench {
     /// Only figures of this name, or whose group contains it.
     #[arg(long, value_name = "NAME")]
     pub only: Option<String>,
-    /// Labs at a time, for the failovers. These mostly wait; everything else is measured alone.
-    #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u8).range(1..))]
+    /// Labs at a time, for the failovers. Use at most one for each core. Everything else is measured alone.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..))]
     pub labs: u8,
     /// How long false failovers are counted on an idle machine, and as long while every core is busy.
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]

@@ -89,7 +89,8 @@ impl Road {
             sched_setaffinity(Pid::from_raw(0), &self.sender).context("the sender's core")?;
             let start = Instant::now();
             while start.elapsed() < span {
-                bpf::run_live(&self.sends, &frame, CALL).context("live frames")?;
+                bpf::run_live(&self.sends, &frame, CALL)
+                    .context("this kernel refuses BPF_F_TEST_XDP_LIVE_FRAMES")?;
             }
             Ok(start.elapsed())
         })?;
