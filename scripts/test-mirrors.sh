@@ -4,6 +4,7 @@
 #
 #   test-mirrors.sh                           the main faults and scenarios
 #   test-mirrors.sh all                       the engines in user-mode Linux, then every fault and scenario on Debian 12 and 13
+#   test-mirrors.sh upgrade                   the upgrade of a running mirror from the latest release, for each engine
 #   test-mirrors.sh campaign                  FAULTS (200) faults in a row for each engine, in the order of SEED (random)
 #   test-mirrors.sh bench                     failover, swap and throughput of PostgreSQL, for each engine, with the timing PROFILE (standard)
 #   test-mirrors.sh bookworm|trixie STEP...   these steps; --help lists them, and --keep leaves the lab up
@@ -31,9 +32,9 @@ build() {
     chmod -R a+rX "$FARM_BIN_DIR"
 }
 
-is_wanted() { [[ " ${LABS:-$1} " = *" $1 "* ]]; }
+labs=0 failed=0 begun=' '
+is_wanted() { [[ " ${LABS:-$1} " = *" $1 "* ]] && begun+="$1 "; }
 
-labs=0 failed=0
 lab() {
     local image verdict=passed
     labs=$((labs + 1))
@@ -69,6 +70,13 @@ all() {
     done
 }
 
+upgrade() {
+    local released
+    released=$(scripts/released.sh)
+    lab bookworm --released "$released" drbd upgrade-farm
+    lab bookworm --released "$released" md upgrade-farm
+}
+
 campaign() {
     local options=(--faults "${FAULTS:-200}" --seed "${SEED:-$RANDOM}")
     echo "campaign: ${options[*]}"
@@ -84,10 +92,13 @@ bench() {
 }
 
 case ${1:-main} in
-main | all | campaign | bench) run=("${1:-main}") ;;
+main | all | upgrade | campaign | bench) run=("${1:-main}") ;;
 bookworm | trixie) run=(lab "$@") ;;
 *) sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' scripts/test-mirrors.sh >&2 && exit 2 ;;
 esac
 build
 "${run[@]}"
+for number in ${LABS:-}; do
+    [[ $begun = *" $number "* ]] || { echo "there is no lab $number: the last is $labs" >&2 && failed=1; }
+done
 exit "$failed"

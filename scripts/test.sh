@@ -5,7 +5,7 @@
 #   test.sh        the tests of every change
 #   test.sh all    the slow ones too: variants, long searches, what needs a browser or another version
 #
-#   FARM_RELEASED=DIR   the farmd of an earlier release, from which `all` tests a rolling upgrade; without it, `all` builds
+#   FARM_RELEASED=DIR   the farmd of an earlier release, from which `all` tests a rolling upgrade; without it, `all` takes
 #                       the latest release
 #   BUILT=DIR           a release build of farmd and farmctl for the tests in QEMU; without it, `all` builds one
 set -euo pipefail
@@ -88,6 +88,7 @@ more() {
     step "the data plane on Linux 5.10" scripts/test-kernel.sh old
     step "a small farm on a stock kernel" scripts/test-kernel.sh farm
     step "a mirror on two servers" scripts/test-mirrors.sh bookworm drbd ledger kill-primary blackout-secondary-first swap verify remove
+    step "the upgrade of a mirror" scripts/test-mirrors.sh upgrade
     step "fuzzing" env FARM_FUZZ_SECONDS="${FARM_FUZZ_SECONDS:-60}" scripts/fuzz.sh
 }
 

@@ -8,6 +8,11 @@ use aya::programs::Xdp;
 use farm_lab::{Lab, Place, binaries, shell};
 use serde_json::Value;
 
+/// The version of this build.
+pub const CURRENT: &str = env!("CARGO_PKG_VERSION");
+/// The version that `scripts/released.sh` builds.
+pub const RELEASED: &str = "0.2.0";
+
 /// A program file of the daemon.
 pub struct Build {
     /// Where it is.
@@ -81,4 +86,23 @@ pub fn install(root: &Path) -> Result<()> {
     let farmd = binaries::find("farmd")?;
     shell::run(Command::new("sh").args(["-c", INSTALL, env!("CARGO_MANIFEST_DIR")]).args([root, &farmd]))
         .map(drop)
+}
+
+/// Builds the packages of the current build in `directory`, and returns the one for Debian.
+///
+/// # Errors
+/// It is not built, or a packager is missing.
+pub fn package(directory: &Path) -> Result<PathBuf> {
+    const PACK: &str = r#"export BUILT="${3%/*}"; "$0/../scripts/packages.sh" "$2" "$1=$BUILT""#;
+    let farmd = binaries::find("farmd")?;
+    shell::run(
+        Command::new("sh").args(["-c", PACK, env!("CARGO_MANIFEST_DIR"), CURRENT]).args([directory, &farmd]),
+    )?;
+    Ok(deb(directory, CURRENT))
+}
+
+/// The Debian package of `version` in `directory`.
+#[must_use]
+pub fn deb(directory: &Path, version: &str) -> PathBuf {
+    directory.join(format!("farm_{version}-1_amd64.deb"))
 }

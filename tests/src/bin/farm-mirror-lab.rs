@@ -31,6 +31,9 @@ struct Run {
     /// The directory that scripts/guest-disk.sh prints
     #[arg(long)]
     image: PathBuf,
+    /// Begin with the latest release, from the directory that scripts/released.sh prints
+    #[arg(long)]
+    released: Option<PathBuf>,
     /// The name of the lab
     #[arg(long, default_value = "mirror")]
     name: LabName,
@@ -155,7 +158,7 @@ impl<'a> Runner<'a> {
 }
 
 fn run(options: &Run) -> Result<()> {
-    let servers = Servers::build(options.name.clone(), &options.image)?;
+    let servers = Servers::build(options.name.clone(), &options.image, options.released.as_deref())?;
     let mut runner = Runner { options, servers: &servers, engine: Engine::Drbd, mirror: None };
     let mut result = runner
         .report("boot", |_| servers.start(&options.profile))

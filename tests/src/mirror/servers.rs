@@ -10,6 +10,7 @@ use farm_lab::{Lab, LabName, Place, Spec, Status, binaries, shell};
 
 use super::client::Route;
 use super::{Guest, LIMIT};
+use crate::builds;
 
 const WITNESS: Place = Place::Node(3);
 
@@ -20,17 +21,19 @@ pub struct Servers {
     /// `node1` and `node2`.
     pub guests: [Guest; 2],
     pub(super) image: PathBuf,
+    /// The directory of the release with which the lab begins. Its `farmctl` stays in use after an upgrade.
+    released: Option<PathBuf>,
 }
 
 impl Servers {
-    /// Builds the lab, with the guests still off. `scripts/guest-disk.sh` creates `image`.
+    /// Builds the lab, with the guests still off. `scripts/guest-disk.sh` creates `image`, and `scripts/released.sh` `released`.
     ///
     /// # Errors
     /// As [`Lab::build`], or the image is missing.
-    pub fn build(name: LabName, image: &Path) -> Result<Self> {
+    pub fn build(name: LabName, image: &Path, released: Option<&Path>) -> Result<Self> {
         let (lab, image) = (Lab::build(Spec::new(name, 3).witness())?, std::path::absolute(image)?);
         let guests = [Guest::new(&lab, Place::Node(1), &image)?, Guest::new(&lab, Place::Node(2), &image)?];
-        Ok(Self { lab, guests, image })
+        Ok(Self { lab, guests, image, released: released.map(std::path::absolute).transpose()? })
     }
 
     /// Boots the guests, installs Farm, and creates the cluster with the timing `profile`.
@@ -42,7 +45,12 @@ impl Servers {
             guest.power_on()?;
             guest.configure()
         })?;
-        self.install()?;
+        if let Some(released) = &self.released {
+            self.on_both(|guest| install_package(guest, &builds::deb(released, builds::RELEASED)))?;
+            self.lab.install_farmd(WITNESS, &released.join("farmd"))?;
+        } else {
+            self.install()?;
+        }
         self.lab.start_farmd(WITNESS)?;
         self.farmctl(Place::Node(1), &format!("cluster init --profile {profile}"))?;
         self.await_rest()?;
@@ -79,9 +87,14 @@ impl Servers {
             systemctl kill --signal=KILL farmd || true; systemctl start farm-applications
             until [ -S /run/farm/farmd.sock ]; do sleep 0.3; done";
         let files = tempfile::tempdir()?;
-        crate::builds::install(files.path())?;
+        builds::install(files.path())?;
         shell::run(Command::new("sh").args(["-ec", PACK]).current_dir(&files))?;
         self.on_both(|guest| guest.feed(UNPACK, File::open(files.path().join("farm.tar"))?))
+    }
+
+    pub(super) fn upgrade_witness(&self) -> Result<()> {
+        self.lab.install_farmd(WITNESS, &binaries::find("farmd")?)?;
+        self.farmctl(WITNESS, "node restart").map(drop)
     }
 
     /// Removes the witness, and sets the router as an exclusive tie-break.
@@ -135,7 +148,11 @@ impl Servers {
     /// # Errors
     /// It failed. The error has all that it printed.
     pub fn farmctl(&self, node: Place, arguments: &str) -> Result<String> {
-        let mut farmctl = self.lab.command(node, binaries::find("farmctl")?)?;
+        let program = match &self.released {
+            Some(released) => released.join("farmctl"),
+            None => binaries::find("farmctl")?,
+        };
+        let mut farmctl = self.lab.command(node, program)?;
         farmctl.args(arguments.split_whitespace()).arg(format!("--timeout={}s", LIMIT.as_secs()));
         let output = farmctl.current_dir(self.definitions()?).output()?;
         let [printed, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
@@ -183,4 +200,11 @@ impl Servers {
         }
         Ok(())
     }
+}
+
+/// The package starts or replaces the daemon, because the guest has a configuration.
+pub(super) fn install_package(guest: &Guest, package: &Path) -> Result<()> {
+    const INSTALL: &str = "cat >farm.deb; dpkg --install farm.deb; rm farm.deb; sync
+        until [ -S /run/farm/farmd.sock ]; do sleep 0.3; done";
+    guest.feed(INSTALL, File::open(package)?).map(drop)
 }

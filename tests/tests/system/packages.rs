@@ -1,5 +1,5 @@
 //! The packages are installed, upgraded, downgraded and removed in a guest, while clients use the service. They contain the
-//! optimized programs from `BUILT`, or else from `make build`.
+//! optimized programs from `BUILT`, or else from `make build`. The upgrade begins with the packages of the latest release.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -11,12 +11,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use farm_lab::machine::{Guest, Machine, eventually};
 use farm_lab::{FIRST_VIP, Lab, LabName, Place, Spec};
+use farm_tests::builds::{CURRENT, RELEASED};
 
 use crate::in_checkout;
 
-const CURRENT: &str = env!("CARGO_PKG_VERSION");
-/// The current programs under an earlier version, because the farmd of 0.1.0 does not run on these kernels.
-const BEFORE: &str = "0.1.0";
 /// Its programs report no feature level, which counts as level 1.
 const TOO_OLD: &str = "0.0.1";
 /// Prints what Farm must not leave behind.
@@ -76,22 +74,22 @@ fn life_cycle(release: &str, manager: &Manager) -> Result<()> {
 fn steps(guest: &Guest, manager: &Manager) -> Result<()> {
     let install = |version| format!("V={version} && {}", manager.install);
     let fresh = guest.run(TRACES)?;
-    guest.run(&install(BEFORE))?;
-    guest.refusal("systemctl is-active farmd farm-applications")?;
-    guest.refusal("systemctl is-enabled farmd farm-applications")?;
-    assert_eq!(guest.run("cat /proc/sys/net/ipv4/conf/all/arp_ignore")?, "1\n");
-    guest.run("ls /usr/share/man/man1/farmctl.1.gz /usr/share/man/man8/farmd.8.gz")?;
+    guest.run(&install(RELEASED))?;
     serve(guest)?;
 
     let application = || guest.run("pgrep --full '^nginx: master'");
     let before = application()?;
-    for version in [CURRENT, BEFORE] {
+    for version in [CURRENT, RELEASED, CURRENT] {
         without_failed_requests(|| guest.run(&install(version)))?;
         assert_eq!(application()?, before);
+        assert_eq!(guest.run("dpkg --configure --pending 2>&1")?, "", "the hook of dpkg, with {version}");
         guest.run(RUNS_INSTALLED_DAEMON)?;
     }
-    let refusal = guest.refusal(&install(TOO_OLD))?;
-    ensure!(refusal.contains("the cluster uses feature level"), "{refusal}");
+    guest.run("farmctl cluster finalize")?;
+    for version in [RELEASED, TOO_OLD] {
+        let refusal = guest.refusal(&install(version))?;
+        ensure!(refusal.contains("the cluster uses feature level"), "{refusal}");
+    }
     guest.run(RUNS_INSTALLED_DAEMON)?;
     await_page()?;
 
@@ -103,8 +101,16 @@ fn steps(guest: &Guest, manager: &Manager) -> Result<()> {
     await_page()?;
     if *manager == DPKG {
         purge_after_a_crash(guest)?;
-        assert_eq!(guest.run(TRACES)?, fresh);
+    } else {
+        guest.run(&format!("{}; rm -r /etc/farm /var/lib/farm", manager.remove))?;
     }
+    assert_eq!(guest.run(TRACES)?, fresh);
+
+    guest.run(&install(CURRENT))?;
+    guest.refusal("systemctl is-active farmd farm-applications")?;
+    guest.refusal("systemctl is-enabled farmd farm-applications")?;
+    assert_eq!(guest.run("cat /proc/sys/net/ipv4/conf/all/arp_ignore")?, "1\n");
+    guest.run("ls /usr/share/man/man1/farmctl.1.gz /usr/share/man/man8/farmd.8.gz")?;
     Ok(())
 }
 
@@ -113,7 +119,8 @@ fn build(directory: &Path) -> Result<File> {
     in_checkout(&format!(
         r#"out='{}'; export BUILT=${{BUILT:-${{CARGO_TARGET_DIR:-target}}/release}}
         for program in farmd farmctl; do install -D /usr/bin/true "$out/old/$program"; done
-        scripts/packages.sh "$out" "{CURRENT}=$BUILT" "{BEFORE}=$BUILT" "{TOO_OLD}=$out/old"
+        scripts/packages.sh "$out" "{CURRENT}=$BUILT" "{TOO_OLD}=$out/old"
+        released=$(scripts/released.sh); cp "$released"/*.deb "$released"/*.rpm "$out"
         cd "$out"; tar -cf packages.tar *.deb *.rpm
         diff <(dpkg-deb --fsys-tarfile farm_{CURRENT}-*.deb | tar -t | sed -n 's,^\./\(.*[^/]\)$,/\1,p' |
             sed '/dpkg.cfg.d/d; s,/doc/farm/copyright,/licenses/farm/LICENSE,; s,/vendor-completions/_,/site-functions/_,' | sort) \

@@ -10,6 +10,7 @@ mod operate;
 mod outdated;
 mod planted;
 mod refusals;
+mod release;
 mod routed;
 mod templates;
 mod upgrade;
@@ -46,6 +47,8 @@ pub enum Scenario {
     Share,
     /// A virtual machine boots on the peer with what it wrote
     VirtualMachine,
+    /// dpkg upgrades Farm while a mirror runs (with --released)
+    UpgradeFarm,
     /// apt upgrades PostgreSQL, first on the primary
     UpgradePostgresql,
     /// A server that dies during an upgrade still fails over
@@ -99,6 +102,7 @@ impl Scenario {
             Self::BrokenConfiguration => templates::broken_configuration(servers, engine),
             Self::Share => templates::share(servers, engine),
             Self::VirtualMachine => templates::virtual_machine(servers, engine),
+            Self::UpgradeFarm => release::upgrade(servers, engine),
             Self::UpgradePostgresql => upgrade::postgresql(servers, engine),
             Self::InterruptedUpgrade => upgrade::interrupt(servers, engine),
             Self::UpgradeMariadb => upgrade::mariadb(servers, engine),
