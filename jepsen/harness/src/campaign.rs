@@ -55,7 +55,7 @@ impl Round {
 
 /// The totals before the first farm.
 pub fn begin(first_seed: u64, released: Option<&Path>) -> Result<Totals> {
-    let mut programs = vec![binaries::find("farmd")?, binaries::find("farmctl")?];
+    let mut programs = vec![std::env::current_exe()?, binaries::find("farmd")?, binaries::find("farmctl")?];
     programs.extend(released.map(PathBuf::from));
     let mut required = Situation::REAL.to_vec();
     required.retain(|situation| released.is_some() || *situation != Situation::SwitchedVersion);
