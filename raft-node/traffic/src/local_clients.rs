@@ -227,6 +227,10 @@ impl LocalClients {
                 selector: Selector::Socket(local, remote.port()),
             }));
         }
+        // A connection that no rule has covered is a local one, also if its program has bound this server's address.
+        let general = ending.iter().filter(|rule| !matches!(rule.selector, Selector::Socket(..)));
+        let covered: BTreeSet<IpAddr> = general.map(|rule| rule.to).collect();
+        rules.retain(|rule| ending.contains(rule) || covered.contains(&rule.to));
         Ok(rules)
     }
 

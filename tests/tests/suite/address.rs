@@ -134,8 +134,14 @@ fn through_maintenance(prefix: &str, mode: Mode, vip: IpAddr) -> Result<()> {
     await_reaches(&farm, TWO, service.at, &[TWO])?;
     // Those whose bucket moves to node2 are draining.
     talks.iter_mut().try_for_each(Talk::round)?;
+    let has_rule_for_address = |line: &str| line.contains("iif lo") && !line.contains("sport");
+    await_that("only connections have rules", || Ok(!rules(&farm, TWO)?.lines().any(has_rule_for_address)))?;
+    let own = if vip.is_ipv4() { IpAddr::V4(TWO.address()) } else { TWO.address6().into() };
+    let open_bound = |_| Talk::open(&farm, TWO, SocketAddr::new(own, 0), service.at);
+    let mut bound: Vec<Talk> = (0..10).map(open_bound).collect::<Result<_>>()?;
     drop(talks);
-    await_rules(&farm, TWO, vip, false)
+    await_rules(&farm, TWO, vip, false)?;
+    bound.iter_mut().try_for_each(Talk::round)
 }
 
 /// The application of node2 does not listen, so its checks would pass only if they reached another server.
