@@ -19,15 +19,19 @@ const APPLICATION: Row = ("the application crashes", "failover/directed/applicat
 
 const GAP: &str = "gap for the clients of the failed server";
 /// The columns of the README: the title, and the groups in which a follower and the leader fail.
-const RIVALS: [(&str, [&str; 2]); 3] = [
+const RIVALS: [(&str, [&str; 2]); 4] = [
+    ("Farm, `instant`", ["instant-follower", "instant-leader"]),
     ("Farm, `fast`", ["farm-follower", "farm-leader"]),
     ("keepalived, 10 ms", ["vrrp-10ms"; 2]),
     ("keepalived, 1 s", ["vrrp-1s"; 2]),
 ];
 /// Its rows: the description, which of those groups, and the figure.
-const HEADLINES: [(&str, usize, &str); 4] = [
+const HEADLINES: [(&str, usize, &str); 7] = [
     ("a server dies: gap for new connections", 0, "node-cut/gap"),
     ("the same if it is Farm's leader", 1, "node-cut/gap"),
+    ("a server dies: an open connection that waits is reset after", 0, "node-cut/reset"),
+    ("a planned move: gap for new connections", 0, "planned-move/gap"),
+    ("a planned move: open connections that are lost", 0, "planned-move/lost"),
     ("the daemon freezes: gap for new connections", 0, "daemon-frozen/gap"),
     ("the daemon freezes: servers that accept the same client", 0, "daemon-frozen/holders-frozen"),
 ];
@@ -53,10 +57,55 @@ const OTHER_CLIENTS: &[Row] = &[
     ),
 ];
 const KEEPALIVED: &[Row] = &[
-    ("a server dies, with advertisements every 1 s", "against-keepalived/vrrp-1s/node-cut/gap"),
-    ("a server dies, with advertisements every 10 ms", "against-keepalived/vrrp-10ms/node-cut/gap"),
-    ("keepalived is frozen: holders", "against-keepalived/vrrp-10ms/daemon-frozen/holders-frozen"),
-    ("farmd is frozen: holders", "against-keepalived/farm-follower/daemon-frozen/holders-frozen"),
+    ("Farm, `instant`: a follower dies", "against-keepalived/instant-follower/node-cut/gap"),
+    ("Farm, `instant`: the leader dies", "against-keepalived/instant-leader/node-cut/gap"),
+    ("keepalived, 10 ms: the master dies", "against-keepalived/vrrp-10ms/node-cut/gap"),
+];
+const STEADY: &[Row] = &[
+    ("Farm, `fast`: idle", "steady/fast/idle"),
+    ("Farm, `fast`: busy", "steady/fast/busy"),
+    ("Farm, `instant`: idle", "steady/instant/idle"),
+    ("Farm, `instant`: busy", "steady/instant/busy"),
+    ("keepalived, 10 ms: idle", "steady/vrrp-10ms/idle"),
+    ("keepalived, 10 ms: busy", "steady/vrrp-10ms/busy"),
+];
+const RESETS: &[Row] = &[
+    ("5,000 connections: age", "resets/5000/age"),
+    ("5,000 connections: all are reset after", "resets/5000/all-reset"),
+    ("100,000 connections: age", "resets/100000/age"),
+    ("100,000 connections: all are reset after", "resets/100000/all-reset"),
+    ("100,000 connections: added CPU time, of one core", "resets/100000/cpu"),
+    ("100,000 connections: added memory", "resets/100000/memory"),
+];
+const BROKEN: &[Row] = &[
+    ("a drain: Farm", "routed/drain/farm"),
+    ("a drain: plain ECMP", "routed/drain/ecmp"),
+    ("a join: Farm", "routed/join/farm"),
+    ("a join: plain ECMP", "routed/join/ecmp"),
+    ("a change of a weight: Farm", "routed/weight/farm"),
+    ("a change of a weight: plain ECMP", "routed/weight/ecmp"),
+    ("a change of the route: Farm", "routed/route/farm"),
+    ("a change of the route: plain ECMP", "routed/route/ecmp"),
+    ("another server dies: Farm", "routed/death/farm"),
+    ("another server dies: plain ECMP", "routed/death/ecmp"),
+];
+const ROUTED: &[Row] = &[
+    (
+        "a dead server's clients are served again, after its route and its lease have ended",
+        "routed/served-again",
+    ),
+    ("HTTP requests through the hop, compared with direct ones", "routed/hop-keep-alive/to-direct"),
+    ("the same with a connection for each request", "routed/hop-connection-each/to-direct"),
+    (
+        "HTTP requests through the hop, compared with HAProxy on that server",
+        "routed/hop-keep-alive/to-haproxy",
+    ),
+    ("the same with a connection for each request", "routed/hop-connection-each/to-haproxy"),
+];
+const IDLE: &[Row] = &[
+    ("CPU time, of one core", "idle/cpu"),
+    ("resident memory", "idle/memory"),
+    ("resident memory with 32 modules and 249 services", "idle/memory-when-large"),
 ];
 const LOAD: &[Row] = &[
     ("open connections that end while all daemons restart", "flows/rolling-restart/ended"),
@@ -64,19 +113,22 @@ const LOAD: &[Row] = &[
 ];
 const COST: &[Row] = &[
     ("the filter accepts an IPv4 packet", "verdict/ipv4-accept"),
-    ("packets dropped per core, compared with nftables", "live-frames/filter-to-nft-jhash"),
-    ("the same, compared with `iptables -m cluster`", "live-frames/filter-to-iptables-cluster"),
     ("HTTP requests through Farm, compared with direct ones", "http/farm-keep-alive/to-direct"),
     ("the same, forwarded by another node", "http/farm-forwarded-keep-alive/to-direct"),
     ("the same, through HAProxy instead of Farm", "http/haproxy-keep-alive/to-direct"),
 ];
 /// The tables of `docs/figures.md`: the name of the block, the title of the first column, and the rows.
-const TABLES: [(&str, &str, &[Row]); 5] = [
+const TABLES: [(&str, &str, &[Row]); 10] = [
     ("failovers", GAP, FAILOVERS),
     ("other-clients", "gap for the clients of a healthy server", OTHER_CLIENTS),
-    ("keepalived", "keepalived", KEEPALIVED),
+    ("keepalived", "gap", KEEPALIVED),
+    ("steady", "false failovers in 10 minutes", STEADY),
+    ("resets", "resets", RESETS),
+    ("broken", "connections that break", BROKEN),
+    ("routed", "routed address", ROUTED),
     ("load", "under load", LOAD),
     ("cost", "cost", COST),
+    ("idle", "an idle daemon", IDLE),
 ];
 
 /// The layout of the plot, in pixels.
@@ -257,7 +309,7 @@ mod tests {
         report.figures.insert(0, figure("against-keepalived/vrrp-10ms/daemon-frozen/gap", &[None, None]));
         let table = report.headlines()?;
         assert!(table.starts_with("| median of 2 runs |"), "{table}");
-        assert!(table.contains("new connections | 30 ms | never | 7 ms (1 never) |"), "{table}");
+        assert!(table.contains("new connections | 30 ms | 30 ms | never | 7 ms (1 never) |"), "{table}");
         Ok(())
     }
 
