@@ -260,6 +260,9 @@ fn a_draft_survives_a_reload_the_end_of_the_login_and_the_death_of_the_server() 
     browser.type_more(START, " three")?;
     await_value(&browser, START, "# one two three")?;
     browser.fill("Restart limit", "7")?;
+    // The banner covers the top of the window, and the driver does not scroll to a button behind it.
+    browser.await_text("Continue on node2")?;
+    browser.run("document.querySelector('[value=apply]').scrollIntoView({ block: 'center' })")?;
     browser.click("Apply to 3 servers")?;
     browser.await_text("Your request got no answer")?;
     browser.click("Continue on node2")?;
