@@ -49,6 +49,12 @@ on_node1() {
     "$lab" exec node1 -- "$@"
 }
 
+# Sends the signal $1 to every process of the node $2.
+signal() {
+    # By its path: the shell of busybox would take its own ip. A process in the list may have ended meanwhile.
+    "$(which ip)" netns pids "farm-default-$2" | xargs kill "-$1" || true
+}
+
 # The loaded program must give a verdict, and the same as the pure function.
 check_explain() {
     explained=$(on_node1 farmctl explain 10.77.0.50:40000 10.77.0.100:80/tcp --json 2>&1) || fail "$explained"
@@ -57,6 +63,8 @@ check_explain() {
 
 # Runs beside the daemon, with the small memory lock limit of a shell. The second run is for jumbo frames in native mode.
 check_doctor() {
+    # The daemons keep their locked memory. Running, they leave the verifier too little of the emulated processor.
+    for node in node1 node3; do signal STOP "$node"; done
     on_node1 farmd doctor --config "$CONFIG" --json >/findings || true
     grep -q 'the kernel accepts the filter' /findings || fail "doctor: $(cat /findings)"
     grep -q 'read the same clock' /findings || fail "doctor: $(cat /findings)"
@@ -83,8 +91,7 @@ case $both in
 *node1*node2*) ;;
 *) echo "not every server serves:$both" && exit 1 ;;
 esac
-# By its path: the shell of busybox would take its own ip. A process in the list may have ended meanwhile.
-"$(which ip)" netns pids farm-default-node2 | xargs kill -KILL || true
+signal KILL node2
 await_alone node1
 echo "Linux $(uname -r) serves in $mode mode: requests were answered by$both, and after the death of node2 by$(answers)"
 check_flood
