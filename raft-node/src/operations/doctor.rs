@@ -30,6 +30,8 @@ use crate::config::{self, Config, XdpMode};
 
 /// The verdicts that count flooded frames: those for a virtual IP that every node receives.
 const FLOODED: [&str; 4] = ["accept_owner", "accept_socket", "not_owner", "no_owner"];
+/// The nodes' counts are compared, so all count at the same time: before the other checks, whose duration differs.
+const FLOOD_WINDOW: Duration = Duration::from_secs(1);
 
 /// Runs the checks on a member of a cluster.
 pub struct Doctor {
@@ -61,7 +63,7 @@ impl Doctor {
     pub async fn examine(&self) -> v1::ExamineResponse {
         let _running = self.running.lock().await;
         let state = self.state.borrow().state.clone();
-        let (before, accepted) = (self.flooded(&state), self.accepted());
+        let (flooded, accepted) = (self.flooded(&state).await, self.accepted());
         let timing = Timing::of(state.profile);
         let lease = Duration::from_nanos(timing.lease.0);
         let plan = Plan { lease: Some(lease), ..plan(&self.config) };
@@ -77,14 +79,13 @@ impl Doctor {
         findings.extend(engine_findings(&vault, &state, &name).await);
         findings.extend(selinux_findings(&vault, &state, &name, &self.config.data_dir).await);
         findings.extend(super::routed::findings(&state, self.me, &self.host).await);
-        let after = self.flooded(&state);
         let known = |(network, mtu): (String, Result<u16, _>)| Some((network, mtu.ok()?.into()));
         v1::ExamineResponse {
             findings: findings.into_iter().map(|finding| wire(finding, &self.config.name)).collect(),
             version: env!("CARGO_PKG_VERSION").into(),
             now_ms: now_ms(),
             mtus: facts.mtus.into_iter().filter_map(known).collect(),
-            flooded: before.zip(after).map(|(before, after)| after.saturating_sub(before)),
+            flooded,
         }
     }
 
@@ -178,15 +179,19 @@ impl Doctor {
         }
     }
 
-    /// Frames for virtual IPs so far, where all of these are in flood mode and a filter is attached.
-    fn flooded(&self, state: &ClusterState) -> Option<u64> {
-        let mut modes = state.modules.values().flat_map(|module| module.vips.values()).peekable();
-        modes.peek()?;
-        if !modes.all(|mode| *mode == Mode::Flood) {
+    /// Frames for virtual IPs in [`FLOOD_WINDOW`], where all of these are in flood mode and a filter is attached.
+    async fn flooded(&self, state: &ClusterState) -> Option<u64> {
+        let modes: Vec<&Mode> = state.modules.values().flat_map(|module| module.vips.values()).collect();
+        if modes.is_empty() || modes.iter().any(|mode| **mode != Mode::Flood) {
             return None;
         }
-        let counters = self.host.counters().ok()??;
-        Some(FLOODED.iter().filter_map(|reason| counters.get(reason)).sum())
+        let count = || -> Option<u64> {
+            let counters = self.host.counters().ok()??;
+            Some(FLOODED.iter().filter_map(|reason| counters.get(reason)).sum())
+        };
+        let before = count()?;
+        tokio::time::sleep(FLOOD_WINDOW).await;
+        Some(count()?.saturating_sub(before))
     }
 }
 
