@@ -16,7 +16,12 @@ pub(super) fn upgrade(servers: &Servers, engine: Engine) -> Result<()> {
     let Roles { primary, secondary } = mirror.await_recovery()?;
     let before = mirror.await_service(&[primary])?.instance;
     for guest in [secondary, primary] {
+        // An emulated server needs longer to start a daemon and verify its filter than the lease of a restart lasts.
+        // Maintenance keeps the secondary from taking over then, so that the new daemon must adopt the application.
+        servers.farmctl(primary.place, &format!("node maintenance on {}", secondary.place))?;
         install_package(guest, &package)?;
+        mirror.await_service(&[primary])?;
+        servers.farmctl(primary.place, &format!("node maintenance off {}", secondary.place))?;
         mirror.await_recovery()?;
         let after = mirror.await_service(&[primary])?.instance;
         ensure!(after == before, "the upgrade of {} restarted the application", guest.place);
