@@ -1,6 +1,6 @@
 //! Restores the state of a module after a daemon restart or a reboot.
 
-use farm_core::life::{By, Duty, Input, Life, Limit, Loops, Request};
+use farm_core::life::{By, Cause, Duty, Input, Life, Limit, Loops, Request};
 use farm_core::model::{ModuleKind, Readiness};
 use farm_core::time::UnixTime;
 use farm_core::{Fact, fact};
@@ -105,8 +105,9 @@ impl Keeper {
 
 /// The reason for the state in which the daemon has found the module.
 fn first_reason(memory: &Memory, life: &Life) -> Fact {
-    // A restart is still pending here, so it is not yet the cause of `life`.
-    let restarts = memory.wanted && life.is_asked();
+    // A restart is still pending here, unless `life` had no step to finish first.
+    let has_begun = matches!(life.cause(), Some(Cause::Asked(_, By::Automatism) | Cause::TooOften));
+    let restarts = memory.wanted && (life.is_asked() || has_begun);
     let not_up = || fact!("not_up_at_start", "it was not up when farmd started");
     memory.failure().or_else(|| restarts.then(not_up)).unwrap_or_default()
 }
@@ -169,6 +170,7 @@ fn resumed_standby(definition: &Definition, memory: &Memory, runs: bool) -> Life
 #[cfg(test)]
 mod tests {
     use farm_core::life::{State, Step};
+    use farm_core::time::Span;
     use farm_module::Files;
 
     use super::*;
@@ -229,6 +231,15 @@ mod tests {
             assert_eq!(life(false).cause(), None, "the restart has not begun");
             assert_eq!(first_reason(&memory, &life(false)).text, "it was not up when farmd started");
             assert!(first_reason(&memory, &life(true)).is_empty());
+        }
+    }
+
+    #[test]
+    fn a_restart_of_a_standby_module_that_was_on_its_way_has_a_reason() {
+        let memory = Memory { wanted: true, busy: true, ..Memory::default() };
+        for stop_after in [None, Some(Span::seconds(2))] {
+            let life = resumed_standby(&Definition { stop_after, ..definition("auto") }, &memory, false);
+            assert_eq!(first_reason(&memory, &life).text, "it was not up when farmd started");
         }
     }
 
