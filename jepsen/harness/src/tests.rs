@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use farm_chaos::coverage::Situation;
-use farm_chaos::nemesis::{Fault, Target, Threads};
+use farm_chaos::nemesis::{Fault, RealFault, Target, Threads};
 use farm_core::time::Span;
 use farm_lab::{FIRST_VIP6, Mode};
 
@@ -82,4 +82,17 @@ fn two_servers_keep_their_promises_for_ipv6_and_udp() {
         let reached = [Situation::FailedOverIpv6, Situation::DatagramDuringFailure];
         assert_eq!(play_and_pass(&plan).judgement.coverage.missing(&reached), [], "{members:?}");
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_server_rejoins_while_its_disk_fails_and_its_console_is_used() {
+    // The second daemon takes over, and is away until the disk fails. Only then does the first learn that it must rejoin.
+    let (lasts, [first, second]) = (Span::seconds(3), [0, 1].map(Target::Machine));
+    let plan = Plan::quiet(Layout { members: Members::TwoAndRouter, ..Layout::plain(Mode::Directed) })
+        .at(0, 0, Fault::Pause(first, Threads::All, lasts))
+        .at(0, 100, Fault::Real(first, RealFault::Browse(lasts)))
+        .at(0, 100, Fault::Real(first, RealFault::FailDisk(lasts)))
+        .at(0, 2_500, Fault::Restart(second, Span::millis(700)));
+    play_and_pass(&plan);
 }

@@ -18,6 +18,8 @@ use crate::real::recovery::eventually;
 
 /// The thread that writes the log.
 const WRITER: &str = "store-writer";
+/// What that thread logs if its last sync fails, on which no entry depends.
+const FAILED_AT_CLOSE: &str = "could not be synced at close";
 /// The file that fills the disk.
 const FILLER: &str = "filler";
 /// More than the disk of a node has.
@@ -28,10 +30,13 @@ pub fn slow(lab: &Lab, node: Place, by: Span, lasts: Span) -> Result<Impact> {
     Ok(Impact::on(node))
 }
 
-/// A daemon must end after a failed sync. It is then started again, as systemd would do.
+/// A daemon must end after a failed sync, unless it was closing its log to rejoin. It is then started again, as systemd would do.
 pub fn fail(lab: &Lab, node: Place, lasts: Span) -> Result<Impact> {
     let daemon = daemon(lab, node)?;
-    if tamper_with_syncs(daemon, "error=EIO", lasts)?.contains("(INJECTED)") {
+    let at_close = || anyhow::Ok(fs::read_to_string(lab.log(node)?)?.matches(FAILED_AT_CLOSE).count());
+    let earlier = at_close()?;
+    let failed = tamper_with_syncs(daemon, "error=EIO", lasts)?.matches("(INJECTED)").count();
+    if earlier + failed > at_close()? {
         daemon.await_end(LIMIT).context("the daemon survived a failed sync").context(Broken)?;
         lab.start_farmd(node)?;
     }
@@ -74,6 +79,10 @@ fn tamper_with_syncs(daemon: Process, tampering: &str, lasts: Span) -> Result<St
     strace.arg("--trace=fsync,fdatasync").arg(format!("--inject=fsync,fdatasync:{tampering}"));
     let output = strace.output()?;
     let trace = String::from_utf8_lossy(&output.stderr).into_owned();
+    if trace.contains("No such process") && writer(daemon).ok() != Some(thread) {
+        // The daemon has just closed its log to rejoin.
+        return Ok(trace);
+    }
     /// The exit code of `timeout` when the time is up.
     const TIMED_OUT: i32 = 124;
     ensure!(matches!(output.status.code(), Some(0 | TIMED_OUT)), "strace failed: {trace}");

@@ -116,7 +116,7 @@ impl Nemesis<'_> {
             RealFault::DeletePins => filter::unpin(farm, node),
             RealFault::FlushRules => filter::flush(farm, node),
             RealFault::KillApplication => daemon::kill_application(stage, node),
-            RealFault::Browse(lasts) => operator::browse(farm, node, lasts).context(Broken),
+            RealFault::Browse(lasts) => operator::browse(self.stage, node, lasts).context(Broken),
             RealFault::Operate(procedure) => operator::operate(stage, node, procedure).context(Broken),
         }
     }

@@ -12,6 +12,7 @@ use farm_tests::web::{self, Caller};
 
 use super::{clock, outlast_lease, wait};
 use crate::real::history::Impact;
+use crate::real::layout::Members;
 use crate::real::recovery::eventually;
 use crate::real::stage::{Stage, USER};
 
@@ -40,15 +41,22 @@ pub fn touch(farm: &Farm, node: Place) -> Impact {
     Impact::default()
 }
 
-pub fn browse(lab: &Lab, node: Place, lasts: Span) -> Result<Impact> {
-    let began = SystemTime::now();
+pub fn browse(stage: &Stage, node: Place, lasts: Span) -> Result<Impact> {
+    let (lab, began) = (&stage.farm, SystemTime::now());
     let user = eventually(|| Caller::new(lab, node)?.log_in(USER.0, USER.1))?;
     let visits = lasts.as_millis() * u64::from(RATE) / 1_000 / PAGES.len() as u64;
     let glob = format!("/{{{}}}", vec![PAGES.join(","); visits as usize].join(","));
     let statuses = user.browse(&glob, RATE)?;
-    // 0 and 503 are the results of other faults. A jump of the clock can end the login.
     let jumped = clock::was_set_since(lab, node, began)?;
-    let is_expected = |status| [0, 200, 503].contains(status) || (jumped && [303, 401].contains(status));
+    let is_expected = |status: &_| match status {
+        // 0 and 503 are the results of other faults.
+        0 | 200 | 503 => true,
+        // A jump of the clock can end the login.
+        303 | 401 => jumped,
+        // The loser of a tie-break is no member until it has rejoined.
+        409 => stage.layout.members == Members::TwoAndRouter,
+        _ => false,
+    };
     ensure!(statuses.iter().all(is_expected), "{node} answered {statuses:?}");
     Ok(Impact::default())
 }
