@@ -27,7 +27,7 @@ const INSTEAD: [(&str, Instead); 18] = [
     ("sysctl --system", Instead::Nothing),
     ("systemctl daemon-reload", Instead::Nothing),
     ("systemctl enable --now farmd farm-applications", Instead::Start),
-    ("systemctl disable --now farmd farm-applications", Instead::Stop),
+    ("systemctl disable --now farm-applications farmd", Instead::Stop),
     ("farmctl node invite", Instead::Invite),
     ("farmctl node join ", Instead::Paste),
     // The edits that the templates ask for.
