@@ -1,6 +1,6 @@
 //! Open pages: they follow the farm, say when they cannot, and keep what was typed.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::{BUCKETS, Mode, Place, WEB_MODULE};
@@ -146,13 +146,17 @@ fn sixty_four_open_pages_cost_no_lease_and_little_more_than_one() -> Result<()> 
     add_user(&farm, "mona", "monitor")?;
     let viewer =
         Caller::new(&farm, ONE)?.log_in("mona", PASSWORD)?.with_header("Accept", "text/event-stream");
-    // Opens one more page, and returns the share of a core that node1 uses for ten of its heartbeats.
+    let peers = || {
+        [TWO, Place::Node(3)].map(|node| processor_time(&farm, node)).into_iter().sum::<Result<Duration>>()
+    };
+    // Opens one more page, and returns the processor time of node1 for ten heartbeats, relative to that of its peers.
+    // Their work stays the same, so the ratio does not drift with the speed of the machine.
     let measure = || -> Result<_> {
         let mut page = viewer.follow("/")?;
         page.await_line("All is well")?;
-        let (began, used) = (Instant::now(), processor_time(&farm, ONE)?);
+        let (used, peers_used) = (processor_time(&farm, ONE)?, peers()?);
         (0..10).try_for_each(|_| page.await_line("event: alive").map(drop))?;
-        Ok(((processor_time(&farm, ONE)? - used).div_duration_f64(began.elapsed()), page))
+        Ok(((processor_time(&farm, ONE)? - used).div_duration_f64(peers()? - peers_used), page))
     };
     let known = farm.events(ONE)?.len();
     let (one, first) = measure()?;
@@ -160,8 +164,8 @@ fn sixty_four_open_pages_cost_no_lease_and_little_more_than_one() -> Result<()> 
     let mut others = (0..62).map(|_| viewer.follow("/")).collect::<Result<Vec<_>>>()?;
     others.iter_mut().try_for_each(|page| page.await_line("All is well").map(drop))?;
     let (all, last) = measure()?;
-    println!("node1 uses {:.1} % of a core with one page, and {:.1} % with 64", 100.0 * one, 100.0 * all);
-    ensure!(all - one < 0.05, "one page: {one}; 64 pages: {all}");
+    println!("with 64 pages, node1 uses {:.2} times as much as with one", all / one);
+    ensure!(all / one < 4.0 / 3.0, "one page: {one}; 64 pages: {all}");
     viewer.follow("/")?.await_line("data: busy")?;
     let events = farm.events(ONE)?.split_off(known);
     ensure!(
