@@ -131,7 +131,7 @@ impl FilterHost {
             return Ok(self.pinned);
         }
         if Guard::left_behind(&self.table)?.is_some() {
-            self.extend_guard(BTreeSet::new())?;
+            self.extend_guard(BTreeSet::new()).await?;
         }
         let pins = &self.options.pin_dir;
         let unread = |error| AttachError::Pin { pin: pins.display().to_string(), error };
@@ -197,7 +197,7 @@ impl FilterHost {
                 return Err(HostError::HeldElsewhere { vip, device });
             }
         }
-        self.extend_guard(addresses(wanted))?;
+        self.extend_guard(addresses(wanted)).await?;
         if !self.attached() {
             self.attach(lease).await?;
         }
@@ -231,7 +231,7 @@ impl FilterHost {
         }
         *self.view.carried.lock().unwrap_or_else(PoisonError::into_inner) =
             new.iter().map(|(vip, c)| (*vip, c.link)).collect();
-        self.set_guarded(wanted)
+        self.set_guarded(wanted).await
     }
 
     /// Configures a virtual IP on this host. Idempotent.
@@ -381,7 +381,7 @@ impl FilterHost {
             drop(self.view.replace_filter(None));
             self.attach(lease).await?;
         }
-        self.set_guarded(addresses(carried))?;
+        self.set_guarded(addresses(carried)).await?;
         // A link that was created again has lost its settings.
         for (vip, carried) in carried {
             self.carry(*vip, carried).await?;
@@ -434,10 +434,10 @@ impl FilterHost {
         self.view.set_unattached(None);
         lease.give(Order::Filter(Box::new(writer)));
         // From here on the guard accepts packets that carry the proof of passage.
-        self.sync_guard()
+        self.sync_guard().await
     }
 
-    fn extend_guard(&mut self, vips: BTreeSet<IpAddr>) -> Result<(), HostError> {
+    async fn extend_guard(&mut self, vips: BTreeSet<IpAddr>) -> Result<(), HostError> {
         self.vips.extend(vips);
         if self.guard.is_none() {
             // A previous daemon may have left its guard. Its proofs stay valid until the filter is adopted.
@@ -445,24 +445,21 @@ impl FilterHost {
             self.vips.clone_from(&guard.rules().vips);
             self.guard = Some(guard);
         } else if self.attached() {
-            self.sync_guard()?;
+            self.sync_guard().await?;
         }
         Ok(())
     }
 
-    fn set_guarded(&mut self, vips: BTreeSet<IpAddr>) -> Result<(), HostError> {
+    async fn set_guarded(&mut self, vips: BTreeSet<IpAddr>) -> Result<(), HostError> {
         self.vips = vips;
-        self.sync_guard()
+        self.sync_guard().await
     }
 
-    fn sync_guard(&mut self) -> Result<(), HostError> {
+    async fn sync_guard(&mut self) -> Result<(), HostError> {
         let proofs = self.view.filter().as_ref().map(Filter::proofs).unwrap_or_default();
         let rules = Rules { vips: self.vips.clone(), proofs };
-        match &mut self.guard {
-            Some(guard) if *guard.rules() == rules => {}
-            Some(guard) => guard.update(rules)?,
-            None => {}
-        }
+        let Some(mut guard) = self.guard().filter(|guard| *guard.rules() != rules) else { return Ok(()) };
+        self.guard = Some(on_thread(move || guard.update(rules).map(|()| guard)).await?);
         Ok(())
     }
 
@@ -486,6 +483,16 @@ impl FilterHost {
 /// The addresses without their VLANs, as `lo` and the guard need them.
 fn addresses(carried: &BTreeMap<VirtualIp, Carried>) -> BTreeSet<IpAddr> {
     carried.keys().map(|vip| vip.ip).collect()
+}
+
+/// Runs a slow call on another thread, so that the follower can publish tables meanwhile.
+async fn on_thread<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(call).await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime is shutting down, and drops this task too.
+        Err(_) => std::future::pending().await,
+    }
 }
 
 /// Logs a failed removal, and returns whether it succeeded.

@@ -18,6 +18,7 @@ mod filter;
 mod guarding;
 mod hop;
 mod hosted;
+mod interim;
 mod link_changes;
 mod listing;
 mod local_clients;
@@ -57,6 +58,7 @@ use farm_telemetry::journal::Journal;
 pub use filter::FilterHost;
 use guarding::{GuardWorker, JobResult};
 pub use hop::follow_hop;
+use interim::Interim;
 pub use link_changes::LinkChanges;
 pub use local_clients::follow_local_clients;
 pub use network::{LinkMismatch, check_links};
@@ -152,8 +154,7 @@ impl Follower {
             // Read this before the state: the supervisor learns of modules from the state, so the snapshot is at least as
             // new.
             let hosts = hosted.borrow_and_update().clone();
-            let snapshot = state.borrow_and_update().clone();
-            self.follow(&snapshot, &hosts).await;
+            self.follow(&mut state, &hosts).await;
             if self.resumed {
                 view.hosted.follow(hosts);
             }
@@ -179,7 +180,12 @@ impl Follower {
         self.host.take_down(&self.carried).await;
     }
 
-    async fn follow(&mut self, snapshot: &Snapshot, hosted: &BTreeSet<ModuleName>) {
+    async fn follow(
+        &mut self,
+        states: &mut tokio_watch::Receiver<Arc<Snapshot>>,
+        hosted: &BTreeSet<ModuleName>,
+    ) {
+        let snapshot = states.borrow_and_update().clone();
         let state = &snapshot.state;
         if state.cluster == ClusterId::default() {
             return;
@@ -191,7 +197,7 @@ impl Follower {
             self.begun = true;
             self.lease.give(Order::Begin(leases));
         }
-        let done = self.reconcile(state, hosted).await;
+        let done = self.reconcile(state, hosted, states.clone()).await;
         self.follow_attachment(state);
         match done {
             Ok(()) => self.last_error = None,
@@ -226,6 +232,7 @@ impl Follower {
         &mut self,
         state: &ClusterState,
         hosted: &BTreeSet<ModuleName>,
+        later: tokio_watch::Receiver<Arc<Snapshot>>,
     ) -> Result<(), HostError> {
         let inherited = match self.inherited {
             Some(epoch) => epoch,
@@ -251,15 +258,24 @@ impl Follower {
             self.published = state.epoch;
             self.reopen();
         }
-        let applied = match refused {
-            Some(error) => Err(error),
-            None => self.host.apply_addresses(&self.carried, &wanted).await,
+        let interim = Interim { me: self.me, view: self.host.view(), guarded: &wanted, tunnel };
+        let is_attached = self.host.attached();
+        let changes = async {
+            let applied = match refused {
+                Some(error) => Err(error),
+                None => self.host.apply_addresses(&self.carried, &wanted).await,
+            };
+            // The hop goes last, because its deletion delays every other change of the host.
+            if tunnel.is_none() {
+                self.host.want_hop(None).await;
+            }
+            applied
         };
-        // The hop goes last, because its deletion delays every other change of the host.
-        if tunnel.is_none() {
-            self.host.want_hop(None).await;
+        tokio::select! {
+            biased;
+            applied = changes => applied?,
+            never = interim.publish(later, &self.lease), if is_attached => match never {},
         }
-        applied?;
         self.carried = wanted;
         self.stand_in(state);
         self.announce_as_only_owner(state);

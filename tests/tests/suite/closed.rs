@@ -304,7 +304,7 @@ fn end(mut holder: Child) -> Result<()> {
 #[ignore = "slow"]
 fn a_node_whose_nft_hangs_goes_on_and_says_so() -> Result<()> {
     let farm = Farm::up("nft", Mode::Directed)?;
-    let hangs = stub_nft(&farm, TWO)?;
+    let hangs = stub_nft(&farm, TWO, "exec sleep 600")?;
     farm.kill_farmd(TWO)?;
     farm.start_farmd(TWO)?;
     farm.await_shared_by(&ALL)?;
@@ -328,8 +328,46 @@ fn a_node_whose_nft_hangs_goes_on_and_says_so() -> Result<()> {
     load.upheld(TWO).map(drop)
 }
 
-/// Lets the next daemon of `node` find an nft that hangs while the file exists whose name is given back.
-fn stub_nft(farm: &Farm, node: Place) -> Result<PathBuf> {
+/// The removal fences the node while it takes the address out of the guard.
+#[test]
+#[ignore = "slow"]
+fn a_slow_nft_costs_no_lease_when_an_address_is_removed() -> Result<()> {
+    let farm = Farm::up("nft-slow", Mode::Directed)?;
+    let is_slow = stub_nft(&farm, TWO, "sleep 1")?;
+    farm.kill_farmd(TWO)?;
+    farm.start_farmd(TWO)?;
+    let change = |verb: &[&str], vip| {
+        let service = ["--module", "web", "--vip", vip, "--protocol", "tcp", "--port", "80"];
+        farm.farmctl(ONE, &[&["service"], verb, &service].concat())
+    };
+    let await_guard = |vip, is_wanted| {
+        shell::await_value("the guard follows", LIMIT, || {
+            let rules = shell::run(farm.command(TWO, "nft")?.args(["list", "ruleset"]))?;
+            Ok((rules.contains(vip) == is_wanted).then_some(()))
+        })
+    };
+    let addresses = [("directed", "10.77.0.111"), ("routed", "10.77.0.112"), ("flood", "10.77.0.113")];
+    for (mode, vip) in addresses {
+        change(&["add", "--mode", mode], vip)?;
+        await_guard(vip, true)?;
+    }
+    farm.await_shared_by(&ALL)?;
+    let known = farm_events(&farm, TWO)?;
+
+    std::fs::write(is_slow, "")?;
+    addresses.into_iter().try_for_each(|(_, vip)| change(&["remove"], vip).map(drop))?;
+    addresses.into_iter().try_for_each(|(_, vip)| await_guard(vip, false))?;
+    farm.await_applied()?;
+    let events = farm.events(TWO)?.split_off(known);
+    ensure!(
+        !events.iter().any(|event| ["lease_lost", "filter_lost"].contains(&event.kind.as_str())),
+        "{events:?}"
+    );
+    Ok(())
+}
+
+/// Lets the next daemon of `node` find an nft that first runs `delay` while the file exists whose name is given back.
+fn stub_nft(farm: &Farm, node: Place, delay: &str) -> Result<PathBuf> {
     let home = farm.directory(node)?;
     let (tools, hangs) = (home.join("tools"), home.join("hangs"));
     std::fs::create_dir_all(&tools)?;
@@ -337,7 +375,7 @@ fn stub_nft(farm: &Farm, node: Place) -> Result<PathBuf> {
     let nft = shell::run(std::process::Command::new("sh").args(["-c", "command -v nft"]))?;
     script(
         &tools.join("nft"),
-        &format!("[ ! -e {} ] || exec sleep 600\nexec {} \"$@\"", shown(&hangs), nft.trim()),
+        &format!("[ ! -e {} ] || {delay}\nexec {} \"$@\"", shown(&hangs), nft.trim()),
     )?;
     let (farmd, tools) = (binaries::find("farmd")?, shown(&tools));
     script(&home.join("farmd"), &format!("PATH={tools}:$PATH exec {} \"$@\"", shown(&farmd)))?;

@@ -12,7 +12,7 @@ use farm_host::{Netlink, export, links};
 use tokio::runtime;
 use tokio::task::spawn_blocking;
 
-use super::{FilterHost, removed};
+use super::{FilterHost, on_thread, removed};
 use crate::desired::Carried;
 use crate::error::HostError;
 use crate::routing::RoutingPart;
@@ -46,12 +46,12 @@ impl FilterHost {
         let created = tunnel.create(&self.view.netlink).await.map_err(HostError::from);
         // Also after a failure, because the filter must not keep a link that is gone.
         let hop = self.hop_port().await?;
-        created.and(self.set_hop_port(hop))
+        created.and(self.set_hop_port(hop).await)
     }
 
     async fn remove_hop(&mut self) -> Result<(), HostError> {
         let is_own = self.hop_port().await?.is_some();
-        self.set_hop_port(None)?;
+        self.set_hop_port(None).await?;
         self.hop_deletion = is_own.then(|| spawn_blocking(|| removed(DEVICE, delete_device())));
         Ok(())
     }
@@ -62,17 +62,18 @@ impl FilterHost {
         }
     }
 
-    fn set_hop_port(&mut self, hop: Option<PortConfig>) -> Result<(), HostError> {
+    async fn set_hop_port(&mut self, hop: Option<PortConfig>) -> Result<(), HostError> {
         let ports = |filter: &Filter| filter.ports().iter().map(|port| port.config.clone()).collect();
         let attached: Option<Vec<PortConfig>> = self.view.filter().as_ref().map(ports);
         let Some(attached) = attached else { return Ok(()) };
         let wanted: Vec<_> = attached.iter().filter(|port| port.name != DEVICE).cloned().chain(hop).collect();
         if wanted != attached {
             self.options.ports = wanted;
-            self.view.set_ports(&self.options)?;
+            let (view, options) = (self.view(), self.options.clone());
+            on_thread(move || view.set_ports(&options)).await?;
         }
         // The new link has a proof of its own.
-        self.sync_guard()
+        self.sync_guard().await
     }
 
     /// The device as a link, if it is this daemon's: another daemon in the same network namespace may have it.
