@@ -328,10 +328,10 @@ fn a_node_whose_nft_hangs_goes_on_and_says_so() -> Result<()> {
     load.upheld(TWO).map(drop)
 }
 
-/// The removal fences the node while it takes the address out of the guard.
+/// Both fence the node, and both make it change the guard.
 #[test]
 #[ignore = "slow"]
-fn a_slow_nft_costs_no_lease_when_an_address_is_removed() -> Result<()> {
+fn a_slow_nft_costs_no_lease_when_an_address_is_removed_or_replaced() -> Result<()> {
     let farm = Farm::up("nft-slow", Mode::Directed)?;
     let is_slow = stub_nft(&farm, TWO, "sleep 1")?;
     farm.kill_farmd(TWO)?;
@@ -346,6 +346,14 @@ fn a_slow_nft_costs_no_lease_when_an_address_is_removed() -> Result<()> {
             Ok((rules.contains(vip) == is_wanted).then_some(()))
         })
     };
+    let module = tempfile::tempdir()?;
+    let apply = |vip| {
+        let text =
+            format!("kind = 'farm'\n[[vip]]\naddress = '{vip}'\n[[service]]\nprotocol = 'tcp'\nport = 80\n");
+        std::fs::write(module.path().join("module.toml"), text)?;
+        farm.farmctl(ONE, &["module", "apply", &module.path().to_string_lossy(), "--name", "moved"])
+    };
+    apply("10.77.0.114")?;
     let addresses = [("directed", "10.77.0.111"), ("routed", "10.77.0.112"), ("flood", "10.77.0.113")];
     for (mode, vip) in addresses {
         change(&["add", "--mode", mode], vip)?;
@@ -357,6 +365,8 @@ fn a_slow_nft_costs_no_lease_when_an_address_is_removed() -> Result<()> {
     std::fs::write(is_slow, "")?;
     addresses.into_iter().try_for_each(|(_, vip)| change(&["remove"], vip).map(drop))?;
     addresses.into_iter().try_for_each(|(_, vip)| await_guard(vip, false))?;
+    apply("10.77.0.115")?;
+    await_guard("10.77.0.114", false)?;
     farm.await_applied()?;
     let events = farm.events(TWO)?.split_off(known);
     ensure!(

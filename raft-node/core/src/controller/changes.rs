@@ -50,6 +50,10 @@ impl View<'_> {
     pub(super) fn move_now(&self) -> Option<Body> {
         let transfers: Vec<Transfer> =
             self.modules().flat_map(|(name, module, groups)| self.rescue(name, module, groups)).collect();
+        // Those fences alone are not urgent. They would close a node that still prepares its host for a new address.
+        if transfers.is_empty() && !self.all_reported(self.state.epoch) {
+            return None;
+        }
         self.moving(transfers)
     }
 
