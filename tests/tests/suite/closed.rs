@@ -305,8 +305,6 @@ fn end(mut holder: Child) -> Result<()> {
 fn a_node_whose_nft_hangs_goes_on_and_says_so() -> Result<()> {
     let farm = Farm::up("nft", Mode::Directed)?;
     let hangs = stub_nft(&farm, TWO, "exec sleep 600")?;
-    farm.kill_farmd(TWO)?;
-    farm.start_farmd(TWO)?;
     farm.await_shared_by(&ALL)?;
     let load = Load::start(&farm, Place::Client)?;
     enter_at(&farm, &load, TWO)?;
@@ -334,8 +332,6 @@ fn a_node_whose_nft_hangs_goes_on_and_says_so() -> Result<()> {
 fn a_slow_nft_costs_no_lease_when_an_address_is_removed_or_replaced() -> Result<()> {
     let farm = Farm::up("nft-slow", Mode::Directed)?;
     let is_slow = stub_nft(&farm, TWO, "sleep 1")?;
-    farm.kill_farmd(TWO)?;
-    farm.start_farmd(TWO)?;
     let change = |verb: &[&str], vip| {
         let service = ["--module", "web", "--vip", vip, "--protocol", "tcp", "--port", "80"];
         farm.farmctl(ONE, &[&["service"], verb, &service].concat())
@@ -376,7 +372,7 @@ fn a_slow_nft_costs_no_lease_when_an_address_is_removed_or_replaced() -> Result<
     Ok(())
 }
 
-/// Lets the next daemon of `node` find an nft that first runs `delay` while the file exists whose name is given back.
+/// Restarts the daemon of `node` with an nft that first runs `delay` while the file exists whose name is given back.
 fn stub_nft(farm: &Farm, node: Place, delay: &str) -> Result<PathBuf> {
     let home = farm.directory(node)?;
     let (tools, hangs) = (home.join("tools"), home.join("hangs"));
@@ -389,6 +385,8 @@ fn stub_nft(farm: &Farm, node: Place, delay: &str) -> Result<PathBuf> {
     )?;
     let (farmd, tools) = (binaries::find("farmd")?, shown(&tools));
     script(&home.join("farmd"), &format!("PATH={tools}:$PATH exec {} \"$@\"", shown(&farmd)))?;
+    farm.kill_farmd(node)?;
+    farm.start_farmd(node)?;
     Ok(hangs)
 }
 
