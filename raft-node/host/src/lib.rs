@@ -18,6 +18,7 @@ mod ndp;
 mod netlink;
 mod packet;
 mod random;
+mod thread;
 mod watch;
 
 pub mod address;
@@ -55,6 +56,7 @@ pub use error::Error;
 pub use farm_files as file;
 pub use netlink::Netlink;
 pub use random::random;
+pub use thread::blocking;
 
 // The frames of `announce` and `probe`, for code that inspects captured traffic.
 pub use arp::{ArpOperation, ArpPacket};

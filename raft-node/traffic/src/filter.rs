@@ -16,7 +16,7 @@ use farm_dataplane::bpffs;
 use farm_dataplane::guard::{Guard, GuardError, GuardState, Rules};
 use farm_host::links::LinkInfo;
 use farm_host::tunnel::Tunnel;
-use farm_host::{address, export, fdb};
+use farm_host::{address, blocking, export, fdb};
 use farm_lease::{LeaseHandle, Order};
 use tokio::time::Instant;
 
@@ -459,7 +459,7 @@ impl FilterHost {
         let proofs = self.view.filter().as_ref().map(Filter::proofs).unwrap_or_default();
         let rules = Rules { vips: self.vips.clone(), proofs };
         let Some(mut guard) = self.guard().filter(|guard| *guard.rules() != rules) else { return Ok(()) };
-        self.guard = Some(on_thread(move || guard.update(rules).map(|()| guard)).await?);
+        self.guard = Some(blocking(move || guard.update(rules).map(|()| guard)).await?);
         Ok(())
     }
 
@@ -483,16 +483,6 @@ impl FilterHost {
 /// The addresses without their VLANs, as `lo` and the guard need them.
 fn addresses(carried: &BTreeMap<VirtualIp, Carried>) -> BTreeSet<IpAddr> {
     carried.keys().map(|vip| vip.ip).collect()
-}
-
-/// Runs a slow call on another thread, so that the follower can publish tables meanwhile.
-async fn on_thread<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(call).await {
-        Ok(result) => result,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime is shutting down, and drops this task too.
-        Err(_) => std::future::pending().await,
-    }
 }
 
 /// Logs a failed removal, and returns whether it succeeded.

@@ -14,6 +14,7 @@ use farm_core::model::ModuleName;
 use farm_core::state::ClusterState;
 use farm_core::time::UnixTime;
 use farm_core::{Fact, Problem, fact};
+use farm_host::blocking;
 use farm_host::cgroup::Cgroup;
 use farm_mirror::{Executor, Link, Observed};
 use farm_module::Replicate;
@@ -27,7 +28,7 @@ use super::pace::Pace;
 use super::suspect::Suspicion;
 use super::verification::Verifier;
 use super::view::{self, View};
-use super::{MirrorRoute, Volumes, blocking, catch_up, peer_can_serve, seat};
+use super::{MirrorRoute, Volumes, catch_up, peer_can_serve, seat};
 use crate::{Context, Home};
 
 /// Engines announce every change except progress, which is polled.

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use farm_core::Problem;
 use farm_core::mirror::{Data, EngineRole};
+use farm_host::blocking;
 use farm_mirror::{Executor, Observed};
 use farm_module::{EngineKind, Replicate};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-
-use super::blocking;
 
 /// The first pause between two attempts. The peer usually grows within it.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);

@@ -99,13 +99,3 @@ async fn catch_up(context: &Context, name: &ModuleName) {
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
-
-/// Runs a call of farm-mirror on a thread that may block.
-async fn blocking<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(call).await {
-        Ok(result) => result,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime is shutting down, and is about to drop this task.
-        Err(_) => std::future::pending().await,
-    }
-}

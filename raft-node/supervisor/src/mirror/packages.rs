@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use farm_core::Problem;
 use farm_core::model::ModuleName;
+use farm_host::blocking;
 use farm_mirror::Scratch;
 use farm_mirror::packages::{self, Packages};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::blocking;
 use super::volumes::{DIRECTORY, volume_home};
 use crate::Context;
 

@@ -9,13 +9,14 @@ use farm_core::code::EventCode;
 use farm_core::mirror::{Measured, Side};
 use farm_core::model::ModuleName;
 use farm_core::{Fact, Problem, fact};
+use farm_host::blocking;
 use farm_host::file::{self, PRIVATE_DIRECTORY};
 use farm_mirror::{Executor, Plan, Storage, Survey};
 use farm_module::{Definition, EngineKind, Replicate};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Notify};
 
-use super::{blocking, catch_up, seat};
+use super::{catch_up, seat};
 use crate::{Context, Modules};
 
 /// Pause between attempts to move data out. The usual obstacle is a full disk.

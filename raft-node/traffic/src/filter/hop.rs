@@ -8,11 +8,11 @@ use farm_core::model::{Mode, Role, VirtualIp};
 use farm_dataplane::attach::{self, Filter, PortConfig};
 use farm_dataplane::hop::DEVICE;
 use farm_host::tunnel::Tunnel;
-use farm_host::{Netlink, export, links};
+use farm_host::{Netlink, blocking, export, links};
 use tokio::runtime;
 use tokio::task::spawn_blocking;
 
-use super::{FilterHost, on_thread, removed};
+use super::{FilterHost, removed};
 use crate::desired::Carried;
 use crate::error::HostError;
 use crate::routing::RoutingPart;
@@ -70,7 +70,7 @@ impl FilterHost {
         if wanted != attached {
             self.options.ports = wanted;
             let (view, options) = (self.view(), self.options.clone());
-            on_thread(move || view.set_ports(&options)).await?;
+            blocking(move || view.set_ports(&options)).await?;
         }
         // The new link has a proof of its own.
         self.sync_guard().await
