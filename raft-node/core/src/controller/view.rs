@@ -101,12 +101,14 @@ impl<'a> View<'a> {
     }
 
     /// The nodes that a plan may give buckets of `module`, with their weights: serving, reachable members that are past
-    /// damping or already own some. An owner may lag for a while, because taking its buckets would end its lease.
+    /// damping or already own some. An owner may lag for a while, because taking its buckets would end its lease. If there
+    /// are none, damping is ignored, because it can outlast the time that a stopping server waits.
     pub(super) fn weights(&self, module: &Module, groups: &[Group]) -> BTreeMap<NodeId, Weight> {
         let presence = &self.controller.presence;
-        self.servers(module, |id| {
+        let first = |id| {
             self.admits(module, id) || (owns(groups, id) && (presence.is_current(id) || self.only_lags(id)))
-        })
+        };
+        self.first_servers(module, &[&first, &|id| self.is_fit(id)])
     }
 
     /// The nodes that may take over from a failed one: those that are up to date, and past damping or already owners.
@@ -114,10 +116,21 @@ impl<'a> View<'a> {
     pub(super) fn rescuers(&self, module: &Module, groups: &[Group]) -> BTreeMap<NodeId, Weight> {
         let presence = &self.controller.presence;
         let first = |id| self.admits(module, id) || (presence.is_current(id) && owns(groups, id));
-        let second = |id| presence.is_current(id) && !self.is_doubtful(id);
-        let last = |id| self.serves_module(module, id);
-        let choices: [&dyn Fn(NodeId) -> bool; 3] = [&first, &second, &last];
-        let found = choices.into_iter().map(|there| self.servers(module, there)).find(|w| !w.is_empty());
+        self.first_servers(module, &[&first, &|id| self.is_fit(id), &|id| self.serves_module(module, id)])
+    }
+
+    /// Whether only damping may keep `node` from getting buckets.
+    fn is_fit(&self, node: NodeId) -> bool {
+        self.controller.presence.is_current(node) && !self.is_doubtful(node)
+    }
+
+    /// The servers of the first choice that has any.
+    fn first_servers(
+        &self,
+        module: &Module,
+        choices: &[&dyn Fn(NodeId) -> bool],
+    ) -> BTreeMap<NodeId, Weight> {
+        let found = choices.iter().map(|there| self.servers(module, there)).find(|w| !w.is_empty());
         found.unwrap_or_default()
     }
 

@@ -1,5 +1,6 @@
-//! What the leader reports about nodes that start.
+//! What the leader does about nodes that start or return.
 
+use farm_core::command::Body;
 use farm_core::controller::{Controller, Effect, Input, Observed};
 use farm_core::id::{Incarnation, Leadership, NodeId};
 use farm_core::lease::{Heard, Timing};
@@ -42,4 +43,30 @@ fn a_first_renewal_is_no_event_unless_it_ends_a_failure() {
         }
     }
     assert_eq!(notices, [("node_silent", second), ("node_heard", replacement)]);
+}
+
+#[test]
+fn a_flapping_server_does_not_wait_if_the_only_other_one_is_withdrawn() {
+    const OWNER: NodeId = NodeId(1);
+    const FLAPPING: NodeId = NodeId(2);
+    let withdrawals: [fn(&mut World); 3] = [
+        |world| _ = world.propose(Body::NodeAway(OWNER)),
+        |world| world.maintain(OWNER),
+        |world| world.weight(OWNER, 0),
+    ];
+    for withdraw in withdrawals {
+        let mut world = World::new(3, 12);
+        world.service_add();
+        world.weight(NodeId(3), 0);
+        world.run(3_000);
+        for cut in [true, false].repeat(6) {
+            world.servers.get_mut(&FLAPPING).unwrap().cut = cut;
+            world.run(1_000);
+        }
+        world.run(5_000);
+        assert_eq!(world.accepting(), [(OWNER, 12)].into(), "void: it is not damped\n{}", world.tail());
+        withdraw(&mut world);
+        world.run(2_000);
+        assert_eq!(world.accepting(), [(FLAPPING, 12)].into(), "{}", world.tail());
+    }
 }
