@@ -89,10 +89,20 @@ impl Series {
     }
 }
 
+/// When faults have begun, for the record. No decision depends on it. What a sample shows has happened since the previous
+/// sample, so each time is the middle between the two.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Onsets {
+    obstacle: BootTime,
+    stall: BootTime,
+    /// The SYNs of the latest sample that got no answer.
+    unanswered: Option<BootTime>,
+}
+
 /// What a server knows about one of its services.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ServiceWatch {
-    /// The local obstacle, and since when it exists.
+    /// The local obstacle, and when it was found.
     obstacle: Option<(Obstacle, BootTime)>,
     /// A connection has completed in spite of it, so something that Farm cannot see serves the clients.
     refuted: bool,
@@ -109,36 +119,56 @@ pub struct ServiceWatch {
     full: bool,
     /// When a client's connection has last completed.
     pub(super) completed_at: BootTime,
+    /// The times of the first and the latest sample.
+    sampled: Option<(BootTime, BootTime)>,
+    onsets: Onsets,
 }
 
 impl ServiceWatch {
     /// Takes the increase of the counters, and the local facts. `full` is about the accept queue.
     pub fn observe(&mut self, now: BootTime, counts: ServiceCounts, obstacle: Option<Obstacle>, full: bool) {
+        let (first, previous) = self.sampled.unwrap_or((now, now));
+        let midway = previous + Span(now.since(previous).0 / 2);
         // The filter counts a completion before the firewall sees its packet.
         let has_completed =
             counts.completions > core::mem::take(&mut self.resets) && obstacle != Some(Obstacle::OnlySyns);
+        let mut unanswered = 0;
         if self.obstacle.map(|(known, _)| known) == obstacle {
             self.refuted |= has_completed;
             let completed = counts.completions.saturating_add(self.late);
             self.late = completed.saturating_sub(counts.attempts);
-            self.unanswered.extend(now, counts.attempts.saturating_sub(completed).max(counts.repeats));
+            unanswered = counts.attempts.saturating_sub(completed).max(counts.repeats);
+            self.unanswered.extend(now, unanswered);
         } else {
             // The counts may be from before the change, and earlier SYNs say nothing about the new state.
             *self = Self { obstacle: obstacle.map(|obstacle| (obstacle, now)), ..Self::default() };
+            self.onsets.obstacle = midway;
         }
-        self.full = full;
+        (self.full, self.sampled) = (full, Some((first, now)));
         if has_completed {
             self.completed_at = now;
         }
         self.stall.extend(now, counts.attempts.saturating_add(counts.repeats));
+        if self.stall.first == now {
+            // The previous sample may have had both the last completions and the first failures.
+            self.onsets.stall = self.onsets.unanswered.unwrap_or(midway);
+        }
         if has_completed || self.stall.count == 0 {
             self.forget_attempts();
+        }
+        self.onsets.unanswered = (unanswered > 0).then_some(midway);
+    }
+
+    /// Takes the time since which the gateway has not answered. The kernel needs seconds to give up on it.
+    pub fn date_dead_gateway(&mut self, since: BootTime) {
+        if let (Some((Obstacle::DeadGateway(_), _)), Some((first, _))) = (self.obstacle, self.sampled) {
+            self.onsets.obstacle = since.max(first);
         }
     }
 
     /// Forgets the attempts that have not completed.
     pub fn forget_attempts(&mut self) {
-        (self.stall, self.failed_probes) = (Series::default(), 0);
+        (self.stall, self.onsets.unanswered, self.failed_probes) = (Series::default(), None, 0);
     }
 
     /// Whether this server turns every attempt away, for lack of a listener or by its firewall.
@@ -148,10 +178,11 @@ impl ServiceWatch {
         matches!(self.obstacle(now), Some((NoListener | ListensElsewhere(_) | PortBlocked, _)))
     }
 
-    /// Whether clients have repeated a SYN or given up just now.
+    /// When clients have repeated a SYN or given up, if that was just now.
     #[must_use]
-    pub fn has_unanswered(&self, now: BootTime) -> bool {
-        self.unanswered.count > 0 && now.since(self.unanswered.last) < STALL
+    pub fn last_unanswered(&self, now: BootTime) -> Option<BootTime> {
+        let Series { last, count, .. } = self.unanswered;
+        (count > 0 && now.since(last) < STALL).then(|| self.onsets.unanswered.unwrap_or(last))
     }
 
     /// Whether a peer should try to connect.
@@ -175,11 +206,12 @@ impl ServiceWatch {
     pub fn fault(&self, now: BootTime, has_application: bool) -> Option<(Fault, BootTime)> {
         if let Some((obstacle, since)) = self.obstacle(now) {
             let is_old = obstacle.grace(has_application).is_some_and(|grace| now.since(since) >= grace);
-            return (is_old || self.clients_fail(now)).then_some((Fault::Obstacle(obstacle), since));
+            return (is_old || self.clients_fail(now))
+                .then_some((Fault::Obstacle(obstacle), self.onsets.obstacle));
         }
         let fault = if self.full { Fault::Overloaded } else { Fault::Unanswered };
         let is_confirmed = self.full || self.failed_probes >= FAILED_PROBES;
-        (is_confirmed && self.stall.lasts(now)).then_some((fault, self.stall.first))
+        (is_confirmed && self.stall.lasts(now)).then_some((fault, self.onsets.stall))
     }
 
     /// Since when the application, which has been up for `age`, may still open its port. `None` once clients fail.

@@ -154,6 +154,43 @@ fn a_full_accept_queue_counts_only_if_nothing_completes() {
     assert_eq!(server.run(4, FAILING), Some(Fault::Overloaded));
 }
 
+/// When the fault of `server` began, in ms since its first sample.
+fn onset(server: &Server) -> Option<u64> {
+    let (_, since) = server.watch.fault(server.now, false)?;
+    Some(since.since(BootTime::default() + Span::seconds(1)).as_millis())
+}
+
+#[test]
+fn a_fault_begins_in_the_middle_of_the_sample_with_its_first_sign() {
+    let after = |first: ServiceCounts, obstacle| {
+        let mut server = Server { answers: Some(false), ..Server::default() };
+        server.run(11, SERVED);
+        server.obstacle = obstacle;
+        server.run(1, first);
+        server.run(8, FAILING);
+        onset(&server)
+    };
+    assert_eq!(after(SERVED, Some(Obstacle::PortBlocked)), Some(10_500));
+    assert_eq!(after(FAILING, None), Some(10_500));
+    assert_eq!(after(ServiceCounts { completions: 4, ..SERVED }, None), Some(10_500));
+    assert_eq!(after(SERVED, None), Some(11_500));
+    assert_eq!(after(IDLE, None), Some(11_500));
+}
+
+#[test]
+fn a_dead_gateway_dates_back_to_its_last_answer_but_not_before_the_service_opened() {
+    let mut server = Server::default();
+    server.run(11, SERVED);
+    server.obstacle = Some(Obstacle::DeadGateway([10, 0, 0, 1].into()));
+    server.run(1, IDLE);
+    server.watch.date_dead_gateway(server.now - Span::seconds(5));
+    assert_eq!(onset(&server), None, "the grace period begins when it is found");
+    server.run(3, IDLE);
+    assert_eq!(onset(&server), Some(6_000));
+    server.watch.date_dead_gateway(BootTime::default());
+    assert_eq!(onset(&server), Some(0));
+}
+
 /// For how many seconds `server` has its clients, and has none, in turn. Its clients fail whenever it has them.
 fn turns(mut server: Server, seconds: u64) -> Vec<usize> {
     let mut standing = Standing::default();

@@ -9,6 +9,7 @@ use farm_core::id::NodeId;
 use farm_core::model::{Node, OwnPorts, Ports, Protocol, Role, ServiceKey, VirtualIp};
 use farm_core::service::{LocalFacts, Refused, label};
 use farm_core::state::ClusterState;
+use farm_core::time::BootTime;
 use farm_doctor::{Arrival, ServiceRules};
 use farm_host::sockets::SockDiag;
 use farm_host::{Netlink, neighbour, route};
@@ -25,6 +26,15 @@ const RULES_SHARE: u32 = 10;
 /// How often a server that has no default route, or accepts listed sources only, asks whether its peers differ.
 const ASK_PEERS_EVERY: Duration = Duration::from_secs(10);
 
+/// The router of a default route, while clients get no answer or while it is dead.
+#[derive(Clone, Copy)]
+struct Gateway {
+    router: IpAddr,
+    /// It has not answered since then.
+    quiet_since: BootTime,
+    is_dead: bool,
+}
+
 /// Reads the facts, and keeps those that are costly to read.
 pub(super) struct FactReader {
     alarms: mpsc::Receiver<Alarm>,
@@ -36,8 +46,7 @@ pub(super) struct FactReader {
     routes: BTreeMap<VirtualIp, bool>,
     /// The virtual IPs that had a default route here or on a peer. A flat network needs none.
     routable: BTreeSet<VirtualIp>,
-    /// The routers of default routes that do not answer.
-    dead_gateways: BTreeMap<VirtualIp, IpAddr>,
+    gateways: BTreeMap<VirtualIp, Gateway>,
     /// The services that were open to unlisted sources here or on a peer. A list that all servers always had is intended.
     public: BTreeSet<ServiceKey>,
     ask_peers_at: Instant,
@@ -53,7 +62,7 @@ impl FactReader {
             rules_read: (Instant::now(), Duration::ZERO),
             routes: BTreeMap::new(),
             routable: BTreeSet::new(),
-            dead_gateways: BTreeMap::new(),
+            gateways: BTreeMap::new(),
             public: BTreeSet::new(),
             ask_peers_at: Instant::now(),
         }
@@ -70,23 +79,40 @@ impl FactReader {
         self.rules.iter().filter(move |(_, rules)| rules.refused == refused).map(|(service, _)| *service)
     }
 
-    /// Looks at the gateways of `vips`, and at those that were dead. It is too costly for all addresses in every round.
-    pub(super) async fn read_gateways(&mut self, mut vips: BTreeSet<VirtualIp>) {
-        let before = std::mem::take(&mut self.dead_gateways);
-        vips.extend(before.keys());
+    /// Looks at the gateways of `vips`, whose clients got no answer at these times, and at those that were dead. It is too
+    /// costly for all addresses in every round.
+    pub(super) async fn read_gateways(&mut self, mut vips: BTreeMap<VirtualIp, BootTime>) {
+        let before = std::mem::take(&mut self.gateways);
+        for (vip, gateway) in before.iter().filter(|(_, gateway)| gateway.is_dead) {
+            vips.entry(*vip).or_insert(gateway.quiet_since);
+        }
         let Some(netlink) = (!vips.is_empty()).then(Netlink::open).and_then(Result::ok) else { return };
         let mut behind: BTreeMap<(u32, IpAddr), Vec<VirtualIp>> = BTreeMap::new();
-        for vip in vips {
+        for vip in vips.keys() {
             if let Some(gateway) = route::gateway(&netlink, vip.ip).await {
-                behind.entry(gateway).or_default().push(vip);
+                behind.entry(gateway).or_default().push(*vip);
             }
         }
-        for ((ifindex, router), vips) in behind {
+        for ((ifindex, router), served) in behind {
             let answers = neighbour::answers(&netlink, ifindex, router).await.ok().flatten();
-            let is_dead =
-                |vip: &VirtualIp| answers.map_or(before.get(vip) == Some(&router), |answers| !answers);
-            self.dead_gateways.extend(vips.into_iter().filter(is_dead).map(|vip| (vip, router)));
+            for vip in served {
+                let known = before.get(&vip).filter(|known| known.router == router);
+                let quiet_since = match (known, answers) {
+                    // The first result says nothing about that time, because the kernel had not asked yet.
+                    (None, _) => vips[&vip],
+                    (Some(_), Some(true)) => farm_lease::now(),
+                    (Some(known), _) => known.quiet_since,
+                };
+                let is_dead = answers.map_or(known.is_some_and(|known| known.is_dead), |answers| !answers);
+                self.gateways.insert(vip, Gateway { router, quiet_since, is_dead });
+            }
         }
+    }
+
+    /// The gateway of `vip` and since when it has not answered, if it is dead.
+    pub(super) fn dead_gateway(&self, vip: VirtualIp) -> Option<(IpAddr, BootTime)> {
+        let dead = self.gateways.get(&vip).filter(|gateway| gateway.is_dead);
+        dead.map(|gateway| (gateway.router, gateway.quiet_since))
     }
 
     /// For each service whose rules were read, whether they may translate it.
@@ -132,7 +158,7 @@ impl FactReader {
                     // Without a handshake, nothing shows that the list lacks a client.
                     is_public: protocol == Protocol::Tcp && self.public.contains(&key),
                     lacks_route: self.routes.get(&vip) == Some(&false) && self.routable.contains(&vip),
-                    dead_gateway: self.dead_gateways.get(&vip).copied(),
+                    dead_gateway: self.dead_gateway(vip).map(|(router, _)| router),
                 };
                 facts.insert(key, found);
             }

@@ -98,8 +98,10 @@ impl Checker {
     async fn check(&mut self, state: &ClusterState, own: &Node) -> bool {
         let open = open_services(state, own);
         let own_ports = state.own_ports(&self.context.host.local_ports(state));
-        let unanswered = self.services.iter().filter(|(_, watch)| watch.has_unanswered(farm_lease::now()));
-        self.reader.read_gateways(unanswered.map(|(service, _)| service.0).collect()).await;
+        let unanswered = |(service, watch): (&ServiceKey, &ServiceWatch)| {
+            Some((service.0, watch.last_unanswered(farm_lease::now())?))
+        };
+        self.reader.read_gateways(self.services.iter().filter_map(unanswered).collect()).await;
         let facts =
             self.reader.read(&self.context.peers, state, (own, &own_ports), &open).await.unwrap_or_default();
         self.context.host.socketless.translations.note(self.reader.translations());
@@ -131,6 +133,9 @@ impl Checker {
             let watch = self.services.entry(*service).or_default();
             let has_refused = watch.refuses(now);
             watch.observe(now, counts, obstacle, full);
+            if let Some((_, since)) = self.reader.dead_gateway(service.0) {
+                watch.date_dead_gateway(since);
+            }
             if has_refused && watch.refuses(now) {
                 self.context.host.tallies.count_refused(*service, counts.attempts);
             }

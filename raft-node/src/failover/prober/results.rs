@@ -42,9 +42,11 @@ impl ProbeResults {
     /// Returns the latest check of this server's own services.
     #[must_use]
     pub fn services(&self) -> v1::ServiceReport {
-        let (report, at) = self.services.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let (mut report, at) = self.services.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let routing = self.routing.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        v1::ServiceReport { age_ms: farm_lease::now().since(at).as_millis(), routing, ..report }
+        let age_ms = farm_lease::now().since(at).as_millis();
+        report.faults.iter_mut().for_each(|fault| fault.since_ms += age_ms);
+        v1::ServiceReport { age_ms, routing, ..report }
     }
 
     /// Replaces the latest check of the routed addresses.
