@@ -216,19 +216,21 @@ fn newer_warning<'r>(
 /// borders on an interruption with another cause is a lower bound, because clients may have felt the two as one.
 fn interruptions(all: &[Incident<'_>], incident: &Incident<'_>) -> Vec<Interruption> {
     let until = incident.end().map_or(incident.until, |end| end.0);
-    let mut found = incident.interruptions.clone();
-    let others = || all.iter().filter(|other| other.faults[0].entry.id != incident.faults[0].entry.id);
-    for gap in found.iter_mut().filter(|gap| gap.bound == Bound::Exact) {
-        if others().flat_map(|other| &other.interruptions).any(|next| next.borders_on(gap)) {
-            gap.bound = Bound::AtLeast;
-        }
-    }
-    for other in others() {
+    let is_other = |a: &Incident<'_>, b: &Incident<'_>| a.faults[0].entry.id != b.faults[0].entry.id;
+    let bounded = |own: &Incident<'_>, gap: &Interruption| {
+        let mut foreign =
+            all.iter().filter(|other| is_other(other, own)).flat_map(|other| &other.interruptions);
+        let is_part = gap.bound == Bound::Exact && foreign.any(|next| next.borders_on(gap));
+        Interruption { bound: if is_part { Bound::AtLeast } else { gap.bound }, ..gap.clone() }
+    };
+    let mut found: Vec<Interruption> =
+        incident.interruptions.iter().map(|gap| bounded(incident, gap)).collect();
+    for other in all.iter().filter(|other| is_other(other, incident)) {
         let shared = other.interruptions.iter().filter(|gap| {
             let overlaps = gap.from.0 <= until && gap.to.map_or(other.is_open(), |to| to > incident.cause.at);
             overlaps && gap.concerns.iter().any(|name| incident.resources.contains(name.as_str()))
         });
-        found.extend(shared.cloned());
+        found.extend(shared.map(|gap| bounded(other, gap)));
     }
     found.sort_by_key(|gap| gap.from);
     found

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use farm_core::id::{Epoch, NodeId};
-use farm_core::incident::{Entry, Known, Observation, Question, Story, stories, story};
+use farm_core::incident::{Bound, Entry, Known, Observation, Question, Story, stories, story};
 use farm_core::model::{BucketState, Criterion, Module, ModuleKind, ModuleName, Phase, Protocol};
 use farm_core::observation::{Recorder, shares};
 use farm_core::state::ClusterState;
@@ -348,18 +348,29 @@ fn a_share_begins_when_its_buckets_come_to_a_failing_server() {
 #[test]
 fn an_outage_that_another_one_continues_is_a_lower_bound() {
     for (second, is_bound) in [(20_500, true), (26_000, false)] {
-        let mut journals = Journals { has_buckets: true, ..Journals::default() };
-        journals.observe(0);
-        journals.log(900, ["weight_set", "web", "node1"], "weight of node1 for web is 0");
-        journals.log(1_000, ["service_stopped", "web", "-"], "no node serves web");
-        journals.log(20_000, ["service_resumed", "web", "-"], "web is served again");
-        journals.observe(second - 100);
-        journals.open(second, ["no_listener", "web", "node1"], "it fails on node1, node2, node3", "");
-        [second + 3_000, second + 4_000].into_iter().for_each(|now| journals.observe(now));
-        let question = Question { at: Some(UnixTime(START + 10_000)), ..Question::default() };
-        let clients = journals.ask(&question, 40_000).expect("an incident").clients.text;
+        let clients = followed_at(second).clients.text;
         assert_eq!(clients.contains("at least"), is_bound, "{clients}");
     }
+}
+
+#[test]
+fn an_outage_that_continues_another_one_is_a_lower_bound() {
+    let last = followed_at(19_900).interruptions.pop().expect("an interruption");
+    assert_eq!((last.from.0 - START, last.bound), (19_900, Bound::AtLeast));
+}
+
+/// An outage that lasts until 20 s, after which one with another cause begins at `second`.
+fn followed_at(second: u64) -> Story {
+    let mut journals = Journals { has_buckets: true, ..Journals::default() };
+    journals.observe(0);
+    journals.log(900, ["weight_set", "web", "node1"], "weight of node1 for web is 0");
+    journals.log(1_000, ["service_stopped", "web", "-"], "no node serves web");
+    journals.log(20_000, ["service_resumed", "web", "-"], "web is served again");
+    journals.observe(second - 100);
+    journals.open(second, ["no_listener", "web", "node1"], "it fails on node1, node2, node3", "");
+    [second + 3_000, second + 4_000].into_iter().for_each(|now| journals.observe(now));
+    let question = Question { at: Some(UnixTime(START + 10_000)), ..Question::default() };
+    journals.ask(&question, 40_000).expect("an incident")
 }
 
 #[test]
