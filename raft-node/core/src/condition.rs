@@ -112,6 +112,26 @@ pub fn unserved(
     Some(Condition { code, resource: name.0.clone(), since: Since::Unknown, cause, next })
 }
 
+/// Why no other server takes the clients that `failing` fails, and the command that lets one. `None` if no command is needed,
+/// or none helps.
+#[must_use]
+pub fn held_back(
+    state: &ClusterState,
+    (name, module): (&ModuleName, &Module),
+    absent: &BTreeMap<NodeId, Absence>,
+    applications: &Applications,
+    failing: NodeId,
+) -> Option<(Fact, String)> {
+    let others = Obstacles::of(state, (name, module), absent, applications).among(|id| id != failing);
+    // The primary of a mirror does not hand over because its clients fail.
+    (module.mirror.is_none() && others.have_cure()).then(|| {
+        (
+            fact!("no_other_server", "no other server can take over: {why}", why = others.cause()),
+            others.next(),
+        )
+    })
+}
+
 /// A node that people took out, and that has nothing left to serve, may be as silent as it likes; so may the former self
 /// of one that is back.
 fn is_missed(state: &ClusterState, id: NodeId) -> bool {

@@ -100,6 +100,11 @@ impl<'a> Obstacles<'a> {
         self.servers.iter().all(|(_, obstacles)| !obstacles.is_empty())
     }
 
+    /// Whether commands alone can bring back a server.
+    pub(crate) fn have_cure(&self) -> bool {
+        self.servers.first().is_some_and(|(_, all)| all.last().is_some_and(|last| *last <= Obstacle::Weight))
+    }
+
     /// Names every obstacle with its servers, the cheapest first.
     pub(crate) fn cause(&self) -> Fact {
         let mut sentences: Vec<Fact> = Vec::new();

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use farm_core::code::ConditionCode;
-use farm_core::condition::{Absence, Applications, Condition, unserved};
+use farm_core::code::{ConditionCode, Fails};
+use farm_core::condition::{Absence, Applications, Condition, held_back, unserved};
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName};
 use farm_core::state::ClusterState;
@@ -44,30 +44,59 @@ fn open(state: &ClusterState, module: &Module) -> BTreeSet<NodeId> {
     servers.map(|node| node.id).filter(|id| module.is_available(*id)).collect()
 }
 
-/// Adds the nodes' reports to the conditions of unserved modules, which were computed without them.
+/// Adds the obstacles of the servers to the conditions of modules that are not served, or whose last server fails its clients.
 pub(super) fn explain(
     conditions: &mut [v1::Condition],
     state: &ClusterState,
     absent: &BTreeMap<NodeId, Absence>,
     reports: &NodeReports,
 ) {
-    let codes = [ConditionCode::NoOwner, ConditionCode::NotServed];
-    for found in conditions.iter_mut().filter(|c| ConditionCode::is_among(&c.code, &codes)) {
-        let Some((name, module)) = state.modules.get_key_value(&ModuleName(found.resource.clone())) else {
+    for found in conditions {
+        let Some(named @ (name, _)) = state.modules.get_key_value(&ModuleName(found.resource.clone())) else {
             continue;
         };
-        let mut lives = lives(state, reports, name);
-        // A deliberate stop blocks nothing, not even a drill.
-        found.chosen =
-            !lives.is_empty() && lives.iter().all(|(_, life)| is_stopped(life) || is_mounted_only(life));
-        lives.retain(|(_, life)| !module.is_available(NodeId(life.node)));
-        let wanted =
-            lives.iter().filter(|(_, life)| life.wanted || life.failed).map(|(_, life)| NodeId(life.node));
-        let applications = Applications { wanted: wanted.collect(), reason: reason(name, &lives) };
-        if let Some(Condition { cause, next, .. }) = unserved(state, (name, module), absent, &applications) {
+        let lives = lives(state, reports, name);
+        let explained =
+            if ConditionCode::is_among(&found.code, &[ConditionCode::NoOwner, ConditionCode::NotServed]) {
+                // A deliberate stop blocks nothing, not even a drill.
+                found.chosen = !lives.is_empty()
+                    && lives.iter().all(|(_, life)| is_stopped(life) || is_mounted_only(life));
+                unserved(state, named, absent, &not_up(named, lives))
+                    .map(|Condition { cause, next, .. }| (cause, next))
+            } else if fails_service(found)
+                && let Some(failing) = only_failing_server(reports, name)
+            {
+                let own = fact_from_wire(&found.cause, found.coded_cause.as_ref());
+                let others = held_back(state, named, absent, &not_up(named, lives), failing);
+                others.map(|(why, next)| (Fact::sequence([own, why]), next))
+            } else {
+                None
+            };
+        if let Some((cause, next)) = explained {
             (found.coded_cause, found.cause, found.next) = (coded(&cause), cause.text, next);
         }
     }
+}
+
+fn not_up((name, module): (&ModuleName, &Module), mut lives: Vec<Instance<'_>>) -> Applications {
+    lives.retain(|(_, life)| !module.is_available(NodeId(life.node)));
+    let wanted =
+        lives.iter().filter(|(_, life)| life.wanted || life.failed).map(|(_, life)| NodeId(life.node));
+    Applications { wanted: wanted.collect(), reason: reason(name, &lives) }
+}
+
+fn fails_service(condition: &v1::Condition) -> bool {
+    ConditionCode::parse(&condition.code).is_some_and(|code| code.row().fails == Fails::Service)
+}
+
+/// If several servers fail the clients of a module, a further one would probably fail them too.
+fn only_failing_server(reports: &NodeReports, name: &ModuleName) -> Option<NodeId> {
+    let fails = |look: &v1::LookResponse| {
+        let mut faults = look.services.iter().flat_map(|report| &report.faults);
+        faults.any(|fault| fault.resource == name.0 && fails_service(fault))
+    };
+    let mut failing = reports.iter().filter(|(_, look)| fails(look)).map(|(id, _)| *id);
+    failing.next().filter(|_| failing.next().is_none())
 }
 
 /// Why an application is not up on these nodes, and the command to run next. Failures take precedence over transitions.

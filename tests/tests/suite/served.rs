@@ -8,6 +8,7 @@ use farm_lab::app::App;
 use farm_lab::topology::mac_text;
 use farm_lab::witness::{RunningSyns, SynStream};
 use farm_lab::{Condition, FIRST_VIP, Family, Mode, Network, Place, Status, WEB_MODULE, shell};
+use farm_telemetry::journal::now_ms;
 use farm_tests::farm::{Farm, LIMIT, Service, WEB};
 use farm_tests::load::Load;
 use serde_json::Value;
@@ -30,6 +31,26 @@ fn await_red(farm: &Farm, code: &str, names: &[&str]) -> Result<Condition> {
 
 fn await_green(farm: &Farm) -> Result<()> {
     farm.await_status(ONE, "green", LIMIT, |status| status.colour == "green").map(drop)
+}
+
+/// Waits for the recorded share of one server, and returns it when it has ended.
+fn await_recorded_share(farm: &Farm) -> Result<Value> {
+    shell::await_value("the share of one server is recorded, with its end", LIMIT, || {
+        let why: Value = serde_json::from_str(&farm.farmctl(ONE, &["--json", "why", WEB_MODULE])?)?;
+        let gaps = why["incident"]["interruptions"].as_array().cloned().unwrap_or_default();
+        Ok(gaps.into_iter().find(|gap| gap["unserved_permille"] == 333 && gap["ended_ms"] != 0))
+    })
+}
+
+/// Runs `fault`, and waits for its record. By P7, that begins within a second of the fault, however late Farm is sure of it.
+fn ensure_recorded_in_time(farm: &Farm, fault: impl FnOnce() -> Result<()>) -> Result<()> {
+    const PRECISION_MS: u64 = 1_000;
+    let earliest = now_ms() - PRECISION_MS;
+    fault()?;
+    let expected = earliest..=now_ms() + PRECISION_MS;
+    let began = await_recorded_share(farm)?["began_ms"].as_u64().context("no start")?;
+    ensure!(expected.contains(&began), "the record begins at {began}, not in {expected:?}");
+    Ok(())
 }
 
 /// Adds the table `shut` with one chain.
@@ -173,11 +194,7 @@ fn a_server_that_blocks_the_port_gives_up_its_clients_until_it_is_open() -> Resu
     farm.await_owned_by(&[ONE, THREE])?;
     load.await_everybody()?;
     await_red(&farm, "port_blocked", &["node2"])?;
-    shell::await_value("the share of node2 is recorded, with its end", LIMIT, || {
-        let why: Value = serde_json::from_str(&farm.farmctl(ONE, &["--json", "why", WEB_MODULE])?)?;
-        let gaps = why["incident"]["interruptions"].as_array().cloned().unwrap_or_default();
-        Ok(gaps.iter().any(|gap| gap["unserved_permille"] == 333 && gap["ended_ms"] != 0).then_some(()))
-    })?;
+    await_recorded_share(&farm)?;
     reopen(&farm, TWO, "inet")?;
     farm.await_shared_by(&[ONE, TWO, THREE])?;
     load.await_everybody()?;
@@ -232,12 +249,27 @@ fn a_server_whose_frames_do_not_reach_a_known_router_gives_up_its_clients() -> R
     farm.namespace(TWO).ip("ntable change name arp_cache dev eth0 base_reachable 3600000\n")?;
     let load = Load::start(&farm, Place::Remote)?;
     load.await_answers_of(&[ONE, TWO, THREE])?;
-    farm.block(&[(TWO, Place::Router)])?;
+    ensure_recorded_in_time(&farm, || farm.block(&[(TWO, Place::Router)]))?;
     await_red(&farm, "no_route_back", &["node2"])?;
     farm.await_owned_by(&[ONE, THREE])?;
     farm.unblock(&[(TWO, Place::Router)])?;
     farm.await_shared_by(&[ONE, TWO, THREE])?;
     await_green(&farm)?;
+    load.stop(ONE).map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_next_step_replaces_the_last_server_if_it_fails_its_clients() -> Result<()> {
+    let farm = Farm::up("served-last", Mode::Directed)?;
+    farm.farmctl(ONE, &["module", "weights", WEB_MODULE, "node1=0", "node3=0"])?;
+    farm.await_owned_by(&[TWO])?;
+    let load = Load::start(&farm, Place::Client)?;
+    shut(&farm, TWO, "inet", "input", "tcp dport 80 drop")?;
+    let found = await_red(&farm, "port_blocked", &["node2", "node1, node3"])?;
+    farm.farmctl(ONE, &found.next.split(' ').skip(1).collect::<Vec<_>>())?;
+    farm.await_owned_by(&[ONE])?;
+    load.await_everybody()?;
     load.stop(ONE).map(drop)
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use farm_core::condition::{Absence, Applications, Condition, conditions, unserved};
+use farm_core::condition::{Absence, Applications, Condition, conditions, held_back, unserved};
 use farm_core::id::NodeId;
 use farm_core::model::{Definition, Maintenance, Readiness, Weight};
 use farm_core::state::ClusterState;
@@ -60,8 +60,8 @@ fn where_weights_keep_it_from_being_served_the_command_names_a_node() {
     assert_eq!(code_and_next(&found(&state, &[])), [("no_owner", "farmctl module weight web node1 100")]);
 }
 
-/// The next step if node1 owns all buckets, and each server has the obstacles that its word names.
-fn next_step(servers: [&str; 3]) -> Option<String> {
+/// A farm in which node1 owns all buckets, and each server has the obstacles that its word names.
+fn obstructed(servers: [&str; 3]) -> (ClusterState, BTreeMap<NodeId, Absence>, Applications) {
     let (mut state, mut absent, mut wanted) = (with_application(3), BTreeMap::new(), Vec::new());
     let nodes: Vec<NodeId> = state.nodes.keys().copied().collect();
     let module = state.modules.get_mut(&web()).unwrap();
@@ -82,7 +82,11 @@ fn next_step(servers: [&str; 3]) -> Option<String> {
             }
         }
     }
-    let applications = Applications { wanted, reason: Some(("it failed".into(), "applog".into())) };
+    (state, absent, Applications { wanted, reason: Some(("it failed".into(), "applog".into())) })
+}
+
+fn next_step(servers: [&str; 3]) -> Option<String> {
+    let (state, absent, applications) = obstructed(servers);
     let found = unserved(&state, (&web(), &state.modules[&web()]), &absent, &applications)?;
     Some(found.next.replace("farmctl ", ""))
 }
@@ -102,6 +106,23 @@ fn the_next_step_removes_the_cheapest_obstacle() {
         (["silent", "elsewhere", "silent"], "doctor --node node2"),
     ] {
         assert_eq!(next_step(servers).as_deref(), Some(expected), "{servers:?}");
+    }
+}
+
+#[test]
+fn if_the_last_server_fails_its_clients_the_next_step_brings_back_another() {
+    for (servers, expected) in [
+        (["", "weightless", "maintained"], Some("farmctl node maintenance off node3")),
+        (["weightless"; 3], Some("farmctl module weight web node2 100")),
+        (["", "silent", "stopped"], Some("farmctl module start web")),
+        (["", "failed", "stopped"], Some("farmctl module start web --node node3")),
+        (["", "", "maintained"], None),
+        (["", "silent", "failed maintained"], None),
+    ] {
+        let (state, absent, applications) = obstructed(servers);
+        let first = *state.nodes.keys().next().unwrap();
+        let found = held_back(&state, (&web(), &state.modules[&web()]), &absent, &applications, first);
+        assert_eq!(found.map(|(_, next)| next).as_deref(), expected, "{servers:?}");
     }
 }
 
