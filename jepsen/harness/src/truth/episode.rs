@@ -4,7 +4,7 @@ use std::fmt;
 
 use farm_lab::{Mode, Place};
 
-use super::troubles::{APPLICATION, HOST, Nature, OPERATOR, Scope, Trouble};
+use super::troubles::{APPLICATION, HOST, Nature, OPERATOR, STOPPED, Scope, Trouble};
 
 /// The fewest servers of which one can fail without a quorum loss.
 pub const NODES: u8 = 3;
@@ -138,6 +138,14 @@ impl Episode {
                 Place::nodes(NODES).all(|node| command.victims().contains(&node) || broken.contains(&node));
             command.is(&[Nature::Withdrawal, Nature::Mistake]) && none_left && broken.len() <= 1
         })
+    }
+
+    /// Whether the application breaks while it is stopped. Only its next start can show that.
+    pub fn breaks_unseen(&self) -> bool {
+        let [first, second] = &self.steps;
+        let is_stop = first.is(&[Nature::Mistake]) && first.trouble.codes.contains(&STOPPED);
+        let breaks = second.group == Group::Application && second.is(&[Nature::Failure]);
+        is_stop && breaks && second.victims().contains(&first.node)
     }
 
     /// The lasting troubles, of which Farm must name one. A failure of withdrawn servers affects no client.

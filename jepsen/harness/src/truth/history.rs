@@ -26,6 +26,10 @@ impl Stretch {
         (self.from..=self.until).contains(&at)
     }
 
+    pub fn overlaps(self, other: Self) -> bool {
+        self.from <= other.until && other.from <= self.until
+    }
+
     pub fn length(self) -> u64 {
         self.until.saturating_sub(self.from)
     }
@@ -91,6 +95,14 @@ impl History {
     pub fn outages(&self) -> Vec<Stretch> {
         let missed: Vec<Attempt> = self.attempts.iter().copied().filter(|attempt| !attempt.served).collect();
         missed.chunk_by(|a, b| b.at.saturating_sub(a.at) <= GAP_MS).map(stretch).collect()
+    }
+
+    /// The longest that `outage` can have been. Its clients call once in `round` ms, so they show neither end at once.
+    pub fn at_most(&self, outage: Stretch, round: u64) -> Stretch {
+        let missed = || self.attempts.iter().filter(|a| !a.served && outage.contains(a.at)).map(|a| a.at);
+        let before = missed().map(|at| at.saturating_sub(round)).filter(|at| *at < outage.from).max();
+        let after = missed().map(|at| at + round).filter(|at| *at > outage.until).min();
+        Stretch { from: before.unwrap_or(outage.from), until: after.unwrap_or(outage.until) }
     }
 
     /// The periods in which no client was served.

@@ -14,6 +14,8 @@ pub const NOTICE_MS: u64 = 15_000;
 const PRECISION_MS: u64 = 1_000;
 /// A failure counts for so long after its repair, because Farm retries a failed server with growing pauses.
 pub const GRACE_MS: u64 = 60_000;
+/// If all clients are served for this time right after none was, the outage has ended.
+const RESUMED_MS: u64 = 500;
 /// From the pasted step until all clients are served: a start, a planned change, and the retreat of a failing server.
 pub const CURE_MS: u64 = 30_000;
 
@@ -62,9 +64,16 @@ fn colour(episode: &Episode, history: &History, sample: &Sample) -> Ruling {
     let Sample { asked, node, colour } = sample;
     let at = seconds(history, asked.from);
     let noticeable = |outage: &Stretch| outage.from + NOTICE_MS <= asked.from && asked.until <= outage.until;
+    let has_just_ended = |blackout: &Stretch| {
+        let after = Stretch { from: blackout.until + 1, until: blackout.until + RESUMED_MS };
+        blackout.length() >= ROUND_MS
+            && (blackout.until..blackout.until + NOTICE_MS).contains(&asked.from)
+            && all_served(&history.attempts, after)
+    };
     if colour == "green"
         && !episode.is_deliberate_stop()
         && let Some(outage) = history.outages().into_iter().find(noticeable)
+        && !history.blackouts().iter().any(has_just_ended)
     {
         return Err(format!("{node} is green at {at}; clients are not served {}", period(history, outage)));
     }
@@ -126,11 +135,12 @@ fn outage(episode: &Episode, history: &History) -> Option<Ruling> {
     let (look, blackouts) = (&history.look, history.blackouts());
     let was_red = look.status["colour"].as_str() == Some("red");
     let seen = blackouts.iter().copied().find(|b| was_red && b.contains(look.at) && b.length() >= ROUND_MS);
-    let wire = [blackouts, history.outages()].concat();
+    let wire = [blackouts.clone(), history.outages()].concat();
     let mut judged = false;
     for (node, why) in &history.records {
         let mut has_seen = false;
-        for (from, until, claim) in told::outages(why) {
+        let told = told::outages(why);
+        for &(from, until, claim) in &told {
             let Some(until) = until else {
                 return Some(Err(format!(
                     "{node} records no end of the outage at {}",
@@ -138,9 +148,16 @@ fn outage(episode: &Episode, history: &History) -> Option<Ruling> {
                 )));
             };
             let recorded = Stretch { from, until };
+            // Farm also counts local clients if a server has no route. The wire then shows one partial outage for all shares.
+            let is_partial = !blackouts.iter().any(|b| b.length() >= ROUND_MS && b.overlaps(recorded));
+            let whole = if is_partial { with_overlapping(recorded, &told) } else { recorded };
+            let is_near = |w: &Stretch, r: Stretch| {
+                w.from.abs_diff(r.from).max(w.until.abs_diff(r.until)) <= PRECISION_MS
+            };
             let agrees = |w: &Stretch| match claim {
-                Claim::Exact => w.from.abs_diff(from).max(w.until.abs_diff(until)) <= PRECISION_MS,
+                Claim::Exact => is_near(w, recorded) || is_near(w, whole),
                 Claim::AtLeast | Claim::Possible => {
+                    let w = history.at_most(*w, ROUND_MS);
                     w.from <= from + PRECISION_MS && until <= w.until + PRECISION_MS
                 }
             };
@@ -158,6 +175,13 @@ fn outage(episode: &Episode, history: &History) -> Option<Ruling> {
         }
     }
     judged.then_some(Ok(()))
+}
+
+/// From the first start to the last end of `recorded` and of the interruptions that overlap it.
+fn with_overlapping(recorded: Stretch, told: &[(u64, Option<u64>, Claim)]) -> Stretch {
+    let ended = told.iter().filter_map(|&(from, until, _)| Some(Stretch { from, until: until? }));
+    let overlapping = ended.filter(|other| other.overlaps(recorded));
+    overlapping.fold(recorded, |a, b| Stretch { from: a.from.min(b.from), until: a.until.max(b.until) })
 }
 
 fn next_step(history: &History, Paste { next, output, waited }: &Paste) -> Ruling {

@@ -61,7 +61,8 @@ fn operate(site: &Site, episode: &Episode, recorder: &Recorder) -> Result<Histor
     }
     let (at, status) = (now(), ask(site, site.desk, &["status"])?);
     history.look = Look { at, status, why: ask(site, site.desk, &["why"])? };
-    if episode.has_cure() && !recorder.is_served_since(0) {
+    let pastes = if episode.breaks_unseen() { 2 } else { 1 };
+    for _ in (0..pastes).take_while(|_| episode.has_cure() && !recorder.is_served_since(0)) {
         history.paste = Some(paste(site, recorder)?);
     }
     let repaired = repair(site, episode);

@@ -117,6 +117,17 @@ fn green_is_false_after_15_s_of_an_outage_unless_the_stop_was_deliberate() {
 }
 
 #[test]
+fn green_is_true_when_all_clients_are_served_again_but_not_when_some_are() {
+    let after_blackout = |missed: fn(u64) -> bool| {
+        let attempts = attempts(|at| (13_000..35_000).contains(&at) || missed(at));
+        let history = History { attempts, samples: vec![sample(35_400, "green")], ..true_history() };
+        judge(&last_server(), &history)[&Aspect::Colour].is_ok()
+    };
+    assert!(after_blackout(|at| (36_000..50_000).contains(&at)));
+    assert!(!after_blackout(|at| (35_000..50_000).contains(&at) && at % 120 == 0));
+}
+
+#[test]
 fn red_is_false_while_nothing_has_failed() {
     finds(Aspect::Colour, |history| history.samples.push(sample(5_000, "red")));
     finds(Aspect::Colour, |history| history.samples.push(sample(101_000, "red")));
@@ -150,6 +161,32 @@ fn a_record_that_differs_from_the_wire_is_a_miss() {
 }
 
 #[test]
+fn an_outage_of_few_clients_may_last_until_the_next_of_them_calls() {
+    let few = |until| {
+        let attempts = attempts(|at| (13_000..35_000).contains(&at) && at % 2_400 < 480);
+        let history = History { attempts, records: lower_bound(14_400, until), ..true_history() };
+        judge(&last_server(), &history)[&Aspect::Outage].is_ok()
+    };
+    assert!(few(36_900));
+    assert!(!few(37_100));
+}
+
+#[test]
+fn an_earlier_share_completes_a_partial_outage_but_not_a_blackout() {
+    let with_share = |history: &mut History| {
+        history.records = record(16_000, 35_000);
+        let share = json!({ "began_ms": 13_000, "ended_ms": 20_000, "unserved_permille": 500 });
+        history.records[0].1["incident"]["interruptions"].as_array_mut().unwrap().push(share);
+    };
+    finds(Aspect::Outage, with_share);
+    let partial = |history: &mut History| {
+        history.attempts = attempts(|at| (13_000..35_000).contains(&at) && at % 80 == 0);
+        with_share(history);
+    };
+    assert!(misses(&last_server(), partial).is_empty());
+}
+
+#[test]
 fn a_next_step_that_brings_no_service_is_a_miss() {
     finds(Aspect::NextStep, |history| history.paste.as_mut().unwrap().output = None);
     finds(Aspect::NextStep, |history| {
@@ -172,6 +209,16 @@ fn a_cure_is_expected_only_if_a_command_can_bring_back_a_healthy_server() {
     assert!(
         !episode([step("maintenance begins", Scope::One), step("the power fails", Scope::One)]).has_cure()
     );
+}
+
+#[test]
+fn only_an_application_that_is_stopped_can_break_unseen() {
+    let stop = step("the module is stopped on the only server with a weight", Scope::Farm);
+    let broken = |scope| step("the application cannot start", scope);
+    assert!(episode([stop, broken(Scope::One)]).breaks_unseen());
+    assert!(!episode([stop, broken(Scope::Others)]).breaks_unseen());
+    assert!(!episode([stop, step("the power fails", Scope::One)]).breaks_unseen());
+    assert!(!episode([step("all weights are set to 0", Scope::Farm), broken(Scope::One)]).breaks_unseen());
 }
 
 #[test]

@@ -79,7 +79,7 @@ pub const CONSEQUENCES: &[&str] = &[
 ];
 
 const MAINTENANCE: &[&str] = &["node_maintenance", "maintenance_on", "obstacle_maintenance"];
-const STOPPED: &[&str] = &["module_closing", "application_stopping", "is_stopped", "obstacle_not_up"];
+pub const STOPPED: &[&str] = &["module_closing", "application_stopping", "is_stopped", "obstacle_not_up"];
 const WEIGHT: &[&str] = &["weight_set", "unowned_weightless", "obstacle_weight"];
 const CRASHED: &[&str] = &["process_down", "application_stopped"];
 const NO_START: &[&str] = &["script_failed", "script_error", "script_exited", "application_stopped"];
@@ -303,7 +303,7 @@ pub const HOST: &[Trouble] = &[
         "the switch drops the frames to the router",
         Failure,
         &[One, Each],
-        &[CLIENTS_FAIL, UNREACHED],
+        &[&["no_route_back"], CLIENTS_FAIL, UNREACHED],
         Call(|site, node| site.farm.block(&[(node, Place::Router)]), |site, node| site.farm.heal(node)),
     ),
     row(
