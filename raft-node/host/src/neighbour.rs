@@ -41,12 +41,20 @@ pub async fn lookup(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<Optio
 /// # Errors
 /// [`Error::System`] when a request is refused.
 pub async fn answers(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<Option<bool>, Error> {
-    let entries = table(netlink, ip).await?;
-    let Some(entry) = entries.iter().find(|entry| names(entry, ifindex, ip)) else { return Ok(Some(true)) };
+    let read = async || {
+        table(netlink, ip).await.map(|entries| entries.into_iter().find(|entry| names(entry, ifindex, ip)))
+    };
+    let Some(mut entry) = read().await? else {
+        // The kernel deletes entries that have failed, so a missing one proves nothing.
+        request(netlink, (ifindex, ip), NeighbourState::None, NeighbourFlags::Use).await?;
+        return Ok(None);
+    };
+    if matches!(entry.header.state, NeighbourState::Incomplete | NeighbourState::Failed) {
+        resolve(netlink, ifindex, ip, ANSWER_TIMEOUT).await?;
+        entry = read().await?.unwrap_or(entry);
+    }
     match entry.header.state {
-        NeighbourState::Incomplete | NeighbourState::Failed => {
-            Ok(Some(resolve(netlink, ifindex, ip, ANSWER_TIMEOUT).await?.is_some()))
-        }
+        NeighbourState::Incomplete | NeighbourState::Failed => Ok(Some(false)),
         // A request from the host makes its entry stale, although it may not hear this one.
         state @ (NeighbourState::Reachable | NeighbourState::Stale | NeighbourState::Delay) => {
             request(netlink, (ifindex, ip), NeighbourState::Probe, entry.header.flags).await?;

@@ -171,6 +171,24 @@ fn a_neighbour_that_nobody_is_is_none() {
 }
 
 #[test]
+fn a_neighbour_that_does_not_answer_is_not_revived_by_its_own_request_or_a_deleted_entry() {
+    let lab = Lab::dual();
+    let deaf = IpAddr::from(Ipv4Addr::new(192, 0, 2, 250));
+    run(async {
+        let netlink = Netlink::open().unwrap();
+        let answers = async |ip| neighbour::answers(&netlink, lab.ifindex(), ip).await.unwrap();
+        assert_eq!([answers(PEER_IP.into()).await, answers(PEER_IP.into()).await], [None, Some(true)]);
+        assert_eq!([answers(deaf).await, answers(deaf).await], [None, Some(false)]);
+        // What the kernel does when it receives a request, while Farm waits for the answer to its own.
+        let asks = async {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            lab.node.ip(&format!("neigh replace {deaf} lladdr 02:00:00:00:00:c1 dev {CABLE} nud stale"));
+        };
+        assert_ne!(tokio::join!(answers(deaf), asks).0, Some(true));
+    });
+}
+
+#[test]
 fn one_link_local_address_is_another_neighbour_on_every_link() {
     let lab = Lab::dual();
     lab.node.ip("link add second address 02:00:00:00:01:01 up type bridge");
