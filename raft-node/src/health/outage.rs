@@ -55,6 +55,10 @@ impl Outages {
         loop {
             let snapshot = self.cluster.snapshot();
             let look = self.sample_lease(&snapshot.state);
+            // A freeze within the sample would pair the time before it with the lease after it, and hide the lapse.
+            if Duration::from_nanos(farm_lease::now().since(look.now).0) >= POLL_INTERVAL {
+                continue;
+            }
             let (now, leased) = (look.now, look.deadline > look.now);
             for (at, change) in leases.look(look) {
                 let cause = loss.take().map(|loss| loss.event).unwrap_or_default();
