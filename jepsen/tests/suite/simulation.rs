@@ -45,6 +45,12 @@ fn no_schedule_breaks_a_promise() {
 }
 
 #[test]
+fn a_plan_for_an_earlier_epoch_is_no_needless_move() {
+    let schedule = Rc::new(Schedule::random(3087));
+    assert!(run(&schedule, false).violation.is_none(), "{}", explain(&schedule));
+}
+
+#[test]
 fn a_seed_replays_to_the_byte() {
     for seed in [3, 14, 15] {
         let schedule = Rc::new(Schedule::random(seed));

@@ -407,8 +407,11 @@ impl World {
     fn propose(&mut self, m: usize, command: Command, now: BootTime) {
         let Some(state) = self.machines[m].daemon.as_ref().map(|d| d.state.clone()) else { return };
         let healthy = |n: NodeId| self.numbers.get(&n).is_some_and(|n| self.is_well(*n) && self.is_well(m));
-        let judged = minimal::proposed(&command.body, &state, healthy);
-        self.judged(Property::Minimal, judged);
+        // A leader that catches up may have applied a later epoch since it decided. The proposal then moves nothing.
+        if command.base.is_none_or(|base| base == state.epoch) {
+            let judged = minimal::proposed(&command.body, &state, healthy);
+            self.judged(Property::Minimal, judged);
+        }
         self.note(m, || format!("proposes {} at {:?}", name(&command), command.base));
         let busy = self.now + Span::millis(self.rng.u64(0..2_000));
         for machine in &mut self.machines {
