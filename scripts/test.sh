@@ -19,10 +19,15 @@ export PROPTEST_RNG_SEED
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
 
-failed=()
+failed=() last_lines=()
 step() {
+    local start
+    start=$(($(wc -l <"$log") + 1))
     printf '\n=== %s (%ds)\n' "$1" "$SECONDS"
-    "${@:2}" 2>&1 | tee -a "$log" || { failed+=("$1") && return 1; }
+    "${@:2}" 2>&1 | tee -a "$log" && return
+    failed+=("$1")
+    last_lines+=("$(printf '\n=== the end of: %s\n' "$1" && tail -n "+$start" "$log" | tail -n 20)")
+    return 1
 }
 
 # What every failed test said, again: much output lies before it. Without the calls that led there, and cut where it is long.
@@ -93,6 +98,7 @@ more() {
 }
 
 run "${1:-}" || true
+printf '%s\n' "${last_lines[@]}"
 say_failures
 for name in "${failed[@]}"; do echo "failed step: $name"; done
 sum_up "${#failed[@]}"
