@@ -113,9 +113,15 @@ module_files() {
     done | awk '$1 == "insmod" && !seen[$2]++ { print $2 }'
 }
 
+# What the kernel said, up to the calls that led to a panic.
+console() {
+    sed '/Call Trace/,$d' "$work/console"
+}
+
 # The serial lines take what the kernel says, what the command prints, and how it ended.
+# One processor, because QEMU lets a second one run stale code while the kernel patches itself, which then panics or hangs.
 boot() {
-    exec timeout "${LIMIT}m" qemu-system-x86_64 -accel tcg,thread=multi -cpu Nehalem,+rdrand -smp 2 -m 3072 \
+    exec timeout "${LIMIT}m" qemu-system-x86_64 -accel tcg -cpu Nehalem,+rdrand -smp 1 -m 3072 \
         -display none -vga none -nodefaults -no-reboot -nic none \
         -kernel "$kernel"/boot/vmlinuz-* -initrd "$work/initrd" -append "console=ttyS0 quiet panic=-1 mitigations=off norandmaps cryptomgr.notests" \
         -serial "file:$work/console" -serial stdio -serial "file:$work/status" </dev/null
@@ -165,7 +171,7 @@ install /dev/stdin "$root/init" <<<"$INIT"
 rm -r "$root"
 
 boot &
-wait $! || die "QEMU ended with status $?, or was ended after $LIMIT minutes"
+wait $! || die "QEMU ended with status $?, or was ended after $LIMIT minutes: $(console)"
 status=$(sed -n 's/^exit status: \([0-9]*\)\r$/\1/p' "$work/status")
-[ -n "$status" ] || die "the machine ended before the program did: $(sed '/Call Trace/,$d' "$work/console")"
+[ -n "$status" ] || die "the machine ended before the program did: $(console)"
 exit "$status"

@@ -25,7 +25,7 @@ tests() {
 # What the test said on kernel $1, in one line if it passed. A test that did not run has verified nothing.
 judge() {
     local verified
-    verified=$(sed -n 's/^verified instructions: \([0-9]*\).*/\1/p' "$logs/$1")
+    verified=$(sed -n 's/.*verified instructions: \([0-9]*\).*/\1/p' "$logs/$1")
     if [ "$2" = 0 ] && [ -n "$verified" ]; then
         printf 'Linux %s accepts the XDP program: %s instructions verified\n' "$1" "$verified"
         return
