@@ -31,6 +31,7 @@ const ANSWER: Duration = Duration::from_millis(50);
 pub struct Farm {
     lab: Lab,
     turn: Option<Turn>,
+    is_quiet: bool,
 }
 
 /// Held by every farm, for itself by one that needs the whole machine.
@@ -64,7 +65,7 @@ impl Deref for Farm {
 /// The test runner shows this output only if the test fails, when the lab and its logs are gone.
 impl Drop for Farm {
     fn drop(&mut self) {
-        for node in self.nodes() {
+        for node in self.nodes().filter(|_| !self.is_quiet) {
             let lines = self.log(node).map(|log| farm_lab::tail(&log)).unwrap_or_default();
             lines.lines().for_each(|line| println!("{node}: {line}"));
         }
@@ -78,7 +79,14 @@ fn spec(prefix: &str, nodes: u8) -> Result<Spec> {
 impl Farm {
     fn with(lab: impl FnOnce() -> Result<Lab>) -> Result<Self> {
         let turn = Some(Turn::shared());
-        Ok(Self { lab: lab()?, turn })
+        Ok(Self { lab: lab()?, turn, is_quiet: false })
+    }
+
+    /// Prints no logs when it ends. For programs that save them, and whose output no test runner hides.
+    #[must_use]
+    pub const fn quiet(mut self) -> Self {
+        self.is_quiet = true;
+        self
     }
 
     /// Gives this farm the machine to itself among the tests of this program. For tests that load or need all CPUs.

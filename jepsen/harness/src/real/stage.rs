@@ -42,7 +42,8 @@ impl Stage {
     pub fn build(plan: &Plan) -> Result<Self> {
         let nodes = u8::try_from(plan.schedule.nodes)?;
         let (layout, witness) = (plan.layout.clone(), plan.layout.members == Members::TwoAndWitness);
-        let farm = Farm::unborn_of("chaos", |spec| Spec { nodes, witness, ..spec.mode(layout.mode) })?;
+        let farm =
+            Farm::unborn_of("chaos", |spec| Spec { nodes, witness, ..spec.mode(layout.mode) })?.quiet();
         farm.nodes().try_for_each(|node| farm.mount_disk(node))?;
         farm.servers().try_for_each(|node| clock::prepare(&farm, node, plan))?;
         if let Some(released) = &layout.released {

@@ -78,7 +78,7 @@ impl Site {
     pub fn build(episode: &Episode) -> Result<Self> {
         // The name of a lab is short.
         let name = format!("truth-{}", episode.seed % 1_000_000);
-        let farm = Farm::unborn_of(&name, |spec| Spec { nodes: NODES, ..spec.mode(episode.mode) })?;
+        let farm = Farm::unborn_of(&name, |spec| Spec { nodes: NODES, ..spec.mode(episode.mode) })?.quiet();
         farm.nodes().try_for_each(|node| farm.mount_disk(node))?;
         let app = application(episode)?;
         Ok(Self { syns: RefCell::default(), listeners: RefCell::default(), desk: episode.desk, farm, app })
