@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use farm_chaos::coverage::Situation;
-use farm_chaos::nemesis::{Fault, RealFault, Target, Threads};
+use farm_chaos::nemesis::{Fault, Procedure, RealFault, Target, Threads};
 use farm_core::time::Span;
 use farm_lab::{FIRST_VIP6, Mode};
 
@@ -95,4 +95,13 @@ fn a_server_rejoins_while_its_disk_fails_and_its_console_is_used() {
         .at(0, 100, Fault::Real(first, RealFault::FailDisk(lasts)))
         .at(0, 2_500, Fault::Restart(second, Span::millis(700)));
     play_and_pass(&plan);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_server_is_replaced_while_the_tie_break_decides() {
+    // The removal precedes the takeover only in the log of a leader. The second server leads after the first episode.
+    let replace = Fault::Real(Target::Machine(0), RealFault::Operate(Procedure::Replace));
+    let pair = Layout { members: Members::TwoAndRouter, ..Layout::plain(Mode::Directed) };
+    play_and_pass(&Plan::quiet(pair).at(0, 0, replace.clone()).at(1, 0, replace));
 }

@@ -54,6 +54,8 @@ impl FeatureLevel {
     pub const VOLUMES: Self = Self(5);
     /// Routed addresses.
     pub const ROUTED: Self = Self(5);
+    /// Removals that continue after a tie-break.
+    pub const LASTING_REMOVALS: Self = Self(5);
 }
 
 impl Epoch {

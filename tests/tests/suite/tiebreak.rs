@@ -196,6 +196,23 @@ fn who_is_overruled_by_a_server_in_maintenance_serves_again_when_it_is_back() ->
     load.upheld(TWO).map(drop)
 }
 
+/// The leader has the removal in its log before the router has decided.
+#[test]
+fn a_server_that_is_removed_during_the_tie_break_is_gone_afterwards() -> Result<()> {
+    let farm = up("tie-leave", Mode::Directed)?;
+    let stays = farm.leader()?;
+    let lost = other(stays);
+    farm.kill_farmd(lost)?;
+    farm.farmctl(stays, &["node", "leave", &lost.to_string(), "--now"])?;
+    farm.await_status(stays, "the lost server is no member", LIMIT, |status| status.nodes.len() == 1)?;
+    farm.await_sole_owner(&[stays])?;
+    farm.start_farmd(lost)?;
+    farm.await_alone(lost)?;
+    farm.join(lost, stays)?;
+    await_pair(&farm)?;
+    farm.await_owned_by(&BOTH).map(drop)
+}
+
 #[test]
 #[ignore = "slow"]
 fn who_was_let_go_while_it_was_away_stays_out_until_somebody_lets_it_in() -> Result<()> {

@@ -6,7 +6,7 @@ use super::nodes::{busy, is_former};
 use super::{Done, ensure, happened};
 use crate::electors::Electors;
 use crate::event::Kind;
-use crate::id::{EntryId, Generation, NodeId};
+use crate::id::{EntryId, FeatureLevel, Generation, NodeId};
 use crate::model::{Membership, Node};
 use crate::state::ClusterState;
 use crate::{Problem, fact};
@@ -33,17 +33,22 @@ impl ClusterState {
         self.electors = Electors::new(BTreeSet::from([generation.survivor]));
         let known = overruled.iter().copied().filter(|id| self.nodes.contains_key(id));
         let known: BTreeSet<NodeId> = known.collect();
+        // Only the winner of a tie-break is sure to have every entry, and to be the only one that continues.
+        let is_sure = !generation.is_by_hand() && generation.lonely == 0;
+        let continues_removals = is_sure && self.level >= FeatureLevel::LASTING_REMOVALS;
         for id in &known {
-            if self.nodes[id].membership == Membership::Leaving && !self.keyring.secret.authenticates() {
+            let leaves = self.nodes[id].membership == Membership::Leaving;
+            if leaves && !self.keyring.secret.authenticates() {
                 // An overruled node may rejoin with its key, which would undo its removal.
                 self.keyring.nodes.remove(id);
             }
-            self.nodes.entry(*id).and_modify(|n| n.membership = Membership::Overruled);
+            if !(leaves && continues_removals) {
+                self.nodes.entry(*id).and_modify(|n| n.membership = Membership::Overruled);
+            }
         }
         let overruled = self.names(&known);
         let (mut events, _) = happened(Kind::TakenOver { name, overruled, generation: generation.number })?;
-        // Only the winner of a tie-break is sure to have every entry, and to be the only one that continues.
-        if generation.is_by_hand() || generation.lonely > 0 {
+        if !is_sure {
             events.extend(self.doubt_mirrors(entry.index));
         }
         Ok((events, None))

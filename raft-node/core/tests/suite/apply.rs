@@ -645,6 +645,25 @@ fn a_survivor_alone_grants_in_a_generation_of_its_own() {
     assert_eq!(log.any(Body::NodeBack(NodeId(1))), Err("node_leaving"), "its old self does not come back");
 }
 
+/// After the other takeovers, the node may have decided something that the survivor lacks.
+#[test]
+fn a_removal_continues_after_a_tie_break_once_every_node_applies_it_so() {
+    for (by, level, removal) in [
+        (Decided::TieBreak, FeatureLevel(5), Ok(())),
+        (Decided::TieBreak, FeatureLevel(4), Err("node_busy")),
+        (Decided::StartAlone, FeatureLevel(5), Err("node_busy")),
+        (Decided::People, FeatureLevel(5), Err("node_busy")),
+    ] {
+        let mut log = Log::with_nodes(2);
+        log.state.level = level;
+        log.state.electors.current.insert(NodeId(2));
+        log.any(Body::NodeLeave(NodeId(2))).unwrap();
+        let generation = log.state.generation.next(by, NodeId(1), 7);
+        log.any(Body::TakeOver { generation, overruled: vec![NodeId(2)] }).unwrap();
+        assert_eq!(log.step(Body::NodeRemove(NodeId(2))), removal, "{by:?} at level {level}");
+    }
+}
+
 #[test]
 fn who_started_alone_serves_and_changes_nothing_until_the_other_one_is_back_or_gone() {
     let mut log = Log::with_nodes(2);
