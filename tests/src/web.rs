@@ -17,6 +17,9 @@ use crate::farm::LIMIT;
 pub const HTTP_PORT: u16 = 9010;
 /// What curl adds behind the body.
 const BEHIND: &str = "\n%{http_code} %{content_type}";
+/// A node that has rebooted resets a waiting request only when a probe arrives. By default curl sends the first one at [`LIMIT`].
+/// Nine unanswered probes take longer than that, so they end no request early.
+const KEEPALIVE: [&str; 2] = ["--keepalive-time", "10"];
 
 /// An answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,6 +214,7 @@ impl<'a> Caller<'a> {
     fn curl(&self, path: &str) -> Result<Command> {
         let mut curl = self.lab.command(Place::Client, "curl")?;
         curl.args(["-sSg", "-m", &self.timeout.as_secs_f64().to_string(), "--cacert"]).arg(&self.authority);
+        curl.args(KEEPALIVE);
         curl.args(self.headers.iter().flat_map(|header| ["-H", header])).arg(format!("{}{path}", self.base));
         Ok(curl)
     }

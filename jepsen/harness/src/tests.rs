@@ -2,10 +2,13 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use anyhow::{Context, Result, ensure};
 use farm_chaos::coverage::Situation;
 use farm_chaos::nemesis::{Fault, Procedure, RealFault, Target, Threads};
 use farm_core::time::Span;
-use farm_lab::{FIRST_VIP6, Mode};
+use farm_lab::{FIRST_VIP6, Mode, Place, shell};
+use farm_tests::farm::{Farm, LIMIT};
+use farm_tests::web::{Caller, HTTP_PORT};
 
 use crate::campaign::Round;
 use crate::judge::Verdict;
@@ -104,4 +107,37 @@ fn a_server_is_replaced_while_the_tie_break_decides() {
     let replace = Fault::Real(Target::Machine(0), RealFault::Operate(Procedure::Replace));
     let pair = Layout { members: Members::TwoAndRouter, ..Layout::plain(Mode::Directed) };
     play_and_pass(&Plan::quiet(pair).at(0, 0, replace.clone()).at(1, 0, replace));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_server_reboots_while_a_user_logs_in() {
+    // The time of the login depends on the machine, so each episode cuts the power later.
+    let (lasts, server) = (Span::seconds(2), Target::Machine(2));
+    let plan = (0..5).fold(Plan::quiet(Layout::plain(Mode::Routed)), |plan, episode| {
+        let plan = plan.at(episode, 0, Fault::Real(server, RealFault::Browse(lasts)));
+        plan.at(episode, 50 + 100 * episode, Fault::Reboot(server, lasts))
+    });
+    play_and_pass(&plan);
+}
+
+/// The freeze forces the order that the schedule above reaches only by chance.
+#[test]
+#[ignore = "slow"]
+fn a_request_that_a_reboot_has_lost_ends_with_a_reset() -> Result<()> {
+    let (farm, node) = (Farm::of("lost-call", 1, |spec| spec)?, Place::Node(1));
+    let caller = Caller::new(&farm, node)?;
+    farm.freeze(node)?;
+    std::thread::scope(|scope| {
+        let request = scope.spawn(|| caller.send("GET", "/healthz", b""));
+        let filter = ["-Hti", "state", "established", "sport", &format!(":{HTTP_PORT}")];
+        shell::await_value("the node has received the request", LIMIT, || {
+            Ok(shell::run(farm.command(node, "ss")?.args(filter))?.contains("bytes_received").then_some(()))
+        })?;
+        farm.power_off(node)?;
+        farm.power_on(node)?;
+        let error = request.join().unwrap().err().context("the request was answered")?;
+        ensure!(error.to_string().contains("reset by peer"), error);
+        Ok(())
+    })
 }
