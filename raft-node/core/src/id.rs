@@ -54,8 +54,8 @@ impl FeatureLevel {
     pub const VOLUMES: Self = Self(5);
     /// Routed addresses.
     pub const ROUTED: Self = Self(5);
-    /// Removals that continue after a tie-break.
-    pub const LASTING_REMOVALS: Self = Self(5);
+    /// A takeover continues the removal of the peer, and cancels that of the last server.
+    pub const REMOVALS_IN_TAKEOVER: Self = Self(5);
 }
 
 impl Epoch {

@@ -215,6 +215,21 @@ fn a_server_that_is_removed_during_the_tie_break_is_gone_afterwards() -> Result<
 
 #[test]
 #[ignore = "slow"]
+fn a_server_that_leaves_during_the_tie_break_stays_and_serves_all_clients() -> Result<()> {
+    let farm = up("tie-last", Mode::Directed)?;
+    let stays = farm.leader()?;
+    farm.kill_farmd(other(stays))?;
+    // After the takeover, the command would be refused, with the same result.
+    farm.farmctl_output(stays, &["node", "leave"])?;
+    farm.await_sole_owner(&[stays])?;
+    Load::start(&farm, Place::Client)?.await_everybody()?;
+    farm.start_farmd(other(stays))?;
+    await_pair(&farm)?;
+    farm.await_owned_by(&BOTH).map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
 fn who_was_let_go_while_it_was_away_stays_out_until_somebody_lets_it_in() -> Result<()> {
     let farm = up("tie-let-go", Mode::Directed)?;
     farm.kill_farmd(TWO)?;

@@ -84,8 +84,7 @@ impl ClusterState {
     pub(super) fn node_leave(&mut self, id: NodeId) -> Done {
         let node = self.member(id)?;
         let name = node.name.clone();
-        let stays = |n: &Node| n.id != id && n.membership.stays() && n.role == Role::Server;
-        ensure(node.role == Role::Witness || self.nodes.values().any(stays), || {
+        ensure(node.role == Role::Witness || self.has_server_besides(id), || {
             let fact = fact!(
                 "last_server",
                 "{name} is the last server of cluster {cluster}",
@@ -115,6 +114,11 @@ impl ClusterState {
             self.generation = self.generation.next(Decided::People, survivor, nonce);
         }
         happened(Kind::NodeLeaving { name })
+    }
+
+    /// Whether a server other than `id` stays in the cluster.
+    pub(super) fn has_server_besides(&self, id: NodeId) -> bool {
+        self.nodes.values().any(|n| n.id != id && n.membership.stays() && n.role == Role::Server)
     }
 
     /// Only when the node owns nothing, drains nothing, waits for no evidence and grants nothing.

@@ -35,7 +35,7 @@ impl ClusterState {
         let known: BTreeSet<NodeId> = known.collect();
         // Only the winner of a tie-break is sure to have every entry, and to be the only one that continues.
         let is_sure = !generation.is_by_hand() && generation.lonely == 0;
-        let continues_removals = is_sure && self.level >= FeatureLevel::LASTING_REMOVALS;
+        let continues_removals = is_sure && self.level >= FeatureLevel::REMOVALS_IN_TAKEOVER;
         for id in &known {
             let leaves = self.nodes[id].membership == Membership::Leaving;
             if leaves && !self.keyring.secret.authenticates() {
@@ -48,10 +48,23 @@ impl ClusterState {
         }
         let overruled = self.names(&known);
         let (mut events, _) = happened(Kind::TakenOver { name, overruled, generation: generation.number })?;
+        if self.must_stay(generation.survivor) {
+            self.nodes.entry(generation.survivor).and_modify(|n| n.membership = Membership::Member);
+            events.extend(happened(Kind::NodeBack { name: self.name_of(generation.survivor) })?.0);
+        }
         if !is_sure {
             events.extend(self.doubt_mirrors(entry.index));
         }
         Ok((events, None))
+    }
+
+    /// Whether a takeover cancels the removal of its survivor, because no server could take its clients.
+    fn must_stay(&self, survivor: NodeId) -> bool {
+        let is_shut_out = !self.keyring.secret.authenticates() && !self.keyring.nodes.contains_key(&survivor);
+        self.level >= FeatureLevel::REMOVALS_IN_TAKEOVER
+            && self.nodes[&survivor].membership == Membership::Leaving
+            && !self.has_server_besides(survivor)
+            && !is_shut_out
     }
 
     /// Refuses changes while a server that started alone is serving, because they would be lost if the peer had taken over

@@ -665,6 +665,23 @@ fn a_removal_continues_after_a_tie_break_once_every_node_applies_it_so() {
 }
 
 #[test]
+fn a_takeover_cancels_the_removal_of_the_last_server() {
+    for (by, nodes, level, expected) in [
+        (Decided::TieBreak, 2, FeatureLevel(5), Membership::Member),
+        (Decided::People, 2, FeatureLevel(5), Membership::Member),
+        (Decided::TieBreak, 2, FeatureLevel(4), Membership::Leaving),
+        (Decided::TieBreak, 3, FeatureLevel(5), Membership::Leaving),
+    ] {
+        let mut log = Log::with_nodes(nodes);
+        log.state.level = level;
+        log.any(Body::NodeLeave(NodeId(1))).unwrap();
+        let generation = log.state.generation.next(by, NodeId(1), 7);
+        log.any(Body::TakeOver { generation, overruled: vec![NodeId(2)] }).unwrap();
+        assert_eq!(log.state.nodes[&NodeId(1)].membership, expected, "{by:?}, {nodes} nodes, level {level}");
+    }
+}
+
+#[test]
 fn who_started_alone_serves_and_changes_nothing_until_the_other_one_is_back_or_gone() {
     let mut log = Log::with_nodes(2);
     log.any(add("web", service(80), Mode::Directed)).unwrap();
