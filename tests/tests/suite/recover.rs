@@ -5,6 +5,7 @@ use farm_lab::witness::BootTime;
 use farm_lab::{Mode, Place, Status};
 use farm_tests::farm::{Farm, LIMIT, Service};
 use farm_tests::load::Load;
+use farm_tests::talk::{Servers, Talk};
 
 const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
@@ -105,4 +106,25 @@ fn there_is_nothing_to_recover_without_a_cluster_or_alone() -> Result<()> {
     let told = String::from_utf8_lossy(&alone.stderr).into_owned();
     ensure!(!alone.status.success() && told.contains("is already the only voter"), "{alone:?}");
     Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_leaving_server_is_recovered_after_the_loss_of_its_peer() -> Result<()> {
+    let farm = Farm::of("rec-leave", 2, |spec| spec)?;
+    let service = Service::tcp(farm_lab::FIRST_VIP, 8080);
+    farm.add_service(service, "source-port")?;
+    farm.await_applied()?;
+    let _servers = Servers::echo_tcp(&farm, service.at)?;
+    // They keep the drain open.
+    let _talks = Talk::open_many(&farm, service.at, 60)?;
+    farm.farmctl(TWO, &["node", "leave"])?;
+    farm.await_status(TWO, "node2 has given up its vote", LIMIT, |status| status.electors.len() == 1)?;
+    farm.power_off(ONE)?;
+    farm.kill_farmd(TWO)?;
+    let done = recover(&farm, TWO, &["--yes"])?;
+    ensure!(done.status.success(), "{done:?}");
+    farm.start_farmd(TWO)?;
+    farm.await_sole_owner(&[TWO])?;
+    Load::start(&farm, Place::Client)?.await_everybody()
 }
