@@ -12,6 +12,7 @@ pub mod fault;
 pub mod foreign;
 pub mod inner;
 pub mod load;
+pub mod manual;
 pub mod mirror;
 pub mod planted;
 pub mod split;

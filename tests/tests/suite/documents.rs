@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use farm_lab::{Mode, Place, binaries, shell};
 use farm_tests::farm::{Farm, LIMIT};
+use farm_tests::manual::{Command, commands};
 
 /// What a lab does in another way than a server, by how its command begins.
 const INSTEAD: [(&str, Instead); 18] = [
@@ -65,16 +66,6 @@ enum Instead {
     Stop,
 }
 
-/// A command of a document.
-#[derive(Debug, PartialEq)]
-struct Command<'a> {
-    /// Its line, from 1.
-    line: usize,
-    /// Where it is typed; `None` means on every server.
-    at: Option<Place>,
-    typed: &'a str,
-}
-
 fn project() -> PathBuf {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     own.parent().expect("this crate is a folder of the project").to_path_buf()
@@ -82,23 +73,6 @@ fn project() -> PathBuf {
 
 fn text(page: &str) -> Result<String> {
     fs::read_to_string(project().join(page)).with_context(|| page.to_owned())
-}
-
-/// The commands in the blocks of a page: what follows a prompt of root, up to a remark.
-fn commands(page: &str) -> Vec<Command<'_>> {
-    let mut in_block = false;
-    let mut found = Vec::new();
-    for (number, line) in page.lines().enumerate() {
-        if line.starts_with("```") {
-            in_block = !in_block;
-            continue;
-        }
-        let Some((prompt, typed)) = line.split_once("# ").filter(|_| in_block) else { continue };
-        let at = if prompt.is_empty() { Ok(None) } else { prompt.parse().map(Some) };
-        let typed = typed.split("  #").next().unwrap_or_default().trim();
-        found.extend(at.ok().map(|at| Command { line: number + 1, at, typed }));
-    }
-    found
 }
 
 /// A lab without a farm, in which the documented commands are run.

@@ -1,5 +1,4 @@
-//! The role in `conf/ansible` makes a farm of three servers without Farm. The package has the programs from `BUILT`, or else from
-//! `make build`.
+//! The role in `conf/ansible` makes a farm of three servers without Farm.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +12,6 @@ use serde_json::{Value, json};
 
 use crate::in_checkout;
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 const PLAYBOOK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../conf/ansible/site.yml");
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 const PASSWORD: &str = "it's \"a\" long $password";
@@ -31,9 +29,7 @@ impl<'a> Controller<'a> {
         let home = tempfile::tempdir()?;
         let at = |name: &str| home.path().join(name).display().to_string();
         let key = in_checkout(&format!(
-            r#"out='{}'; export BUILT=${{BUILT:-${{CARGO_TARGET_DIR:-target}}/release}}
-            scripts/packages.sh "$out" "{VERSION}=$BUILT" >&2
-            ssh-keygen -q -t ed25519 -N '' -f "$out/key"; cat "$out/key.pub""#,
+            r#"cd '{}'; ssh-keygen -q -t ed25519 -N '' -f key; cat key.pub"#,
             home.path().display()
         ))?;
         for server in servers {
@@ -49,7 +45,7 @@ impl<'a> Controller<'a> {
             "ansible_python_interpreter": "/usr/bin/python3",
             "ansible_ssh_private_key_file": at("key"),
             "ansible_ssh_common_args": format!("-F none -o StrictHostKeyChecking=accept-new -o UserKnownHostsFile={}", at("known_hosts")),
-            "farm_package": at(&format!("farm_{VERSION}-1_amd64.deb")),
+            "farm_package": crate::debian_package(home.path())?,
             "farm_cluster": "web",
             "farm_tie_break": { "kind": "exclusive", "address": "10.77.0.99", "routers": ["10.77.0.1"] },
             "farm_users": [{ "name": "anna", "role": "admin", "password": PASSWORD }],

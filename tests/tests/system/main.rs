@@ -1,11 +1,13 @@
 //! Farm as an administrator installs it: on Debian with systemd.
 
 mod ansible;
+mod clients;
 mod packages;
+mod readme;
 mod setup;
 mod shutdown;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -29,4 +31,18 @@ fn in_checkout(script: &str) -> Result<String> {
 fn fresh_server(lab: &Lab, number: u8) -> Result<Container> {
     let debian = PathBuf::from(in_checkout("scripts/debian.sh bookworm")?);
     Container::boot(lab, Place::Node(number), &debian, farm_tests::builds::install)
+}
+
+/// The package that `FARM_PACKAGE` names. Without that, a new one in `directory`, with the programs from `BUILT` or `make build`.
+fn debian_package(directory: &Path) -> Result<PathBuf> {
+    const VERSION: &str = env!("CARGO_PKG_VERSION");
+    if std::env::var_os("FARM_PACKAGE").is_some() {
+        return in_checkout(r#"realpath -e "$FARM_PACKAGE""#).map(PathBuf::from);
+    }
+    in_checkout(&format!(
+        r#"export BUILT=${{BUILT:-${{CARGO_TARGET_DIR:-target}}/release}}
+        scripts/packages.sh '{}' "{VERSION}=$BUILT""#,
+        directory.display()
+    ))?;
+    Ok(directory.join(format!("farm_{VERSION}-1_amd64.deb")))
 }

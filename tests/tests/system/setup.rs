@@ -1,11 +1,12 @@
 //! From an installation to a page behind a virtual IP: three servers and a witness are set up as the manual says.
 
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Result, ensure};
 use farm_lab::machine::{Container, Machine};
-use farm_lab::{FIRST_VIP, Family, Lab, LabName, Place, Spec, shell};
+use farm_lab::{FIRST_VIP, Lab, LabName, Place, Spec, shell};
+
+use crate::clients::{curl, each_serves_its_share};
 
 const CONSOLE: &str = "https://10.77.0.11:9010";
 
@@ -93,34 +94,12 @@ fn start_pages(lab: &Lab, ufw: &Container, firewalld: &Container) -> Result<()> 
     ufw.run("farmctl module start pages --wait; farmctl status").map(drop)
 }
 
-/// No request may fail while the servers take their shares.
-fn each_serves_its_share(lab: &Lab, servers: &[&Container]) -> Result<()> {
-    shell::await_value("every server has accepted a client", shell::LIMIT, || {
-        for client in Place::Client.crowd(Family::V4).take(30) {
-            shell::run(curl(lab)?.args([
-                "--interface",
-                &client.to_string(),
-                &format!("http://{FIRST_VIP}/"),
-            ]))?;
-        }
-        let has_accepted = "farmctl node counters | grep -E 'accept_owner +[1-9]'";
-        Ok(servers.iter().all(|server| server.run(has_accepted).is_ok()).then_some(()))
-    })
-}
-
 /// Sends a form to the console, as a browser without JavaScript does.
 fn submit(lab: &Lab, page: &str, fields: &[&str]) -> Result<()> {
     let mut browser = curl(lab)?;
     browser.args("--max-time 60 --cacert farm.crt --cookie cookies --cookie-jar cookies".split(' '));
     browser.args(["--header", "Sec-Fetch-Site: same-origin", &format!("{CONSOLE}{page}")]);
     shell::run(browser.args(fields.iter().flat_map(|field| ["--data-urlencode", field]))).map(drop)
-}
-
-fn curl(lab: &Lab) -> Result<Command> {
-    let mut curl = lab.command(Place::Client, "curl")?;
-    curl.args(["--silent", "--show-error", "--fail", "--max-time", "5"])
-        .current_dir(lab.directory(Place::Client)?);
-    Ok(curl)
 }
 
 fn says(output: &str, expected: &str) -> Result<()> {
