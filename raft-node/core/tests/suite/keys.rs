@@ -5,7 +5,7 @@ use farm_core::command::{Body, Command};
 use farm_core::electors::Electors;
 use farm_core::id::{ClusterId, Decided, EntryId, NodeId};
 use farm_core::keyring::{DataKeys, KeyChange, Newcomer, NodeKey, Roster, SecretUse, Ticket};
-use farm_core::model::{Node, Role};
+use farm_core::model::{Membership, Node, Role};
 use farm_core::state::ClusterState;
 
 use crate::world::{code, founding, node};
@@ -161,6 +161,20 @@ fn a_node_that_was_told_to_leave_does_not_return_after_a_takeover() {
     assert_eq!(log.admit(node(2), 2, Ticket::OwnKey), Err("not_invited"));
     log.take_over_from_two();
     assert_eq!(log.admit(node(2), 2, Ticket::OwnKey), Err("not_invited"));
+}
+
+#[test]
+fn a_takeover_cancels_a_removal_only_while_the_survivor_has_its_key() {
+    for (is_shut_out, expected) in [(false, Membership::Member), (true, Membership::Leaving)] {
+        let mut log = Log::with_keys(SecretUse::Ended);
+        log.state.electors = Electors::new([1, 2, 3].map(NodeId).into());
+        log.apply(Body::NodeLeave(NodeId(1))).unwrap();
+        if is_shut_out {
+            log.change(KeyChange::ShutOut(NodeId(1))).unwrap();
+        }
+        log.take_over_from_two();
+        assert_eq!(log.state.nodes[&NodeId(1)].membership, expected);
+    }
 }
 
 #[test]
