@@ -168,9 +168,8 @@ impl Home {
         }
     }
 
-    /// Removes everything except the log, after the module was removed.
+    /// Removes everything except the log and the saved state, after the module was removed.
     pub fn forget(&self) {
-        let _ = fs::remove_file(self.memory());
         let _ = fs::remove_file(self.verification());
         let _ = fs::remove_file(self.0.join("token"));
         self.prune_revisions(&[]);

@@ -2,7 +2,7 @@
 //! file and not part of the Raft log, because it is needed at boot, even without a quorum.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use farm_core::Fact;
 use farm_core::life::{Duty, Loops};
@@ -64,7 +64,7 @@ pub struct Memory {
 impl Memory {
     /// Reads the file. Returns the default if it is missing or unreadable, so that a module in an unknown state is not
     /// resumed.
-    pub fn load(path: &Path) -> Self {
+    fn load(path: &Path) -> Self {
         let read = std::fs::read(path)
             .map_err(|error| (error.kind() != std::io::ErrorKind::NotFound).then_some(error));
         match read {
@@ -81,7 +81,7 @@ impl Memory {
     }
 
     /// Replaces the file atomically, so that a power failure leaves either the old or the new state.
-    pub fn save(&self, path: &Path) -> std::io::Result<()> {
+    fn save(&self, path: &Path) -> std::io::Result<()> {
         file::replace(path, &serde_json::to_vec(self)?)
     }
 
@@ -111,6 +111,41 @@ impl Memory {
     pub fn now(self, loops: &Loops) -> Self {
         let (since, count) = loops.noted();
         Self { boot: this_boot(), loops_since: since.map(|t| t.0), loops: count, ..self }
+    }
+}
+
+/// Where the state of one module is saved. The next daemon learns from it which processes run, so a full disk must not make it stale.
+pub struct MemoryFiles {
+    /// `memory.json`.
+    pub durable: PathBuf,
+    /// Exists while `durable` is behind. It is beside the socket, so it needs no disk and lasts as long as processes do.
+    pub spare: PathBuf,
+}
+
+impl MemoryFiles {
+    /// Whether the latest state has not reached the disk.
+    pub fn is_behind(&self) -> bool {
+        self.spare.exists()
+    }
+
+    /// The latest state.
+    pub fn load(&self) -> Memory {
+        Memory::load(if self.is_behind() { &self.spare } else { &self.durable })
+    }
+
+    /// After an error, the caller has to try again, because a reboot would lose the state.
+    pub fn save(&self, memory: &Memory) -> std::io::Result<()> {
+        match memory.save(&self.durable) {
+            Ok(()) if self.is_behind() => std::fs::remove_file(&self.spare),
+            Ok(()) => Ok(()),
+            Err(error) => memory.save(&self.spare).and(Err(error)),
+        }
+    }
+
+    /// Removes both files. One that stays is ignored by a later module of the same name.
+    pub fn forget(&self) {
+        let _ = std::fs::remove_file(&self.durable);
+        let _ = std::fs::remove_file(&self.spare);
     }
 }
 

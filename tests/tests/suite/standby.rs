@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -307,6 +308,40 @@ fn the_application_outlives_a_daemon_restart_and_moves_for_a_failure_or_a_stop()
     module.command(&farm, "stop", &[])?;
     ensure!(module.ran()?.is_empty(), "a stop on all servers caused a failover");
     farm.farmctl(ONE, &["module", "remove", &module.app.name]).map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_new_daemon_knows_the_state_that_the_disk_refused() -> Result<()> {
+    let farm = Farm::unborn("sb-disk", Mode::Directed)?;
+    farm.mount_disk(TWO)?;
+    farm.run_farm()?;
+    let scripts = [("start_prim", SERVE), ("stop_prim", "")];
+    let module = Module::write("kind = \"standby\"", "[priorities]\nnode3 = 200", &scripts)?;
+    module.start(&farm)?;
+    module.await_rest(&farm)?;
+    // A full disk would have room again whenever the store gives up its ballast.
+    let file = farm.data(TWO)?.join("modules").join(&module.app.name).join("memory.json");
+    let chattr = |flag| shell::run(Command::new("chattr").arg(flag).arg(&file));
+    chattr("+i")?;
+
+    module.command(&farm, "prim", &["node2"])?;
+    module.await_rest(&farm)?;
+    farm.kill_farmd(TWO)?;
+    module.app.await_served_by(&farm, &[THREE])?;
+    module.ran()?;
+    farm.start_farmd(TWO)?;
+    module.await_rest(&farm)?;
+    ensure!(module.processes(&farm, TWO)?.is_empty(), "the application runs on two servers");
+    ensure!(module.ran()? == ["node2 stop_prim"]);
+
+    module.command(&farm, "stop", &["--node", "node2"])?;
+    farm.kill_farmd(TWO)?;
+    farm.start_farmd(TWO)?;
+    let is_wanted = || Ok::<_, anyhow::Error>(fs::read_to_string(&file)?.contains(r#""wanted":true"#));
+    ensure!(is_wanted()?, "void: the disk has taken the state");
+    chattr("-i")?;
+    shell::await_value("the stop reaches the disk", LIMIT, || Ok((!is_wanted()?).then_some(())))
 }
 
 #[test]

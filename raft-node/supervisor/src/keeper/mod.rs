@@ -7,6 +7,7 @@ mod diary;
 mod mirror;
 mod program;
 mod resume;
+mod saved;
 mod shown;
 pub(crate) mod standby;
 mod upgrade;
@@ -24,7 +25,7 @@ use farm_core::life::{By, Cause, Ended, Input, Life, Limit, Place, Request, Stat
 use farm_core::model::{ModuleName, Readiness};
 use farm_core::state::{ClusterState, Snapshot};
 use farm_core::time::{Span, UnixTime};
-use farm_core::{Fact, Problem, fact};
+use farm_core::{Fact, Problem};
 use farm_host::applog;
 use farm_host::cgroup::Cgroup;
 use farm_module::Definition;
@@ -39,7 +40,7 @@ use upgrade::Upgrade;
 use volume::Holding;
 
 use super::home::Home;
-use super::memory::Memory;
+use super::memory::{Memory, MemoryFiles};
 use super::readiness::{self, Gate, Wanted};
 use super::scripts::{LABEL, LOG_LIMITS, ScriptRunner};
 use super::supervision::{Observation, Stage, Supervision, WatchContext};
@@ -67,6 +68,7 @@ pub struct Keeper {
     modules: Arc<Modules>,
     name: ModuleName,
     home: Home,
+    memory: MemoryFiles,
 }
 
 /// The resources of a module that was set up successfully.
@@ -103,6 +105,8 @@ struct ActiveKeeper {
     /// Ends a drain early.
     hurried: watch::Sender<bool>,
     remembered: Memory,
+    /// When to save `remembered` again; `None` if it is on the disk.
+    save_at: Option<UnixTime>,
     event_limiter: RateLimiter,
     /// Limits Farm's own lines in the application log.
     log_limiter: RateLimiter,
@@ -132,7 +136,9 @@ struct ActiveKeeper {
 impl Keeper {
     pub fn new(context: Arc<Context>, name: ModuleName, modules: Arc<Modules>) -> Self {
         let home = Home::of(&context.settings.data_dir, &name);
-        Self { context, modules, name, home }
+        let spare = context.settings.socket.with_file_name(format!("memory-{name}.json"));
+        let memory = MemoryFiles { durable: home.memory(), spare };
+        Self { context, modules, name, home, memory }
     }
 
     /// Manages the module until it is removed from this node, or Raft shuts down. In the latter case its processes keep
@@ -157,7 +163,7 @@ impl Keeper {
             if kept.clean_up_if_removed() {
                 break;
             }
-            let due = [due, kept.log_slow()].into_iter().flatten().min();
+            let due = [due, kept.log_slow(), kept.save_at].into_iter().flatten().min();
             tokio::select! {
                 call = calls.recv() => match call {
                     Some(call) => kept.on_call(call),
@@ -422,6 +428,7 @@ impl ActiveKeeper {
         let over = self.gone && self.is_stopped() && !self.is_detaching();
         if over {
             self.retire_volume();
+            self.keeper.memory.forget();
             self.keeper.home.forget();
             // An operator may have put other processes into it.
             let _ = self.group.remove();
@@ -453,47 +460,12 @@ impl ActiveKeeper {
             }
             self.shown = now;
         }
-        let memory = self.memory();
-        if memory != self.remembered {
-            self.log_failures(&memory);
-            if let Err(error) = memory.save(&self.keeper.home.memory()) {
-                self.keeper.note(
-                    EventCode::ModuleForgetful,
-                    fact!("module_forgetful", "the state of the module cannot be saved: {error}", error),
-                );
-            }
-            self.remembered = memory;
-        }
+        self.save();
         self.publish_status();
     }
 
     fn publish_status(&self) {
         self.keeper.modules.publish_status(&self.keeper.name, self.status());
-    }
-
-    fn memory(&self) -> Memory {
-        let off = self.supervision.off().iter().map(|(name, until)| (name.clone(), until.map(|t| t.0)));
-        let failure = self.failure();
-        let duty = self.life.duty().filter(|_| self.mirror.is_some()).or(self.life.role());
-        let memory = Memory {
-            wanted: self.is_wanted() || self.should_replicate(),
-            duty: duty.map(|duty| duty.place().name().into()),
-            token: self.lock_token(),
-            asked: self.asked,
-            mounted_only: self.holding.mounted_only,
-            marked_failed: self.holding.failures.is_marked(),
-            up: self.life.is_open() || self.is_ready_to_take_over(),
-            busy: !self.is_stopped(),
-            waits: self.life.state().place == Place::Wait && self.life.step().is_none(),
-            revision: self.running.revision,
-            outdated: self.currency != Currency::Current,
-            born: self.born,
-            coded_failed: failure.as_ref().and_then(farm_wire::coded),
-            failed: failure.map(|failure| failure.text),
-            off: off.collect(),
-            ..Memory::default()
-        };
-        memory.now(self.life.loops())
     }
 
     fn runner(&self) -> ScriptRunner {

@@ -17,7 +17,7 @@ impl ActiveKeeper {
     /// Adopts the running application, or starts it if it should run.
     pub(super) fn begin(keeper: Keeper, gate: Gate, ready: Ready) -> (Self, mpsc::Receiver<Observation>) {
         let Ready { program: newest, group, log_group, check_group, token, born } = ready;
-        let mut memory = Memory::load(&keeper.home.memory());
+        let mut memory = keeper.memory.load();
         if memory.born != born {
             // The saved state belongs to an earlier module with the same name.
             memory = Memory::default();
@@ -52,6 +52,7 @@ impl ActiveKeeper {
         let why = first_reason(&memory, &life);
         let holding = Holding::resumed(&memory, life.is_wanted());
         let mut kept = Self {
+            save_at: keeper.memory.is_behind().then(|| UnixTime(now_ms())),
             keeper,
             life,
             currency: Currency::resumed(&memory, &running, &newest),
