@@ -62,6 +62,19 @@ fn a_standby_application_moves_and_never_runs_beside_a_running_daemon() {
 
 #[test]
 #[ignore = "slow"]
+fn a_standby_application_that_started_on_a_full_disk_is_stopped_by_the_next_daemon() {
+    // From seed 1798685699, for each server, because any may be active. The isolation ends after `stop_after`, and before the eviction.
+    let plan = (0..3).fold(Plan::quiet(Layout::plain(Mode::Directed)), |plan, number| {
+        let server = Target::Machine(number as usize);
+        plan.at(number, 0, Fault::Isolate(server, Span::millis(3500)))
+            .at(number, 3400, Fault::Real(server, RealFault::FullDisk(Span::millis(2540))))
+            .at(number, 6000, Fault::Restart(server, Span::seconds(8)))
+    });
+    assert!(play_and_pass(&plan).judgement.coverage.count(Situation::StandbyTookOver) > 0);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_routed_address_keeps_its_promises_under_faults() {
     let lasts = Span::seconds(2);
     let plan = Plan::quiet(Layout::plain(Mode::Routed))
