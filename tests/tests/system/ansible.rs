@@ -1,7 +1,7 @@
 //! The role in `conf/ansible` makes a farm of three servers without Farm.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
@@ -85,9 +85,8 @@ impl<'a> Controller<'a> {
 fn the_role_makes_a_farm_of_fresh_servers_and_a_second_run_changes_nothing() -> Result<()> {
     let _turn = crate::take_turn();
     let lab = Lab::build(Spec::new(LabName::unique("ansible")?, 3))?;
-    let debian = PathBuf::from(in_checkout("scripts/debian.sh bookworm")?);
     let servers: Vec<Container> =
-        ALL.iter().map(|node| Container::boot(&lab, *node, &debian, |_| Ok(()))).collect::<Result<_>>()?;
+        (1..=3).map(|number| crate::fresh_server(&lab, number, |_| Ok(()))).collect::<Result<_>>()?;
     let app = App::nginx("pages", FIRST_VIP, 8080)?;
     let mut controller = Controller::new(&lab, &servers, &app)?;
 

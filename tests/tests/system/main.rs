@@ -27,10 +27,10 @@ fn in_checkout(script: &str) -> Result<String> {
     Ok(shell::run(Command::new("bash").args(["-ec", script]).current_dir(checkout))?.trim().to_owned())
 }
 
-/// A server on which Farm has just been installed.
-fn fresh_server(lab: &Lab, number: u8) -> Result<Container> {
+/// A new server with Debian 12. `prepare` gets its root directory before the first boot.
+fn fresh_server(lab: &Lab, number: u8, prepare: fn(&Path) -> Result<()>) -> Result<Container> {
     let debian = PathBuf::from(in_checkout("scripts/debian.sh bookworm")?);
-    Container::boot(lab, Place::Node(number), &debian, farm_tests::builds::install)
+    Container::boot(lab, Place::Node(number), &debian, prepare)
 }
 
 /// The package that `FARM_PACKAGE` names. Without that, a new one in `directory`, with the programs from `BUILT` or `make build`.

@@ -1,6 +1,5 @@
 //! The commands of the README make a farm of three servers without Farm. Only the addresses differ.
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -16,9 +15,7 @@ fn the_readme_makes_a_farm_that_survives_the_loss_of_a_server() -> Result<()> {
     let _turn = crate::take_turn();
     let lab = Lab::build(Spec::new(LabName::unique("install")?, 3))?;
     let package = crate::debian_package(&lab.directory(Place::Client)?)?;
-    let debian = PathBuf::from(crate::in_checkout("scripts/debian.sh bookworm")?);
-    let [first, second, third] =
-        [1, 2, 3].map(|number| Container::boot(&lab, Place::Node(number), &debian, |_| Ok(())));
+    let [first, second, third] = [1, 2, 3].map(|number| crate::fresh_server(&lab, number, |_| Ok(())));
     let servers = [&first?, &second?, &third?];
     for server in servers {
         shell::run(Command::new("cp").args([&package, &server.root]))?;

@@ -5,6 +5,7 @@ use std::fs;
 use anyhow::{Result, ensure};
 use farm_lab::machine::{Container, Machine};
 use farm_lab::{FIRST_VIP, Lab, LabName, Place, Spec, shell};
+use farm_tests::builds::install;
 
 use crate::clients::{curl, each_serves_its_share};
 
@@ -15,7 +16,8 @@ const CONSOLE: &str = "https://10.77.0.11:9010";
 fn fresh_servers_with_firewalls_come_to_serve_one_address() -> Result<()> {
     let _turn = crate::take_turn();
     let lab = Lab::build(Spec::new(LabName::unique("setup")?, 4))?;
-    let [ufw, firewalld, plain, witness] = [1, 2, 3, 4].map(|number| crate::fresh_server(&lab, number));
+    let [ufw, firewalld, plain, witness] =
+        [1, 2, 3, 4].map(|number| crate::fresh_server(&lab, number, install));
     let (ufw, firewalld, plain, witness) = (ufw?, firewalld?, plain?, witness?);
     let key = plain.run(
         "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use farm_lab::machine::{Container, LIMIT, Machine, eventually};
 use farm_lab::{FIRST_VIP, Family, Lab, LabName, Place, Spec};
+use farm_tests::builds::install;
 use socket2::{Domain, Socket, Type};
 
 /// A stand-in for Docker, and an application that sends its host name and then echoes. `/told` records when they stop.
@@ -30,7 +31,8 @@ const CLIENT_STAYS: Duration = Duration::from_secs(10);
 fn the_application_stops_after_its_clients_and_before_what_it_needs() -> Result<()> {
     let _turn = crate::take_turn();
     let lab = Lab::build(Spec::new(LabName::unique("shutdown")?, 2))?;
-    let (mut first, second) = (crate::fresh_server(&lab, 1)?, crate::fresh_server(&lab, 2)?);
+    let (mut first, second) =
+        (crate::fresh_server(&lab, 1, install)?, crate::fresh_server(&lab, 2, install)?);
     for server in [&first, &second] {
         server.configure()?;
         server.run(UNITS)?;
