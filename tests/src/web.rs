@@ -1,11 +1,12 @@
 //! Queries a node over HTTP with curl: as a load balancer does, or as a [`Caller`] of the API.
 
-use std::fmt;
-use std::io::{BufRead, BufReader, Lines};
+use std::io::{BufRead, BufReader};
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
+use std::{fmt, iter, thread};
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::{Lab, Place, shell};
@@ -188,14 +189,13 @@ impl<'a> Caller<'a> {
     /// # Errors
     /// curl does not start.
     pub fn follow(&self, path: &str) -> Result<Followed> {
-        // A stream outlasts several steps of a test. Each wait for it has its own limit.
-        let lifetime = (5 * LIMIT).as_secs().to_string();
-        let mut curl = self
-            .curl(path)?
-            .args(["--no-buffer", "--fail", "-m", &lifetime])
-            .stdout(Stdio::piped())
-            .spawn()?;
-        let lines = BufReader::new(curl.stdout.take().context("the output of curl")?).lines();
+        // The stream has no time limit, because each wait for it has one.
+        let mut curl =
+            self.curl(path)?.args(["--no-buffer", "--fail", "-m", "0"]).stdout(Stdio::piped()).spawn()?;
+        let output = BufReader::new(curl.stdout.take().context("the output of curl")?);
+        // Read all the time, as a browser does: the node closes a connection whose window stays full.
+        let (sender, lines) = mpsc::channel();
+        thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
         Ok(Followed { curl, lines })
     }
 
@@ -274,25 +274,25 @@ impl fmt::Display for Reply {
     }
 }
 
-/// An open stream. It is closed with the value, or after [`LIMIT`].
+/// An open stream. It is closed with the value.
 pub struct Followed {
     curl: Child,
-    lines: Lines<BufReader<ChildStdout>>,
+    lines: mpsc::Receiver<String>,
 }
 
 impl Followed {
+    /// The lines that arrive within [`LIMIT`] from now.
+    fn next_lines(&mut self) -> impl Iterator<Item = String> {
+        let deadline = Instant::now() + LIMIT;
+        iter::from_fn(move || self.lines.recv_timeout(deadline.checked_duration_since(Instant::now())?).ok())
+    }
+
     /// The next line that contains `text`.
     ///
     /// # Errors
     /// The stream ends first.
     pub fn await_line(&mut self, text: &str) -> Result<String> {
-        let began = Instant::now();
-        let found = self
-            .lines
-            .by_ref()
-            .map_while(Result::ok)
-            .take_while(|_| began.elapsed() < LIMIT)
-            .find(|line| line.contains(text));
+        let found = self.next_lines().find(|line| line.contains(text));
         found.with_context(|| format!("the stream ended or timed out without {text:?}"))
     }
 
@@ -302,7 +302,7 @@ impl Followed {
     /// It does not.
     pub fn await_end(mut self) -> Result<()> {
         let began = Instant::now();
-        self.lines.by_ref().map_while(Result::ok).take_while(|_| began.elapsed() < LIMIT).for_each(drop);
+        self.next_lines().for_each(drop);
         ensure!(began.elapsed() < LIMIT, "the node did not end the stream");
         let status = self.curl.wait()?;
         ensure!(status.success(), "the stream broke: curl ended with {status}");

@@ -160,7 +160,7 @@ fn sixty_four_open_pages_cost_no_lease_and_little_more_than_one() -> Result<()> 
     };
     let known = farm.events(ONE)?.len();
     let (one, first) = measure()?;
-    // All at once, because a page takes half a second, and curl follows a stream for only a minute.
+    // All at once, because a page takes half a second.
     let mut others = (0..62).map(|_| viewer.follow("/")).collect::<Result<Vec<_>>>()?;
     others.iter_mut().try_for_each(|page| page.await_line("All is well").map(drop))?;
     let (all, last) = measure()?;
