@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use aya::programs::Xdp;
 use farm_lab::{Lab, Place, binaries, shell};
 use serde_json::Value;
@@ -12,6 +12,19 @@ use serde_json::Value;
 pub const CURRENT: &str = env!("CARGO_PKG_VERSION");
 /// The version that `scripts/released.sh` builds.
 pub const RELEASED: &str = "0.2.0";
+
+/// The directory of the optimised programs: `BUILT`, or else that of `make build`.
+///
+/// # Errors
+/// It has no `farmd`.
+pub fn optimised() -> Result<PathBuf> {
+    let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let target = checkout.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()));
+    let built =
+        std::env::var_os("BUILT").map_or_else(|| target.join("release"), |built| checkout.join(built));
+    ensure!(built.join("farmd").exists(), "{} has no farmd: run `make build`, or set BUILT", built.display());
+    Ok(built)
+}
 
 /// A program file of the daemon.
 pub struct Build {
@@ -88,15 +101,14 @@ pub fn install(root: &Path) -> Result<()> {
         .map(drop)
 }
 
-/// Builds the packages of the current build in `directory`, and returns the one for Debian.
+/// Builds the packages of `farmd` and the `farmctl` beside it in `directory`, and returns the one for Debian.
 ///
 /// # Errors
-/// It is not built, or a packager is missing.
-pub fn package(directory: &Path) -> Result<PathBuf> {
+/// A program or a packager is missing.
+pub fn package(farmd: &Path, directory: &Path) -> Result<PathBuf> {
     const PACK: &str = r#"export BUILT="${3%/*}"; "$0/../scripts/packages.sh" "$2" "$1=$BUILT""#;
-    let farmd = binaries::find("farmd")?;
     shell::run(
-        Command::new("sh").args(["-c", PACK, env!("CARGO_MANIFEST_DIR"), CURRENT]).args([directory, &farmd]),
+        Command::new("sh").args(["-c", PACK, env!("CARGO_MANIFEST_DIR"), CURRENT]).args([directory, farmd]),
     )?;
     Ok(deb(directory, CURRENT))
 }

@@ -14,6 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use anyhow::Result;
 use farm_lab::machine::Container;
 use farm_lab::{Lab, Place, shell};
+use farm_tests::builds;
 
 /// Each test needs all processors.
 fn take_turn() -> MutexGuard<'static, ()> {
@@ -33,16 +34,10 @@ fn fresh_server(lab: &Lab, number: u8, prepare: fn(&Path) -> Result<()>) -> Resu
     Container::boot(lab, Place::Node(number), &debian, prepare)
 }
 
-/// The package that `FARM_PACKAGE` names. Without that, a new one in `directory`, with the programs from `BUILT` or `make build`.
+/// The package that `FARM_PACKAGE` names. Without that, a new one in `directory`, with the optimised programs.
 fn debian_package(directory: &Path) -> Result<PathBuf> {
-    const VERSION: &str = env!("CARGO_PKG_VERSION");
     if std::env::var_os("FARM_PACKAGE").is_some() {
         return in_checkout(r#"realpath -e "$FARM_PACKAGE""#).map(PathBuf::from);
     }
-    in_checkout(&format!(
-        r#"export BUILT=${{BUILT:-${{CARGO_TARGET_DIR:-target}}/release}}
-        scripts/packages.sh '{}' "{VERSION}=$BUILT""#,
-        directory.display()
-    ))?;
-    Ok(directory.join(format!("farm_{VERSION}-1_amd64.deb")))
+    builds::package(&builds::optimised()?.join("farmd"), directory)
 }

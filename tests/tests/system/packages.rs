@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use farm_lab::machine::{Guest, Machine, eventually};
 use farm_lab::{FIRST_VIP, Lab, LabName, Place, Spec};
-use farm_tests::builds::{CURRENT, RELEASED};
+use farm_tests::builds::{CURRENT, RELEASED, optimised};
 
 use crate::in_checkout;
 
@@ -117,7 +117,7 @@ fn steps(guest: &Guest, manager: &Manager) -> Result<()> {
 /// Builds both packages in each version, checks that they have the same files, and returns them as a tar archive.
 fn build(directory: &Path) -> Result<File> {
     in_checkout(&format!(
-        r#"out='{}'; export BUILT=${{BUILT:-${{CARGO_TARGET_DIR:-target}}/release}}
+        r#"out='{}'; export BUILT='{}'
         for program in farmd farmctl; do install -D /usr/bin/true "$out/old/$program"; done
         scripts/packages.sh "$out" "{CURRENT}=$BUILT" "{TOO_OLD}=$out/old"
         released=$(scripts/released.sh); cp "$released"/*.deb "$released"/*.rpm "$out"
@@ -125,7 +125,8 @@ fn build(directory: &Path) -> Result<File> {
         diff <(dpkg-deb --fsys-tarfile farm_{CURRENT}-*.deb | tar -t | sed -n 's,^\./\(.*[^/]\)$,/\1,p' |
             sed '/dpkg.cfg.d/d; s,/doc/farm/copyright,/licenses/farm/LICENSE,; s,/vendor-completions/_,/site-functions/_,' | sort) \
             <(rpm -qp --queryformat '[%{{FILEMODES:perms}} %{{FILENAMES}}\n]' farm-{CURRENT}-*.rpm | sed -n 's/^-[^ ]* //p' | sort) >&2"#,
-        directory.display()
+        directory.display(),
+        optimised()?.display()
     ))?;
     Ok(File::open(directory.join("packages.tar"))?)
 }

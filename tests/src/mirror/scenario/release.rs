@@ -11,7 +11,7 @@ pub(super) fn upgrade(servers: &Servers, engine: Engine) -> Result<()> {
     let version = servers.guests[0].run("farmd --version")?;
     ensure!(version.contains(builds::RELEASED), "start the lab with --released; it runs {version}");
     let directory = tempfile::tempdir()?;
-    let package = builds::package(directory.path())?;
+    let package = builds::package(&farm_lab::binaries::find("farmd")?, directory.path())?;
     let mirror = Mirror::start(Module::define(servers, Application::Ledger, engine)?)?;
     let Roles { primary, secondary } = mirror.await_recovery()?;
     let before = mirror.await_service(&[primary])?.instance;
