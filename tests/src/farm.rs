@@ -151,6 +151,18 @@ impl Farm {
         Self::with(|| Lab::build(more(spec(prefix, 3)?)))
     }
 
+    /// As [`Farm::unborn`], with optimised daemons and the machine to itself. For tests at the limits of a cluster, where
+    /// three debug builds need more than two processors and lose their leases.
+    ///
+    /// # Errors
+    /// There is no optimised build, or the lab does not come up.
+    pub fn optimised(prefix: &str, mode: Mode) -> Result<Self> {
+        let farmd = crate::builds::optimised()?.join("farmd");
+        let farm = Self::unborn(prefix, mode)?.alone();
+        farm.nodes().try_for_each(|node| farm.install_farmd(node, &farmd))?;
+        Ok(farm)
+    }
+
     /// Waits until `places` share the web service evenly and nothing is on the way, in the eyes of the first of them.
     ///
     /// # Errors

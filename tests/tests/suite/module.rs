@@ -516,7 +516,7 @@ fn a_light_one_is_kept_alive_without_an_address() -> Result<()> {
 #[test]
 #[ignore = "slow"]
 fn thirty_two_of_them_live_side_by_side() -> Result<()> {
-    let farm = Farm::unborn("module-many", Mode::Directed)?.alone();
+    let farm = Farm::optimised("module-many", Mode::Directed)?;
     farm.run_cluster()?;
     let apps = (0..32).map(App::small).collect::<Result<Vec<_>>>()?;
     for app in &apps {
@@ -534,6 +534,10 @@ fn thirty_two_of_them_live_side_by_side() -> Result<()> {
     let others = events.iter().skip(known).filter(|e| e.kind.starts_with("module_"));
     let others: Vec<&Event> = others.filter(|e| e.resource != apps[7].name).collect();
     ensure!(others.is_empty(), "the others notice nothing: {others:?}");
+    for node in ALL {
+        let lost = farm.events(node)?.into_iter().find(|event| event.kind == "lease_lost");
+        ensure!(lost.is_none(), "{lost:?}");
+    }
     Ok(())
 }
 

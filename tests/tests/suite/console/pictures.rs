@@ -117,11 +117,12 @@ fn median(caller: &Caller, path: &str) -> Result<Duration> {
     Ok(times[4])
 }
 
-/// As in the flows, the time counts only with `FARM_TIMED=1`. Set `FARM_BIN_DIR` to a release build then.
+/// As in the flows, the time counts only with `FARM_TIMED=1`.
 #[test]
 #[ignore = "slow"]
 fn with_64_open_pages_and_32_modules_a_page_takes_200_ms_and_no_lease_lapses() -> Result<()> {
-    let farm = Farm::up("con-scale", Mode::Directed)?.alone();
+    let farm = Farm::optimised("con-scale", Mode::Directed)?;
+    farm.run_farm()?;
     let modules: Vec<String> =
         (1..32).map(|number| format!("m{number}")).chain([WEB_MODULE.to_owned()]).collect();
     for (host, module) in (61..92).zip(&modules) {
