@@ -7,12 +7,14 @@
 #
 #   FARM_RELEASED=DIR   the farmd of an earlier release, from which `all` tests a rolling upgrade; without it, `all` takes
 #                       the latest release
-#   BUILT=DIR           a release build of farmd and farmctl for the tests in QEMU; without it, `all` builds one
+#   BUILT=DIR           a release build of farmd and farmctl for the tests that need one; without it, `all` builds it
+#   PARTS="slow guests" only these parts of `all`, to continue an interrupted run on the same commit
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Everything is built as one set: a crate that is built again with other features or for another selection costs minutes.
 TESTS=(--locked --workspace --tests)
+ALL_PARTS='fast slow guests'
 # Properties are tried with the same inputs in every run, and `all` tries others each time.
 PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$([ "${1:-}" = all ] && echo "$RANDOM" || echo 1)}
 export PROPTEST_RNG_SEED
@@ -64,39 +66,53 @@ has_keys() {
     [ "${level:-1}" -ge 3 ]
 }
 
+run_tests() { step "$1" cargo test "${TESTS[@]}" --no-fail-fast -- "${@:2}"; }
+
+part_guests() {
+    step "the data plane on Linux 5.10" scripts/test-kernel.sh old
+    step "a small farm on a stock kernel" scripts/test-kernel.sh farm
+    step "a mirror on two servers" scripts/test-mirrors.sh bookworm drbd ledger kill-primary blackout-secondary-first swap verify remove
+    step "the upgrade of a mirror" scripts/test-mirrors.sh upgrade
+}
+
+part_fast() {
+    # What the fuzzer finds worth keeping is also put to the program in the kernel.
+    local -x FARM_FUZZ_CORPUS=${FARM_FUZZ_CORPUS:-$(realpath -m "${CARGO_TARGET_DIR:-target}")/fuzz-corpus}
+    step "fuzzing" env FARM_FUZZ_SECONDS="${FARM_FUZZ_SECONDS:-60}" scripts/fuzz.sh
+    run_tests "fast tests"
+}
+
+part_slow() {
+    # The long tests with guests that replicate belong to test-mirrors.sh.
+    local options=(--ignored --skip=keeps_the_engine_contract --skip=the_cost_of_synchronous_writes)
+    [ -n "${BUILT:-}" ] || step "release build" cargo build --locked --release
+    [ -n "${FARM_RELEASED:-}" ] || { step "the latest release" scripts/released.sh && FARM_RELEASED=$(scripts/released.sh); }
+    export FARM_RELEASED
+    if has_keys "${FARM_RELEASED:-}/farmd"; then
+        echo "the move to keys is not tried: it needs FARM_RELEASED with a release below feature level 3"
+        options+=(--skip=a_released_farm_moves_to_keys)
+    fi
+    run_tests "slow tests" "${options[@]}"
+}
+
 # Only a failed build ends it early: `set -e` does not apply in a function whose status is tested.
 run() {
-    local options=()
     step "the XDP program is that of its sources" scripts/filter.sh --check
     step "the planted bugs fit the sources" scripts/planted.sh --check
     step "build" cargo test "${TESTS[@]}" --no-run || return
     step "stock kernels take the XDP program" scripts/test-kernel.sh load
     if [ "$1" = all ]; then
-        # The long tests with guests that replicate belong to test-mirrors.sh.
-        options=(--include-ignored --skip=keeps_the_engine_contract --skip=the_cost_of_synchronous_writes)
-        more
-        [ -n "${FARM_RELEASED:-}" ] || { step "the latest release" scripts/released.sh && FARM_RELEASED=$(scripts/released.sh); }
-        export FARM_RELEASED
-        if has_keys "${FARM_RELEASED:-}/farmd"; then
-            echo "the move to keys is not tried: it needs FARM_RELEASED with a release below feature level 3"
-            options+=(--skip=a_released_farm_moves_to_keys)
-        fi
         echo "properties: PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
+        for part in "${parts[@]}"; do "part_$part"; done
+    else
+        run_tests "tests"
     fi
-    step "tests" cargo test "${TESTS[@]}" --no-fail-fast -- "${options[@]}"
 }
 
-# What only `test.sh all` does.
-more() {
-    # What the fuzzer finds worth keeping is also put to the program in the kernel.
-    export FARM_FUZZ_CORPUS=${FARM_FUZZ_CORPUS:-$(realpath -m "${CARGO_TARGET_DIR:-target}")/fuzz-corpus}
-    step "the data plane on Linux 5.10" scripts/test-kernel.sh old
-    step "a small farm on a stock kernel" scripts/test-kernel.sh farm
-    step "a mirror on two servers" scripts/test-mirrors.sh bookworm drbd ledger kill-primary blackout-secondary-first swap verify remove
-    step "the upgrade of a mirror" scripts/test-mirrors.sh upgrade
-    step "fuzzing" env FARM_FUZZ_SECONDS="${FARM_FUZZ_SECONDS:-60}" scripts/fuzz.sh
-}
-
+read -ra parts <<<"${PARTS:-$ALL_PARTS}"
+for part in "${parts[@]}"; do
+    [[ " $ALL_PARTS " = *" $part "* ]] || { echo "there is no part $part: PARTS may name $ALL_PARTS" >&2 && exit 2; }
+done
 run "${1:-}" || true
 printf '%s\n' "${last_lines[@]}"
 say_failures
