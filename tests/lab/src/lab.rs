@@ -61,6 +61,8 @@ pub enum Profile {
     Standard,
     /// For a machine that runs nothing else.
     Instant,
+    /// For an emulated machine.
+    Virtual,
 }
 
 impl Profile {
@@ -71,6 +73,7 @@ impl Profile {
             Self::Fast => "fast",
             Self::Standard => "standard",
             Self::Instant => "instant",
+            Self::Virtual => "virtual",
         }
     }
 
@@ -81,6 +84,7 @@ impl Profile {
             Self::Fast => Duration::from_millis(100),
             Self::Standard => Duration::from_millis(500),
             Self::Instant => Duration::from_millis(18),
+            Self::Virtual => Duration::from_secs(2),
         }
     }
 }
