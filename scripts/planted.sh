@@ -14,7 +14,11 @@ if [ "${1:-}" = --check ]; then
     done
     exit
 fi
-[ $# -gt 0 ] || set -- jepsen/planted/*.patch
+if [ $# = 0 ]; then
+    # Sorted by test: a bug of the core between two bugs of the daemon would rebuild the whole workspace.
+    mapfile -t patches < <(grep '^Test: ' jepsen/planted/*.patch | LC_ALL=C sort -t: -k3 | cut -d: -f1)
+    set -- "${patches[@]}"
+fi
 logs=${CARGO_TARGET_DIR:-target}/planted
 mkdir -p "$logs"
 # An input that catches a planted bug is no regression.
