@@ -360,6 +360,17 @@ impl Farm {
         shell::await_value(&format!("{node} reports {kind}"), LIMIT, found)
     }
 
+    /// Checks the events of `node` after the first `known`.
+    ///
+    /// # Errors
+    /// One of them is of these `kinds`, or the node does not answer.
+    pub fn ensure_no_event(&self, node: Place, kinds: &[&str], known: usize) -> Result<()> {
+        let events = self.events(node)?.split_off(known);
+        let found = events.iter().any(|event| kinds.contains(&event.kind.as_str()));
+        ensure!(!found, "{node} reports one of {kinds:?}: {events:?}");
+        Ok(())
+    }
+
     /// When each step of a change of owners was first recorded, by `node` or any other node that responds. A node
     /// outside the committing majority may record it only after the new owner has acted on it.
     ///

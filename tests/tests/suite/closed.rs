@@ -320,9 +320,7 @@ fn a_node_whose_nft_hangs_goes_on_and_says_so() -> Result<()> {
     load.await_answers_of(&ALL)?;
     std::fs::remove_file(&hangs)?;
     farm.await_event(TWO, "guard_known", known)?;
-    let events = farm.events(TWO)?;
-    let lost = events.iter().skip(known).find(|event| event.kind == "filter_lost");
-    ensure!(lost.is_none(), "{lost:?}");
+    farm.ensure_no_event(TWO, &["filter_lost"], known)?;
     load.upheld(TWO).map(drop)
 }
 
@@ -364,12 +362,7 @@ fn a_slow_nft_costs_no_lease_when_an_address_is_removed_or_replaced() -> Result<
     apply("10.77.0.115")?;
     await_guard("10.77.0.114", false)?;
     farm.await_applied()?;
-    let events = farm.events(TWO)?.split_off(known);
-    ensure!(
-        !events.iter().any(|event| ["lease_lost", "filter_lost"].contains(&event.kind.as_str())),
-        "{events:?}"
-    );
-    Ok(())
+    farm.ensure_no_event(TWO, &["lease_lost", "filter_lost"], known)
 }
 
 /// Restarts the daemon of `node` with an nft that first runs `delay` while the file exists whose name is given back.

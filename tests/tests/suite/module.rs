@@ -534,11 +534,7 @@ fn thirty_two_of_them_live_side_by_side() -> Result<()> {
     let others = events.iter().skip(known).filter(|e| e.kind.starts_with("module_"));
     let others: Vec<&Event> = others.filter(|e| e.resource != apps[7].name).collect();
     ensure!(others.is_empty(), "the others notice nothing: {others:?}");
-    for node in ALL {
-        let lost = farm.events(node)?.into_iter().find(|event| event.kind == "lease_lost");
-        ensure!(lost.is_none(), "{lost:?}");
-    }
-    Ok(())
+    ALL.into_iter().try_for_each(|node| farm.ensure_no_event(node, &["lease_lost"], 0))
 }
 
 #[test]

@@ -163,11 +163,7 @@ fn with_64_open_pages_and_32_modules_a_page_takes_200_ms_and_no_lease_lapses() -
     }
     viewer.follow("/")?.await_line("data: busy")?;
     for (node, known) in farm.nodes().zip(known) {
-        let events = farm.events(node)?.split_off(known);
-        ensure!(
-            !events.iter().any(|event| ["lease_lost", "buckets_moved"].contains(&event.kind.as_str())),
-            "{events:?}"
-        );
+        farm.ensure_no_event(node, &["lease_lost", "buckets_moved"], known)?;
     }
     Ok(())
 }

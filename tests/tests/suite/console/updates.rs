@@ -167,11 +167,7 @@ fn sixty_four_open_pages_cost_no_lease_and_little_more_than_one() -> Result<()> 
     println!("with 64 pages, node1 uses {:.2} times as much as with one", all / one);
     ensure!(all / one < 4.0 / 3.0, "one page: {one}; 64 pages: {all}");
     viewer.follow("/")?.await_line("data: busy")?;
-    let events = farm.events(ONE)?.split_off(known);
-    ensure!(
-        !events.iter().any(|event| ["lease_lost", "buckets_moved"].contains(&event.kind.as_str())),
-        "{events:?}"
-    );
+    farm.ensure_no_event(ONE, &["lease_lost", "buckets_moved"], known)?;
 
     farm.farmctl(ONE, &["user", "remove", "mona"])?;
     others.into_iter().chain([first, last]).try_for_each(|page| page.await_end())?;
