@@ -85,8 +85,7 @@ check_flood() {
 }
 
 prepare
-# With shorter intervals, the heartbeats of three daemons leave too little of the one emulated processor for elections.
-"$lab" up --nodes 3 --witness --mode "$mode" --profile virtual >/dev/null
+"$lab" up --nodes 3 --witness --mode "$mode" --profile standard >/dev/null
 both=$(answers)
 case $both in
 *node1*node2*) ;;

@@ -120,8 +120,9 @@ console() {
 
 # The serial lines take what the kernel says, what the command prints, and how it ended.
 # One processor, because QEMU lets a second one run stale code while the kernel patches itself, which then panics or hangs.
+# Its clock counts one nanosecond per instruction, so that a slow or busy host does not make it miss timeouts.
 boot() {
-    exec timeout "${LIMIT}m" qemu-system-x86_64 -accel tcg -cpu Nehalem,+rdrand -smp 1 -m 3072 \
+    exec timeout "${LIMIT}m" qemu-system-x86_64 -accel tcg -icount shift=0,sleep=off -cpu Nehalem,+rdrand -smp 1 -m 3072 \
         -display none -vga none -nodefaults -no-reboot -nic none \
         -kernel "$kernel"/boot/vmlinuz-* -initrd "$work/initrd" -append "console=ttyS0 quiet panic=-1 mitigations=off norandmaps cryptomgr.notests" \
         -serial "file:$work/console" -serial stdio -serial "file:$work/status" </dev/null
