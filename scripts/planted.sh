@@ -4,13 +4,14 @@
 # the bug. A test of real farms needs `--test memory`, which makes cargo build farmd too.
 #
 #   planted.sh [PATCH...]   these bugs, or all. The output of the tests is in target/planted
-#   planted.sh --check      only checks that every patch still applies
+#   planted.sh --check      only checks that every patch still applies and names a test
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 if [ "${1:-}" = --check ]; then
     for patch in jepsen/planted/*.patch; do
         git apply --check "$patch" || { echo "$patch no longer applies: plant its bug in the new code" >&2 && exit 1; }
+        grep -q '^Test: ' "$patch" || { echo "$patch names no test: add a line \"Test: \"" >&2 && exit 1; }
     done
     exit
 fi
