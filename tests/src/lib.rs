@@ -7,6 +7,7 @@ pub mod builds;
 pub mod chat;
 pub mod container;
 pub mod download;
+pub mod events;
 pub mod farm;
 pub mod fault;
 pub mod foreign;

@@ -7,7 +7,8 @@ use std::process::Output;
 use anyhow::{Context, Result, ensure};
 use farm_lab::witness::{BootTime, Content, Heading, Side, SynStream, acceptances};
 use farm_lab::{BUCKETS, FIRST_VIP, FIRST_VIP6, Family, Mode, Place, Status, WEB_MODULE, binaries, shell};
-use farm_tests::farm::{Event, Farm, LIMIT, Service, farmctl_problem, json_lines};
+use farm_tests::events::{Event, json_lines};
+use farm_tests::farm::{Farm, LIMIT, Service, farmctl_problem};
 use farm_tests::load::Load;
 use farm_tests::talk::{Servers, Talk, Talking};
 

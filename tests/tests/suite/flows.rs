@@ -6,7 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use anyhow::{Context, Result, ensure};
 use farm_lab::{FIRST_VIP, FIRST_VIP6, Family, Mode, ModuleStatus, Place, Status, WEB_MODULE, shell};
 use farm_tests::chat::{Chat, Switchboards};
-use farm_tests::farm::{Event, Farm, LIMIT, Service};
+use farm_tests::events::Event;
+use farm_tests::farm::{Farm, LIMIT, Service};
 use farm_tests::inner::Inner;
 use farm_tests::talk::{Servers, Talk, Talking};
 

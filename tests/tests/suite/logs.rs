@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
 use farm_lab::{Mode, Place, binaries};
-use farm_tests::farm::{Event, Farm, LIMIT, farmctl_problem, json_lines};
+use farm_tests::events::{Event, json_lines};
+use farm_tests::farm::{Farm, LIMIT, farmctl_problem};
 
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 const ONE: Place = ALL[0];

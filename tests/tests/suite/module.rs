@@ -5,7 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
 use farm_lab::{Mode, Place, Status, shell};
-use farm_tests::farm::{Event, Farm, LIMIT, farmctl_problem};
+use farm_tests::events::Event;
+use farm_tests::farm::{Farm, LIMIT, farmctl_problem};
 
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 const ONE: Place = ALL[0];

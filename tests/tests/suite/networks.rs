@@ -4,7 +4,8 @@ use anyhow::{Context, Result, ensure};
 use farm_lab::topology::mac_text;
 use farm_lab::witness::BootTime;
 use farm_lab::{FIRST_VIP, Mode, Network, Place, Status, shell};
-use farm_tests::farm::{Event, Farm, LIMIT};
+use farm_tests::events::Event;
+use farm_tests::farm::{Farm, LIMIT};
 use farm_tests::load::Load;
 
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];

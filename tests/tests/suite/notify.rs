@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::{Mode, Place, shell};
-use farm_tests::farm::{Event, Farm, LIMIT};
+use farm_tests::events::Event;
+use farm_tests::farm::{Farm, LIMIT};
 
 const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);

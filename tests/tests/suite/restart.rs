@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use anyhow::{Context, Result, bail, ensure};
 use farm_lab::witness::BootTime;
 use farm_lab::{FIRST_VIP, FIRST_VIP6, Mode, Place, Status, WEB_MODULE, shell};
-use farm_tests::farm::{Event, Farm, LIMIT, Service, farmctl_problem};
+use farm_tests::events::Event;
+use farm_tests::farm::{Farm, LIMIT, Service, farmctl_problem};
 use farm_tests::load::Load;
 use farm_tests::talk::{Servers, Talk, Talking};
 

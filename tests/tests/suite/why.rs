@@ -5,7 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
 use farm_lab::{Mode, Network, Place, WEB_MODULE, shell};
-use farm_tests::farm::{Farm, LIMIT, json_lines};
+use farm_tests::events::json_lines;
+use farm_tests::farm::{Farm, LIMIT};
 use serde_json::Value;
 
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
