@@ -12,7 +12,7 @@ use farm_core::time::{BootTime, Span};
 use farm_core::{Fact, Problem, model};
 use tokio::sync::watch;
 
-use crate::{Denied, Handle, Role, servers_only};
+use crate::{Denied, Handle, Role, Timing, servers_only};
 
 /// A node that has not renewed its lease for this long is shown as unreachable: four renewals of the slowest profile.
 pub const SILENT: Span = Span::millis(1000);
@@ -25,6 +25,7 @@ pub type HeardOf = Arc<dyn Fn(NodeId) -> Option<Heard> + Send + Sync>;
 #[derive(Clone)]
 pub struct Cluster {
     me: NodeId,
+    timing: Timing,
     state: watch::Receiver<Arc<Snapshot>>,
     role: watch::Receiver<Role>,
     trouble: watch::Receiver<Option<Denied>>,
@@ -40,6 +41,7 @@ impl Cluster {
         let (state, role, trouble) = (raft.state(), raft.role(), raft.gate().trouble());
         Self {
             me: raft.me(),
+            timing: raft.timing(),
             state,
             role,
             trouble,
@@ -53,6 +55,12 @@ impl Cluster {
     #[must_use]
     pub fn me(&self) -> NodeId {
         self.me
+    }
+
+    /// The times with which Raft was started on this node.
+    #[must_use]
+    pub fn timing(&self) -> Timing {
+        self.timing
     }
 
     /// The applied state.

@@ -16,10 +16,8 @@ use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-/// Bounds the wait for a dead peer. A live one on the same site answers a SYN within a millisecond.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 /// The wait for a join, which no failover waits for.
-const ADMISSION_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const ADMISSION_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time for the first byte and the TLS handshake, on both sides. It allows for a distant witness and a lost segment.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A connection whose peer vanished without a FIN is given up after this much silence (interval plus timeout).

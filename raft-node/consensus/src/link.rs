@@ -18,8 +18,9 @@ use crate::types::Endpoint;
 
 /// Timeouts in a row after which the next address is tried: one may be a slow disk, three are a dead path.
 const TIMEOUTS_MAX: u32 = 3;
-/// Timeouts do not end a connection that is younger than this, because a handshake may take longer than three heartbeats.
-const YOUNG: Duration = Duration::from_millis(500);
+/// Timeouts do not end a connection that is younger than this many connect timeouts, because a handshake may take longer than
+/// three heartbeats.
+const YOUNG: u32 = 5;
 
 /// A generated client whose calls carry this node's credentials.
 pub type Client = PeerClient<InterceptedService<Channel, Stamp>>;
@@ -126,13 +127,8 @@ impl Link {
     /// Creates an unconnected link to the node `to`, or to any node at `endpoint` if it is `None`.
     #[must_use]
     pub fn new(gate: Gate, to: Option<NodeId>, endpoint: Endpoint) -> Self {
-        let (opened, connect_timeout) = (Instant::now(), dial::CONNECT_TIMEOUT);
+        let (opened, connect_timeout) = (Instant::now(), dial::ADMISSION_CONNECT_TIMEOUT);
         Self { gate, to, endpoint, at: 0, timeouts: 0, opened, connect_timeout, client: None }
-    }
-
-    /// The same link, which waits for `connect_timeout` before it takes an address for unreachable.
-    pub(crate) fn connecting_within(self, connect_timeout: Duration) -> Self {
-        Self { connect_timeout, ..self }
     }
 
     /// This node's credentials.
@@ -140,12 +136,12 @@ impl Link {
         &self.gate
     }
 
-    /// From the next call on the peer is at `endpoint`.
-    pub fn redirect(&mut self, endpoint: &Endpoint) {
+    /// From the next call on the peer is at `endpoint`, and an address counts as unreachable after `connect_timeout`.
+    pub(crate) fn redirect(&mut self, endpoint: &Endpoint, connect_timeout: Duration) {
         if self.endpoint != *endpoint {
-            *self = Self::new(self.gate.clone(), self.to, endpoint.clone())
-                .connecting_within(self.connect_timeout);
+            *self = Self::new(self.gate.clone(), self.to, endpoint.clone());
         }
+        self.connect_timeout = connect_timeout;
     }
 
     /// Makes one call. Must run on a tokio runtime. Cancel-safe: a dropped call leaves the link usable.
@@ -214,7 +210,7 @@ impl Link {
 
     fn timed_out(&mut self) {
         self.timeouts += 1;
-        if self.timeouts >= TIMEOUTS_MAX && self.opened.elapsed() >= YOUNG {
+        if self.timeouts >= TIMEOUTS_MAX && self.opened.elapsed() >= self.connect_timeout * YOUNG {
             self.rotate();
         }
     }

@@ -23,6 +23,7 @@ use crate::link::{CallError, Client, Link};
 use crate::machine::Published;
 use crate::store::DurableIndex;
 use crate::takeover::Overruled;
+use crate::timing::Timing;
 use crate::types::{Endpoint, RaftSnapshot, Types, Vote};
 
 /// Delay between attempts to reach a peer. It is short so that a returning peer is used at once.
@@ -34,9 +35,7 @@ const CHUNK: usize = 256 << 10;
 pub(crate) struct Network {
     pub(crate) me: u64,
     pub(crate) gate: Gate,
-    /// How long an append with entries may take. openraft offers the heartbeat interval, which a slow fsync of the
-    /// follower exceeds; each miss sends all entries again.
-    pub(crate) append_timeout: Duration,
+    pub(crate) timing: Timing,
     /// The state, which has the members' current addresses.
     pub(crate) published: Published,
     /// The nodes in whose name this node votes.
@@ -92,7 +91,7 @@ impl RaftNetworkFactory<Types> for Network {
             target,
             link: Link::new(self.gate.clone(), Some(NodeId(target)), endpoint.clone()),
             joined_at: endpoint.clone(),
-            append_timeout: self.append_timeout,
+            timing: self.timing,
             published: self.published.clone(),
             overruled: self.overruled.clone(),
             matched: self.matched.clone(),
@@ -109,7 +108,7 @@ pub(crate) struct PeerNetwork {
     link: Link,
     /// The peer's addresses when it joined. Raft's membership knows only these.
     joined_at: Endpoint,
-    append_timeout: Duration,
+    timing: Timing,
     published: Published,
     overruled: Overruled,
     matched: Matched,
@@ -126,8 +125,13 @@ impl PeerNetwork {
     {
         let now = self.published.state.borrow().state.nodes.get(&NodeId(self.target)).map(Endpoint::of);
         // Fall back to the original addresses, so that a mistyped one does not cost the quorum needed to correct it.
-        self.link.redirect(&now.unwrap_or_default().or(&self.joined_at));
+        self.link
+            .redirect(&now.unwrap_or_default().or(&self.joined_at), self.call_timing().connect_timeout());
         self.link.call(timeout, call).await
+    }
+
+    fn call_timing(&self) -> Timing {
+        self.timing.or_slower(self.published.state.borrow().state.profile)
     }
 
     fn failed(&self, action: RPCTypes, error: &CallError) -> RPCError<Types> {
@@ -146,6 +150,11 @@ impl PeerNetwork {
     }
 }
 
+/// Ends a call just before openraft cancels it, so that the link counts the timeout. `soft_ttl` is too short for a distant peer.
+fn timeout_of(option: &RPCOption) -> Duration {
+    option.hard_ttl() * 15 / 16
+}
+
 fn malformed(error: WireError) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(&error))
 }
@@ -158,7 +167,8 @@ impl PeerNetwork {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let is_heartbeat = request.entries.is_empty();
-        let timeout = if is_heartbeat { option.soft_ttl() } else { self.append_timeout };
+        // openraft offers the heartbeat interval, which a slow fsync of the follower exceeds; each miss sends all entries again.
+        let timeout = if is_heartbeat { timeout_of(&option) } else { self.call_timing().election_max };
         let (vote, from) = (request.vote, request.prev_log_id.map(|id| id.index));
         let last = request.entries.last().map(|entry| entry.log_id.index).or(from);
         let message = request.to_wire();
@@ -205,7 +215,7 @@ impl PeerNetwork {
         if let Some(link) = self.election_links.lock().remove(&self.target) {
             self.link = link;
         }
-        let answer = self.call(option.soft_ttl(), call).await;
+        let answer = self.call(timeout_of(&option), call).await;
         if pre_vote || answer.is_err() {
             self.election_links.lock().insert(self.target, self.link.clone());
         }
@@ -232,7 +242,7 @@ impl PeerNetwork {
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let chunks = futures::stream::iter(chunks(&vote, snapshot));
-        let call = self.call(option.soft_ttl(), |mut c| async move { c.snapshot(chunks).await });
+        let call = self.call(timeout_of(&option), |mut c| async move { c.snapshot(chunks).await });
         let answer = tokio::select! {
             answer = call => answer,
             closed = cancel => return Err(closed.into()),
@@ -299,7 +309,7 @@ impl RaftNetworkV2<Types> for PeerNetwork {
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let message = request.to_wire();
         let answer =
-            self.call(option.soft_ttl(), |mut c| async move { c.transfer_leader(message).await }).await;
+            self.call(timeout_of(&option), |mut c| async move { c.transfer_leader(message).await }).await;
         let answer = answer.map_err(|e| self.failed(RPCTypes::TransferLeader, &e))?;
         transfer_from_wire(answer, &request).map_err(malformed)
     }

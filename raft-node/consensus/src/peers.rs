@@ -22,7 +22,8 @@ use tokio::runtime;
 use tonic::{Code, Response, Status};
 
 use crate::{
-    Applied, CallError, Caller, Client, Cluster, Endpoint, Gate, Link, PeerHandler, no_leader, servers_only,
+    Applied, CallError, Caller, Client, Cluster, Endpoint, Gate, Link, PeerHandler, Timing, no_leader,
+    servers_only,
 };
 
 /// Timeout for the commit of a forwarded command. After it, the outcome is unknown.
@@ -127,11 +128,11 @@ enum Purpose {
 
 impl Purpose {
     /// A person waits for probes and examinations, and a busy server answers late. Other calls must not wait for a dead one.
-    fn connect_timeout(self) -> Duration {
+    fn connect_timeout(self, timing: Timing) -> Duration {
         if matches!(self, Self::Probe | Self::Examine) {
             Duration::from_secs(1)
         } else {
-            crate::dial::CONNECT_TIMEOUT
+            timing.connect_timeout()
         }
     }
 }
@@ -196,10 +197,11 @@ impl Peers {
         let link = self.link(to);
         let mut link = link.lock().await;
         let now = self.cluster.snapshot().state.nodes.get(&to.0).map(Endpoint::of);
-        link.redirect(&now.unwrap_or_default());
+        let timing = self.cluster.timing().or_slower(self.cluster.snapshot().state.profile);
+        link.redirect(&now.unwrap_or_default(), to.1.connect_timeout(timing));
         // A failover waits for expiry reports, so they stay on its urgent runtime.
         let runtime = (to.1 != Purpose::Expiry).then_some(&self.runtime);
-        let mut answer = pin!(link.call(wait, call));
+        let mut answer = pin!(link.call(wait.max(timing.call_timeout_min()), call));
         poll_fn(|context| {
             let _entered = runtime.map(runtime::Handle::enter);
             answer.as_mut().poll(context)
@@ -210,10 +212,7 @@ impl Peers {
     fn link(&self, to: (NodeId, Purpose)) -> Arc<tokio::sync::Mutex<Link>> {
         // Poisoning is harmless: the map is always consistent.
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-        let link = || {
-            Link::new(self.gate.clone(), Some(to.0), Endpoint::default())
-                .connecting_within(to.1.connect_timeout())
-        };
+        let link = || Link::new(self.gate.clone(), Some(to.0), Endpoint::default());
         let fresh = || Arc::new(tokio::sync::Mutex::new(link()));
         links.entry(to).or_insert_with(fresh).clone()
     }

@@ -54,7 +54,7 @@ pub(crate) async fn start_raft(options: Options) -> Result<Inner, StartError> {
     let network = Network {
         me: options.me.0,
         gate: gate.clone(),
-        append_timeout: timing.election_max,
+        timing,
         published: published.clone(),
         overruled: overruled.clone(),
         matched: Matched::default(),

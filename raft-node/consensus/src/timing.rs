@@ -40,6 +40,30 @@ impl Timing {
         Self { election_min: self.election_max - spread / 8, ..self }
     }
 
+    /// The slower of these times and those of `profile`. Calls follow a slower profile at once, because a distant member must
+    /// be reached before it can be restarted.
+    pub(crate) fn or_slower(self, profile: Profile) -> Self {
+        std::cmp::max_by_key(Self::of(profile), self, |timing| timing.heartbeat)
+    }
+
+    /// Bounds the wait for a dead peer. A live one answers a SYN sooner than a heartbeat.
+    pub(crate) fn connect_timeout(&self) -> Duration {
+        self.heartbeat.max(Duration::from_millis(100))
+    }
+
+    /// The shortest timeout of a call. The first one on a connection takes three round trips: TCP, TLS and the call.
+    pub(crate) fn call_timeout_min(&self) -> Duration {
+        self.heartbeat * 3
+    }
+
+    /// The longest round trip to a member with which a failover works, while leases follow `profile`. openraft discards the
+    /// answer to a heartbeat when the next one is due, and a leader without answers refuses all commands. A fifth of the
+    /// interval is left for processing.
+    #[must_use]
+    pub fn round_trip_max(&self, profile: Profile) -> Duration {
+        self.heartbeat.min(Duration::from_nanos(lease::Timing::of(profile).renewal.0)) * 4 / 5
+    }
+
     /// Timeout for a command or membership change. A failover takes at most three `election_max` (lease, timeout, vote)
     /// and may fail once. The minimum of 2 s allows for a slow disk.
     #[must_use]
@@ -71,7 +95,9 @@ mod tests {
             let [earliest, latest] = [election_max + election_min, election_max * 2]
                 .map(|time| (time.as_secs_f64() * 1_000.0).round());
             let row = page.lines().find(|line| line.starts_with(&format!("| `{name}` |"))).expect("a row");
-            assert!(row.ends_with(&format!("| {earliest}–{latest} ms |")), "{row}: {earliest}–{latest}");
+            let round_trip = Timing::of(profile).round_trip_max(profile).as_millis();
+            let end = format!("| {earliest}–{latest} ms | {round_trip} ms |");
+            assert!(row.ends_with(&end), "{row}: {end}");
             let renewal = lease::Timing::of(profile).renewal.as_millis();
             assert!(row.contains(&format!("` | {renewal} ms |")), "{row}");
             assert_eq!(heartbeat, Duration::from_millis(renewal.max(25)));
