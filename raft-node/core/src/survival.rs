@@ -18,7 +18,12 @@ pub struct View<'a> {
     pub voters: &'a BTreeSet<NodeId>,
     /// Nodes that get answers from too few routers of the tie-break.
     pub deaf: &'a BTreeSet<NodeId>,
+    /// The paths that are too slow for heartbeats.
+    pub slow: &'a SlowPaths,
 }
+
+/// Pairs of a node and a peer whose answers take too long for it.
+pub type SlowPaths = BTreeSet<(NodeId, NodeId)>;
 
 /// What the tie-break would say to a loss.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -109,6 +114,13 @@ impl View<'_> {
                 all
             ));
         }
+        if self.is_quorum_slow(lost) {
+            found.push(fact!(
+                "loss_of_near_voters",
+                "without {who}, the network between the remaining voters is too slow for a failover",
+                who
+            ));
+        }
         if let TieBreak::Unheard(left) = tie_break {
             let name = self.state.name_of(left);
             found.push(fact!("loss_of_routers", "the routers of the tie-break do not answer {name}", name));
@@ -138,6 +150,15 @@ impl View<'_> {
             }
         }
         found
+    }
+
+    /// Whether a quorum is left without `lost`, but no server could lead it, because the answers would be late.
+    fn is_quorum_slow(&self, lost: &BTreeSet<NodeId>) -> bool {
+        let left = &(self.voters & self.present) - lost;
+        let is_quorum = |count: usize| count * 2 > self.voters.len();
+        let near = |leader: NodeId| left.iter().filter(|peer| !self.slow.contains(&(leader, **peer))).count();
+        let servers = self.state.nodes.values().filter(|n| n.role == Role::Server && left.contains(&n.id));
+        is_quorum(left.len()) && servers.map(|n| near(n.id)).max().is_some_and(|most| !is_quorum(most))
     }
 
     /// Whether `module` is a mirror that runs on a lost server, and cannot continue on the other one.
@@ -192,6 +213,9 @@ impl View<'_> {
                 "cure_add_server",
                 "add a second server and a third voter: run farmctl node join PEER there"
             );
+        }
+        if self.is_quorum_slow(nodes) {
+            return "farmctl help network_slow".into();
         }
         if let Some(node) = absent {
             return fact!(

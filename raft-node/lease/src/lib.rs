@@ -11,6 +11,7 @@ pub mod orders;
 pub mod paths;
 mod peer_watch;
 mod queue;
+pub mod round_trips;
 pub mod socket;
 mod thread;
 

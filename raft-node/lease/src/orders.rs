@@ -28,6 +28,7 @@ use tokio::sync::{mpsc as tokio_mpsc, oneshot};
 
 use crate::datagram::RenewalExtras;
 use crate::paths::Paths;
+use crate::round_trips::RoundTrips;
 use crate::{PeerWatch, queue};
 
 /// Orders that may wait: a burst of appended Moves plus a few tables. Senders block beyond it.
@@ -171,6 +172,8 @@ pub struct LeaseReadings {
     pub refused: AtomicU64,
     /// The networks on which datagrams of each peer arrive.
     pub paths: Paths,
+    /// How long the electors take to answer.
+    pub round_trips: RoundTrips,
 }
 
 impl Default for LeaseReadings {
@@ -183,6 +186,7 @@ impl Default for LeaseReadings {
             grants: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             paths: Paths::default(),
+            round_trips: RoundTrips::default(),
         }
     }
 }

@@ -492,6 +492,7 @@ impl LeaseThread {
         let Some(Machines { holder, .. }) = &mut self.machines else { return };
         let answered = holder.sent_at(grant);
         if let Some(sent) = answered {
+            self.end.readings.round_trips.answered(grant.elector, sent, now());
             let last = self.contacts.entry(grant.elector).or_default();
             let is_news = sent > *last;
             *last = sent.max(*last);

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use farm_auth::Credentials;
+use farm_consensus::Cluster;
 use farm_core::apply::LEVEL;
-use farm_core::id::{Incarnation, NodeId};
+use farm_core::id::Incarnation;
 use farm_core::model::ModuleName;
 use farm_core::notice::Open;
 use farm_core::time::BootTime;
@@ -16,7 +17,7 @@ use farm_traffic::HostView;
 use farm_wire::Wire;
 
 use crate::failover::prober::ProbeResults;
-use crate::health::TrafficHistory;
+use crate::health::{TrafficHistory, slow_paths};
 use crate::membership::keys::SavedRoster;
 use crate::operations::console::Console;
 use crate::operations::notify::Notified;
@@ -40,8 +41,8 @@ pub struct SelfReport {
     pub probes: Arc<ProbeResults>,
     /// Measures the free disk space.
     pub disk: Gauge,
-    /// This node.
-    pub me: NodeId,
+    /// What this node knows of its cluster.
+    pub cluster: Cluster,
     /// Its keys.
     pub credentials: Credentials,
     /// The roster on its disk.
@@ -62,7 +63,7 @@ impl SelfReport {
         };
         let probes = self.probes.get();
         let key = self.credentials.key().public();
-        let key_proof = self.credentials.secret().map(|secret| secret.key_proof(self.me, &key));
+        let key_proof = self.credentials.secret().map(|secret| secret.key_proof(self.cluster.me(), &key));
         v1::LookResponse {
             lease_left_ms: BootTime(self.lease.deadline()).since(farm_lease::now()).as_millis(),
             filter_ok: self.host.sound(),
@@ -87,6 +88,7 @@ impl SelfReport {
             services: Some(self.probes.services()),
             traffic: self.traffic.recent(),
             certificate: self.console.certificate_warning(),
+            slow_paths: slow_paths::own(&self.cluster, &self.lease),
         }
     }
 }

@@ -141,7 +141,8 @@ impl PeerHandler for PeerApi {
         _: v1::ConnectionsRequest,
     ) -> Result<v1::ConnectionsResponse, Status> {
         let (host, snapshot) = (&self.report.host, self.snapshot());
-        let counted = host.spreads.recount(self.report.me, snapshot, &host.socketless).await.into_iter();
+        let counted =
+            host.spreads.recount(self.report.cluster.me(), snapshot, &host.socketless).await.into_iter();
         let modules =
             counted.map(|(name, spread)| v1::ModuleSockets { module: name.0, sockets: spread.connections });
         Ok(v1::ConnectionsResponse { modules: modules.collect() })
@@ -179,7 +180,7 @@ impl PeerHandler for PeerApi {
         let caller = from.node.ok_or_else(|| Status::invalid_argument("unknown caller"))?;
         let snapshot = self.snapshot();
         let answered =
-            try_service(&self.report.host, &snapshot.state, self.report.me, caller, &request).await;
+            try_service(&self.report.host, &snapshot.state, self.report.cluster.me(), caller, &request).await;
         Ok(v1::TryServiceResponse { answered })
     }
 
@@ -227,7 +228,8 @@ impl PeerHandler for PeerApi {
     ) -> Result<v1::PeerFirewallResponse, Status> {
         let (snapshot, Collector { config, doctor, .. }) = (self.snapshot(), &self.collector);
         let vault = self.report.credentials.vault();
-        let firewall = Firewall::find(config, &snapshot.state, &vault, self.report.me, &request.module);
+        let firewall =
+            Firewall::find(config, &snapshot.state, &vault, self.report.cluster.me(), &request.module);
         let (done, blocked) = if request.open {
             (async { firewall.await?.open().await }.await, Vec::new())
         } else {
@@ -295,7 +297,7 @@ impl PeerApi {
     /// The URL at which users on other machines can log in.
     fn console(&self) -> Option<String> {
         let config = &self.collector.config;
-        let at = page_address(&self.snapshot().state, self.report.me, &self.report.console)?;
+        let at = page_address(&self.snapshot().state, self.report.cluster.me(), &self.report.console)?;
         (config.role == Role::Server && !at.ip().is_loopback()).then(|| format!("https://{at}/"))
     }
 

@@ -24,7 +24,8 @@ pub(super) async fn check(handles: &Handles) -> v1::ClusterCheckResponse {
     let silent = |node: &v1::NodeStatus, ip: IpAddr| node.silent_routers.contains(&ip.to_string());
     let decides = |node: &v1::NodeStatus, t: &TieBreak| t.decides_where(|router| !silent(node, router));
     let deaf = nodes_where(&|node| snapshot.state.tie_break.as_ref().is_some_and(|t| !decides(node, t)));
-    let view = View { state: &snapshot.state, present: &present, voters: &voters, deaf: &deaf };
+    let slow = &handles.health.slow_paths().await;
+    let view = View { state: &snapshot.state, present: &present, voters: &voters, deaf: &deaf, slow };
     let losses = losses(&view).into_iter().map(|loss| wire(loss, &view)).collect();
     let (notes, coded_notes) = sentences(notes(&view));
     v1::ClusterCheckResponse { losses, notes, coded_notes }

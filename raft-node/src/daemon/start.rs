@@ -136,7 +136,7 @@ impl Member {
             told: h.notifier.told.clone(),
             probes: probes.clone(),
             disk: setup.store.gauge(),
-            me: raft.me(),
+            cluster: h.cluster.clone(),
             credentials: h.credentials.clone(),
             roster: roster.clone(),
             traffic: h.traffic.clone(),

@@ -14,6 +14,7 @@ pub mod reach;
 mod recommendations;
 mod restarts;
 mod services;
+pub(crate) mod slow_paths;
 pub mod status;
 mod traffic;
 
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use conditions::ConditionHistory;
 use farm_consensus::{Cluster, Peers};
+use farm_core::survival::SlowPaths;
 use farm_lease::LeaseHandle;
 use farm_proto::v1;
 use farm_traffic::HostView;
@@ -88,6 +90,11 @@ impl Health {
         let status = self.status().await;
         let incident = incidents::recent(self, &status).await;
         v1::StatusResponse { incident, ..status }
+    }
+
+    /// The paths that are too slow for a failover. It asks every node that responds.
+    pub async fn slow_paths(&self) -> SlowPaths {
+        slow_paths::pairs(status::fetch_reports(self, &self.cluster.snapshot().state).await.iter())
     }
 
     /// Explains an incident from the records of all nodes.

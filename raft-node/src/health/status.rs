@@ -19,13 +19,13 @@ use farm_wire::{Wire, maintenance_to_wire};
 use futures::future::join_all;
 
 use super::reach::{self, Reached};
-use super::{Health, applications, mirrors, restarts, services};
+use super::{Health, applications, mirrors, restarts, services, slow_paths};
 
 /// Each node's response to the peer call `Look`.
 pub(crate) type NodeReports = BTreeMap<NodeId, v1::LookResponse>;
 
 /// Queries all nodes concurrently, except those that are known to be unreachable.
-async fn fetch_reports(health: &Health, state: &ClusterState) -> NodeReports {
+pub(super) async fn fetch_reports(health: &Health, state: &ClusterState) -> NodeReports {
     let silent = |id: &NodeId| matches!(health.cluster.absence(*id), Some(Absence::Silent(_)));
     let asked =
         state.nodes.keys().filter(|id| !silent(id)).map(|id| async { (*id, health.peers.look(*id).await) });
@@ -247,6 +247,7 @@ pub(crate) fn reported(state: &ClusterState, reports: &NodeReports, reach: &Reac
         .chain(unfinished)
         .chain(hosts)
         .chain(services::conditions(state, reports, reach))
+        .chain(slow_paths::condition(state, reports.iter()))
         .collect()
 }
 

@@ -2,6 +2,8 @@
 
 pub mod clients;
 pub mod defect;
+#[cfg(test)]
+mod distance_test;
 pub mod faults;
 pub mod history;
 pub mod layout;

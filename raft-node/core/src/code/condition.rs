@@ -136,6 +136,7 @@ codes! {
     MirrorSpaceLow = "mirror_space_low" => yellow("The volume of {name} is nearly full", "Le volume de {name} est presque plein");
     MirrorVersionsDiffer = "mirror_versions_differ" => yellow("The servers of {name} have different versions", "Les serveurs de {name} ont des versions différentes");
     NetworkLost = "network_lost" => yellow("The network {name} has a fault", "Le réseau {name} est perturbé");
+    NetworkSlow = "network_slow" => yellow("The network is too slow for a failover", "Le réseau est trop lent pour un basculement");
     NoFilter = "no_filter" => red("{name} has no filter", "{name} n’a pas de filtre").fails(Fails::Server);
     NoLeader = "no_leader" => red("The farm has no leader", "La ferme n’a pas de leader").symptom();
     NoLease = "no_lease" => red("{name} accepts no clients", "{name} n’accepte aucun client").fails(Fails::Server);

@@ -533,7 +533,8 @@ fn predictions_count_on_the_secondary_only_while_it_is_fresh() {
     let mut state = running();
     let (primary, secondary, all) = (id(&state, A), id(&state, B), state.nodes.keys().copied().collect());
     for is_fresh in [true, false] {
-        let view = survival::View { state: &state, present: &all, voters: &all, deaf: &[].into() };
+        let view =
+            survival::View { state: &state, present: &all, voters: &all, deaf: &[].into(), slow: &[].into() };
         let survives = [primary, secondary].map(|lost| view.without(&[lost].into(), &"it".into()).is_empty());
         assert_eq!(survives, [is_fresh, true]);
         let view = drill::View { state: &state, present: &all, voters: &all, open: &[], loops_left: None };

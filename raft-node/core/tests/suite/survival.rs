@@ -6,7 +6,7 @@ use farm_core::electors::Electors;
 use farm_core::id::NodeId;
 use farm_core::model::Profile;
 use farm_core::state::ClusterState;
-use farm_core::survival::{Loss, Lost, View, losses, notes};
+use farm_core::survival::{Loss, Lost, SlowPaths, View, losses, notes};
 use farm_core::tiebreak::decide::Kind;
 use farm_core::tiebreak::{SelfTest, TieBreak};
 use farm_core::time::UnixTime;
@@ -19,13 +19,14 @@ struct Case {
     present: BTreeSet<NodeId>,
     voters: BTreeSet<NodeId>,
     deaf: BTreeSet<NodeId>,
+    slow: SlowPaths,
 }
 
 impl Case {
     fn of(servers: u8, witnesses: u8, rooms: &[&str]) -> Self {
         let state = settled(servers, witnesses, rooms, 4);
         let all: BTreeSet<NodeId> = state.nodes.keys().copied().collect();
-        Self { state, present: all.clone(), voters: all, deaf: BTreeSet::new() }
+        Self { state, present: all.clone(), voters: all, deaf: BTreeSet::new(), slow: SlowPaths::new() }
     }
 
     fn nth(&self, n: usize) -> NodeId {
@@ -33,7 +34,13 @@ impl Case {
     }
 
     fn view(&self) -> View<'_> {
-        View { state: &self.state, present: &self.present, voters: &self.voters, deaf: &self.deaf }
+        View {
+            state: &self.state,
+            present: &self.present,
+            voters: &self.voters,
+            deaf: &self.deaf,
+            slow: &self.slow,
+        }
     }
 
     /// The losses that end the service.
@@ -91,6 +98,22 @@ fn a_router_lets_either_of_two_servers_go_on_and_no_witness_serve() {
         tie_break.rehearsed.as_mut().expect("set above").nodes.pop_last();
     }
     assert_eq!(new.fatal().len(), 2, "one has not taken part");
+}
+
+#[test]
+fn a_distant_voter_cannot_complete_a_quorum() {
+    let fatal = |servers: u8, witnesses: u8, slow: &[(usize, usize)]| {
+        let mut case = Case::of(servers, witnesses, &[]);
+        case.slow = slow.iter().map(|(from, to)| (case.nth(*from), case.nth(*to))).collect();
+        let fatal = case.fatal();
+        assert!(fatal.iter().all(|loss| loss.cure.contains("network_slow")), "{fatal:?}");
+        let is_fatal = |n: &usize| fatal.iter().any(|loss| loss.lost == Lost::Node(case.nth(*n)));
+        (1..=case.state.nodes.len()).filter(is_fatal).collect::<Vec<usize>>()
+    };
+    assert_eq!(fatal(2, 1, &[(1, 3), (2, 3)]), [1, 2]);
+    assert_eq!(fatal(2, 1, &[(1, 3)]), [2]);
+    assert_eq!(fatal(3, 0, &[(1, 2), (2, 1)]), [3]);
+    assert!(fatal(4, 1, &[(1, 5), (2, 5), (3, 5), (4, 5)]).is_empty());
 }
 
 #[test]
