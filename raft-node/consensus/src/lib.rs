@@ -19,6 +19,7 @@ mod denied;
 mod dial;
 mod founded;
 mod gate;
+mod heartbeats;
 mod held;
 mod hooks;
 mod link;

@@ -136,6 +136,11 @@ impl Link {
         &self.gate
     }
 
+    /// Whether the next call opens a new connection.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.client.is_none()
+    }
+
     /// From the next call on the peer is at `endpoint`, and an address counts as unreachable after `connect_timeout`.
     pub(crate) fn redirect(&mut self, endpoint: &Endpoint, connect_timeout: Duration) {
         if self.endpoint != *endpoint {

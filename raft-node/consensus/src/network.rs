@@ -9,6 +9,7 @@ use std::time::Duration;
 use farm_core::id::NodeId;
 use farm_proto::v1;
 use farm_wire::WireError;
+use futures::FutureExt;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory};
@@ -19,6 +20,7 @@ use openraft::raft::{
 
 use crate::codec::{RaftWire, transfer_from_wire};
 use crate::gate::Gate;
+use crate::heartbeats::Heartbeats;
 use crate::link::{CallError, Client, Link};
 use crate::machine::Published;
 use crate::store::DurableIndex;
@@ -97,7 +99,13 @@ impl RaftNetworkFactory<Types> for Network {
             matched: self.matched.clone(),
             election_links: self.election_links.clone(),
             durable_index: self.durable_index.clone(),
+            heartbeats: None,
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, endpoint: &Endpoint) -> PeerNetwork {
+        let heartbeats = Some(Arc::new(Heartbeats::new(self.timing.election_max).into()));
+        PeerNetwork { heartbeats, ..self.new_client(target, endpoint).await }
     }
 }
 
@@ -114,7 +122,11 @@ pub(crate) struct PeerNetwork {
     matched: Matched,
     election_links: ElectionLinks,
     durable_index: DurableIndex,
+    /// Only on the connection for heartbeats. Elsewhere an answer reports progress, and must belong to its request.
+    heartbeats: Option<Arc<tokio::sync::Mutex<Heartbeats<AppendResult>>>>,
 }
+
+type AppendResult = Result<tonic::Response<v1::AppendResponse>, tonic::Status>;
 
 impl PeerNetwork {
     /// Calls the peer at its current address.
@@ -161,18 +173,34 @@ fn malformed(error: WireError) -> RPCError<Types> {
 
 /// Requests that are sent over the network.
 impl PeerNetwork {
+    async fn call_append(
+        &mut self,
+        message: v1::AppendRequest,
+        option: &RPCOption,
+    ) -> Result<v1::AppendResponse, CallError> {
+        let append = |mut c: Client| async move { c.append(message).await };
+        let Some(heartbeats) = self.heartbeats.clone() else {
+            // openraft offers the heartbeat interval, which a slow fsync of the follower exceeds; each miss sends all entries
+            // again.
+            return self.call(self.call_timing().election_max, append).await;
+        };
+        let mut heartbeats = heartbeats.lock().await;
+        if self.link.is_closed() {
+            // An error of the last connection would also end the next one.
+            heartbeats.clear();
+        }
+        let deadline = tokio::time::Instant::now() + timeout_of(option);
+        self.call(timeout_of(option), |c| heartbeats.answer(append(c).boxed(), deadline)).await
+    }
+
     async fn send_append(
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let is_heartbeat = request.entries.is_empty();
-        // openraft offers the heartbeat interval, which a slow fsync of the follower exceeds; each miss sends all entries again.
-        let timeout = if is_heartbeat { timeout_of(&option) } else { self.call_timing().election_max };
         let (vote, from) = (request.vote, request.prev_log_id.map(|id| id.index));
         let last = request.entries.last().map(|entry| entry.log_id.index).or(from);
-        let message = request.to_wire();
-        let answer = self.call(timeout, |mut c| async move { c.append(message).await }).await;
+        let answer = self.call_append(request.to_wire(), &option).await;
         let answer = answer.map_err(|e| self.failed(RPCTypes::AppendEntries, &e))?;
         self.link.gate().note_contact();
         if self.link.gate().is_muted() {

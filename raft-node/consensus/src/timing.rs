@@ -46,9 +46,9 @@ impl Timing {
         std::cmp::max_by_key(Self::of(profile), self, |timing| timing.heartbeat)
     }
 
-    /// Bounds the wait for a dead peer. A live one answers a SYN sooner than a heartbeat.
+    /// Bounds the wait for a dead peer. It ends before a vote times out, so that the next vote tries another address.
     pub(crate) fn connect_timeout(&self) -> Duration {
-        self.heartbeat.max(Duration::from_millis(100))
+        (self.heartbeat * 7 / 4).max(Duration::from_millis(100))
     }
 
     /// The shortest timeout of a call. The first one on a connection takes three round trips: TCP, TLS and the call.
@@ -56,9 +56,8 @@ impl Timing {
         self.heartbeat * 3
     }
 
-    /// The longest round trip to a member with which a failover works, while leases follow `profile`. openraft discards the
-    /// answer to a heartbeat when the next one is due, and a leader without answers refuses all commands. A fifth of the
-    /// interval is left for processing.
+    /// The longest supported round trip to a member, while leases follow `profile`. An election fails unless a vote is stored
+    /// and answered within `election_min`. More than half of that time is left for the disk and for jitter.
     #[must_use]
     pub fn round_trip_max(&self, profile: Profile) -> Duration {
         self.heartbeat.min(Duration::from_nanos(lease::Timing::of(profile).renewal.0)) * 4 / 5
