@@ -18,4 +18,4 @@ pub use finding::{Finding, Level, summary};
 pub use firewall::{Arrival, Manager, Packet, Protocol, Purpose, Ruling, ServiceRules, ruling};
 pub use judge::{judge, readable_module};
 pub use nodes::{Answered, Node, across};
-pub use probe::{Peer, carried, chains_to_open, look, port_open, service_rules};
+pub use probe::{Peer, carried, chains_to_open, look, port_open, round_trip, service_rules};

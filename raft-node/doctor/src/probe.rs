@@ -10,7 +10,7 @@ use farm_core::{Fact, fact};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-pub use network::{Peer, carried, chains_to_open, port_open, service_rules};
+pub use network::{Peer, carried, chains_to_open, port_open, round_trip, service_rules};
 
 use crate::{Facts, Link, Looked, Pair, Plan, measure};
 

@@ -19,6 +19,7 @@ use tonic::Status;
 
 use super::refuse::{self, invalid, status};
 use crate::handles::Handles;
+use crate::health::slow_paths;
 
 /// How long an address probe waits for a holder's answer: a few round trips of a busy LAN (RFC 5227 §1.1 waits 1 s per probe).
 const PROBE_WAIT: Duration = Duration::from_millis(500);
@@ -294,6 +295,8 @@ pub(super) async fn profile_set(
     request: v1::ProfileSetRequest,
 ) -> Result<v1::Done, Status> {
     let profile = parsed(Profile::from_wire(request.profile), "farmctl cluster profile fast")?;
+    slow_paths::check_profile(&handles.cluster.snapshot().state, &handles.lease, profile)
+        .map_err(|problem| refuse::refused(&problem))?;
     propose(handles, Body::ProfileSet(profile)).await
 }
 

@@ -37,6 +37,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 use self::start::{Member, MemberId, Setup};
 use crate::config::{Config, DEFAULT_PEER_PORT};
 use crate::handles::{Handles, Lifecycle};
+use crate::health::slow_paths;
 use crate::membership::copies::{Displaced, machine_hash};
 use crate::membership::join::{Join, JoinCause, bad_answer};
 use crate::membership::program::Program;
@@ -150,14 +151,14 @@ impl Daemon {
     }
 
     /// Joins the cluster of `peer` under `name`. `former` is the previous id of a node that rejoins automatically,
-    /// otherwise 0.
+    /// otherwise 0. Also returns the profile of the cluster.
     async fn join_as(
         self: &Arc<Self>,
         name: &str,
         peer: SocketAddr,
         former: NodeId,
         cause: JoinCause,
-    ) -> Result<v1::JoinClusterResponse, Problem> {
+    ) -> Result<(v1::JoinClusterResponse, Profile), Problem> {
         let _guard = self.changing.lock().await;
         self.ensure_not_member()?;
         // Check that this node can start before the cluster counts it as a member.
@@ -179,7 +180,8 @@ impl Daemon {
         let profile = Profile::from_wire(answer.profile).map_err(|e| malformed(&e))?;
         let timing = Some(farm_consensus::Timing::of(profile));
         self.start(store, member_id, &node, generation.unwrap_or_default(), timing).await?;
-        Ok(v1::JoinClusterResponse { node: answer.node, cluster: answer.cluster, name: answer.cluster_name })
+        let v1::JoinResponse { node, cluster, cluster_name: name, .. } = answer;
+        Ok((v1::JoinClusterResponse { node, cluster, name }, profile))
     }
 
     /// Hands the buckets over and stops.
@@ -476,13 +478,15 @@ impl Lifecycle for Daemon {
         } else {
             JoinCause::Invited(request.token.parse()?)
         };
-        let joined = self.join_as(&self.config.name, parse_peer(&request.peer)?, NodeId(0), cause).await?;
+        let peer = parse_peer(&request.peer)?;
+        let (joined, profile) = self.join_as(&self.config.name, peer, NodeId(0), cause).await?;
         if let Some(member) = self.member() {
             // A script uses this node next. Until it has the log, it refuses readers and takes the cluster for not founded.
             let mut states = member.handles.cluster.states();
             let known = states.wait_for(|s| s.state.access_on(NodeId(joined.node)).is_some());
             if tokio::time::timeout(FIRST_STATE_TIMEOUT, known).await.is_err() {
                 tracing::warn!("this node has joined, but has not received the log yet");
+                slow_paths::check_join(peer, profile).await?;
             }
         }
         Ok(joined)

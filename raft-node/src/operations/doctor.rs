@@ -10,7 +10,7 @@ use farm_auth::Credentials;
 use farm_core::fact;
 use farm_core::id::NodeId;
 use farm_core::lease::Timing;
-use farm_core::model::{Mode, Node, Role};
+use farm_core::model::{Mode, Node, Profile, Role};
 use farm_core::reach::{Reach, Reachability, judge};
 use farm_core::state::{ClusterState, Snapshot};
 use farm_core::time::Span;
@@ -27,6 +27,7 @@ use tokio::sync::watch;
 
 use super::mirrors::{engine_findings, selinux_findings};
 use crate::config::{self, Config, XdpMode};
+use crate::health::slow_paths;
 
 /// The verdicts that count flooded frames: those for a virtual IP that every node receives.
 const FLOODED: [&str; 4] = ["accept_owner", "accept_socket", "not_owner", "no_owner"];
@@ -74,6 +75,8 @@ impl Doctor {
         facts.pairs = join_all(peers.iter().map(|(id, peer)| self.pair(*id, peer, &sealer, &facts))).await;
         facts.clients = self.clients(&state, self.accepted().saturating_sub(accepted), timing.silence());
         let mut findings = farm_doctor::judge(&facts);
+        let distant = join_all(facts.pairs.iter().map(|pair| distance(pair, state.profile))).await;
+        findings.extend(distant.into_iter().flatten());
         findings.extend(self.module_files(&state));
         let (vault, name) = (self.credentials.vault(), state.name_of(self.me));
         findings.extend(engine_findings(&vault, &state, &name).await);
@@ -193,6 +196,13 @@ impl Doctor {
         tokio::time::sleep(FLOOD_WINDOW).await;
         Some(count()?.saturating_sub(before))
     }
+}
+
+/// Warns of a peer that is too far away for `profile`, even if it never became an elector.
+async fn distance(pair: &Pair, profile: Profile) -> Option<Finding> {
+    let open = (pair.peer_port == Ok(Ok(()))).then_some(SocketAddr::new(pair.ip, pair.ports.peer))?;
+    let slow = slow_paths::check(&pair.peer, farm_doctor::round_trip(open).await?, profile).err()?;
+    Some(Finding::new("round_trip", Level::Warning, pair.network.as_str(), slow.observed(), slow.cure))
 }
 
 /// Derives the checks to run from `config`.

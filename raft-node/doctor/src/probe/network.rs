@@ -1,15 +1,16 @@
 //! Rules, MTUs, and the way to another node.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use farm_core::service::Refused;
 use farm_core::{Fact, fact};
 use farm_host::check::{self, Finding, Host, Target};
 use farm_host::{Netlink, links};
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -25,6 +26,8 @@ const PING: Duration = Duration::from_millis(300);
 const TRIES: usize = 2;
 /// A connection is made by then, also where one attempt is lost (a second).
 const CONNECT: Duration = Duration::from_millis(1500);
+/// A busy machine delays some handshakes.
+const HANDSHAKES: usize = 5;
 /// What every link carries: the least MTU of IPv6 (RFC 8200 §5). IPv4 is asked for no less.
 const LEAST: u16 = 1280;
 
@@ -51,6 +54,17 @@ pub async fn port_open(ip: IpAddr, port: u16) -> Looked<Result<(), Fact>> {
         Finding::Bad(why) => Ok(Err(why)),
         Finding::Unknown(why) => Err(why),
     }
+}
+
+/// The shortest time that a TCP handshake with `to` takes; `None` if one fails.
+pub async fn round_trip(to: SocketAddr) -> Option<Duration> {
+    let mut shortest = CONNECT;
+    for _ in 0..HANDSHAKES {
+        let began = Instant::now();
+        timeout(CONNECT, TcpStream::connect(to)).await.ok()?.ok()?;
+        shortest = shortest.min(began.elapsed());
+    }
+    Some(shortest)
 }
 
 /// The longest packet, up to `mtu`, that comes to `ip` and back in one piece; 0: none does.
