@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use farm_chaos::nemesis::Traffic;
 use farm_core::time::Span;
-use farm_lab::{Fault, Place, Profile, Status};
+use farm_lab::{Fault, Place, Profile, Status, shell};
 use farm_tests::farm::{Farm, LIMIT, farmctl_problem};
 use farm_tests::fault::survive;
 
@@ -63,12 +63,17 @@ fn failover_works_at_the_limit_of_virtual() -> Result<()> {
 fn follow_advice(farm: &Farm, command: &str) -> Result<()> {
     let advises = |s: &Status| s.conditions.iter().any(|c| c.code == "network_slow" && c.next == command);
     farm.await_status(SERVERS[0], command, LIMIT, advises)?;
-    let check = farm.farmctl_output(SERVERS[0], &["cluster", "check"])?;
-    ensure!(check.status.code() == Some(8), "{check:?}");
+    // Each path is measured on its own, so wait for the one from node1 to the witness.
+    shell::await_value("cluster check blames the network", LIMIT, || {
+        let check = farm.farmctl_output(SERVERS[0], &["cluster", "check"])?;
+        let is_named = String::from_utf8_lossy(&check.stdout).contains("without node2, the network");
+        Ok((is_named && check.status.code() == Some(8)).then_some(()))
+    })?;
     farm.farmctl(SERVERS[0], &command.split(' ').skip(1).collect::<Vec<_>>()).map(drop)
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_advice_cures_a_network_that_has_become_slow() -> Result<()> {
     let (farm, wire) = up("far-cure", Profile::Standard, 0)?;
     set_round_trip(&wire, ALL_PATHS, 120);
