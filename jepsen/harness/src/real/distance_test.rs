@@ -76,8 +76,11 @@ fn follow_advice(farm: &Farm, command: &str) -> Result<()> {
 #[ignore = "slow"]
 fn the_advice_cures_a_network_that_has_become_slow() -> Result<()> {
     let (farm, wire) = up("far-cure", Profile::Standard, 0)?;
+    let before = farm.status(SERVERS[0])?.term;
     set_round_trip(&wire, ALL_PATHS, 120);
     follow_advice(&farm, "farmctl cluster profile virtual")?;
+    let after = farm.status(SERVERS[0])?.term;
+    ensure!(after == before, "the delay caused elections: term {before}, then {after}");
     farm.refuses(SERVERS[0], &["cluster", "profile", "fast"], "network_slow")?;
     follow_advice(&farm, "farmctl node restart --all")?;
     survive(&farm, farm.leader_among(&SERVERS)?, Place::Client, Fault::Cut).map(drop)
