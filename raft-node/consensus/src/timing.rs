@@ -46,7 +46,7 @@ impl Timing {
         std::cmp::max_by_key(Self::of(profile), self, |timing| timing.heartbeat)
     }
 
-    /// Bounds the wait for a dead peer. It ends before a vote times out, so that the next vote tries another address.
+    /// Bounds the wait for a dead peer. In the slower profiles it ends before a vote times out, so the next tries another address.
     pub(crate) fn connect_timeout(&self) -> Duration {
         (self.heartbeat * 7 / 4).max(Duration::from_millis(100))
     }

@@ -82,7 +82,7 @@ impl Health {
 
     /// The status of the cluster. It asks every node that responds.
     pub async fn status(&self) -> v1::StatusResponse {
-        status::of(self).await
+        status::of(self).await.0
     }
 
     /// The status with the current or last incident, for clients.
@@ -92,9 +92,10 @@ impl Health {
         v1::StatusResponse { incident, ..status }
     }
 
-    /// The paths that are too slow for a failover. It asks every node that responds.
-    pub async fn slow_paths(&self) -> SlowPaths {
-        slow_paths::pairs(status::fetch_reports(self, &self.cluster.snapshot().state).await.iter())
+    /// The status, and the paths that are too slow for a failover.
+    pub async fn status_with_slow_paths(&self) -> (v1::StatusResponse, SlowPaths) {
+        let (status, reports) = status::of(self).await;
+        (status, slow_paths::pairs(&reports))
     }
 
     /// Explains an incident from the records of all nodes.

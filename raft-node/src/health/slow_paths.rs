@@ -14,8 +14,7 @@ use farm_core::{Problem, fact};
 use farm_lease::LeaseHandle;
 use farm_proto::v1;
 
-/// The report of one node.
-type Report<'a> = (&'a NodeId, &'a v1::LookResponse);
+use super::status::NodeReports;
 
 fn allowed_by(profile: Profile) -> Duration {
     Timing::of(profile).round_trip_max(profile)
@@ -81,20 +80,17 @@ pub(crate) fn own(cluster: &Cluster, lease: &LeaseHandle) -> Vec<v1::SlowPath> {
     paths.filter(|path| path.round_trip_ms > limit_ms).collect()
 }
 
-fn reported<'a>(reports: impl Iterator<Item = Report<'a>>) -> impl Iterator<Item = (NodeId, v1::SlowPath)> {
-    reports.flat_map(|(from, look)| look.slow_paths.iter().map(|path| (*from, *path)))
+fn reported(reports: &NodeReports) -> impl Iterator<Item = (NodeId, v1::SlowPath)> {
+    reports.iter().flat_map(|(from, look)| look.slow_paths.iter().map(|path| (*from, *path)))
 }
 
 /// The ends of all slow paths in `reports`.
-pub(super) fn pairs<'a>(reports: impl Iterator<Item = Report<'a>>) -> SlowPaths {
+pub(super) fn pairs(reports: &NodeReports) -> SlowPaths {
     reported(reports).map(|(from, path)| (from, NodeId(path.node))).collect()
 }
 
 /// Names only the slowest path, because one distant node makes all of its paths slow, in both directions.
-pub(super) fn condition<'a>(
-    state: &ClusterState,
-    reports: impl Iterator<Item = Report<'a>>,
-) -> Option<v1::Condition> {
+pub(super) fn condition(state: &ClusterState, reports: &NodeReports) -> Option<v1::Condition> {
     let paths = reported(reports).filter(|(_, path)| state.nodes.contains_key(&NodeId(path.node)));
     let (from, path) = paths.max_by_key(|(_, path)| path.round_trip_ms)?;
     let cause = fact!(

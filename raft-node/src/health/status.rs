@@ -25,7 +25,7 @@ use super::{Health, applications, mirrors, restarts, services, slow_paths};
 pub(crate) type NodeReports = BTreeMap<NodeId, v1::LookResponse>;
 
 /// Queries all nodes concurrently, except those that are known to be unreachable.
-pub(super) async fn fetch_reports(health: &Health, state: &ClusterState) -> NodeReports {
+async fn fetch_reports(health: &Health, state: &ClusterState) -> NodeReports {
     let silent = |id: &NodeId| matches!(health.cluster.absence(*id), Some(Absence::Silent(_)));
     let asked =
         state.nodes.keys().filter(|id| !silent(id)).map(|id| async { (*id, health.peers.look(*id).await) });
@@ -33,8 +33,8 @@ pub(super) async fn fetch_reports(health: &Health, state: &ClusterState) -> Node
 }
 
 /// Builds the status. The state is read before the nodes are queried, so their reports reflect every change that it shows as
-/// complete.
-pub(super) async fn of(health: &Health) -> v1::StatusResponse {
+/// complete. Also returns the reports.
+pub(super) async fn of(health: &Health) -> (v1::StatusResponse, NodeReports) {
     let snapshot = health.cluster.snapshot();
     let state = &snapshot.state;
     let reports = fetch_reports(health, state).await;
@@ -69,7 +69,7 @@ pub(super) async fn of(health: &Health) -> v1::StatusResponse {
         incident: None,
     };
     status.colour = farm_view::Open::colour(&status).into();
-    status
+    (status, reports)
 }
 
 /// The conditions of the status, without the cost of the rest.
@@ -247,7 +247,7 @@ pub(crate) fn reported(state: &ClusterState, reports: &NodeReports, reach: &Reac
         .chain(unfinished)
         .chain(hosts)
         .chain(services::conditions(state, reports, reach))
-        .chain(slow_paths::condition(state, reports.iter()))
+        .chain(slow_paths::condition(state, reports))
         .collect()
 }
 
