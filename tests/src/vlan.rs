@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use farm_dataplane::realtime;
 use farm_lab::shell::uninterrupted;
 use farm_lab::topology::mac_text;
 use farm_lab::{Lab, Network, Place, shell};
@@ -131,6 +132,8 @@ fn carry(
 ) -> JoinHandle<()> {
     let stop = Arc::clone(stop);
     std::thread::spawn(move || {
+        // The daemons probe each other with real-time priority. If frames wait for a processor here, a node loses its clients.
+        realtime::prefer();
         let mut frame = [0; FRAME];
         while !stop.load(Ordering::Relaxed) {
             match from.receive(&mut frame) {
