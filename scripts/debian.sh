@@ -13,7 +13,7 @@ packages=systemd-sysv,dbus,linux-image-amd64,initramfs-tools,openssh-server,ipro
 [ "$release" != bookworm ] || packages+=,libpam-systemd,ufw,firewalld,rpm,python3-apt
 [[ $release != *-mirror ]] || packages=drbd-utils,mdadm,tcpdump,e2fsprogs,acl,attr,postgresql,mariadb-server,samba,smbclient,qemu-system-x86,qemu-utils,libvirt-daemon-system,libvirt-clients
 drivers=
-[[ $release != *-mirror ]] || drivers=block,md,dax,net/tun,net/vxlan,net/wireguard
+[[ $release != *-mirror ]] || drivers=block,md,dax,net/tun,net/veth,net/vxlan,net/wireguard
 cache=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debian/$release
 root=$cache/root
 
