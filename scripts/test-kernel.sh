@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Does Farm work on the stock kernels of Debian? Boots them in QEMU (on-kernel.sh).
 #
-#   test-kernel.sh load   Linux 6.1 and 6.12 accept the XDP program, and their verifiers are far from giving up
+#   test-kernel.sh load   Linux 6.1 and 6.12 accept the XDP program with a wide margin, and forward the frames that it passes
 #   test-kernel.sh old    on Linux 5.10, the tests of the data plane that depend on the version of the kernel or of nft
-#   test-kernel.sh farm   on Linux 5.10 and 6.1, a farm loses a node and keeps serving
+#   test-kernel.sh farm   on Linux 5.10, 6.1 and 6.12, a farm loses a node and keeps serving
 #
 #   BUILT=DIR   a release build of farmd and farmctl; without it, `farm` builds one
 set -euo pipefail
@@ -38,10 +38,11 @@ judge() {
 
 load() {
     local program kernel status failed=0
+    local machine=(--with ip --with nft --with ping --module veth --module nft_fwd_netdev)
     local -A machines
     program=$(tests)
     for kernel in "${KERNELS[@]}"; do
-        scripts/on-kernel.sh "$kernel" "$program" --nocapture verifier:: >"$logs/$kernel" 2>&1 &
+        scripts/on-kernel.sh "${machine[@]}" "$kernel" "$program" --nocapture verifier:: forwarding:: >"$logs/$kernel" 2>&1 &
         machines[$kernel]=$!
     done
     for kernel in "${KERNELS[@]}"; do
@@ -63,7 +64,7 @@ old() {
 
 # Optimised, as it is installed: else its daemons are too slow for a processor that is emulated.
 farm() {
-    local target built file machine=()
+    local target built file kernel machine=()
     target=$(realpath "${CARGO_TARGET_DIR:-target}")
     built=$target/kernels/programs
     # Builds farm-lab, too.
@@ -79,8 +80,11 @@ farm() {
     done
     local farm=("$PWD/scripts/kernel-farm.sh" "$built/farm-lab")
     scripts/on-kernel.sh "${machine[@]}" --module nft_counter "${OLD[@]}" "${farm[@]}" directed flood_mode jumbo_frames
-    scripts/on-kernel.sh "${machine[@]}" 6.1 "${farm[@]}" directed
-    scripts/on-kernel.sh "${machine[@]}" --module vxlan --module nft_fwd_netdev 6.1 "${farm[@]}" routed
+    for kernel in "${KERNELS[@]}"; do
+        scripts/on-kernel.sh "${machine[@]}" "$kernel" "${farm[@]}" directed
+        scripts/on-kernel.sh "${machine[@]}" --module vxlan --module nft_fwd_netdev "$kernel" "${farm[@]}" routed
+    done
+    scripts/on-kernel.sh "${machine[@]}" 6.12 "${farm[@]}" flood
     # Like Linux 5.15, which has flood mode but no multi-buffer XDP.
     scripts/on-kernel.sh "${machine[@]}" --with "${farm[0]}" 6.1 env FARM_WITHOUT_XDP_FRAGS=1 "${farm[@]}" flood jumbo_frames
 }

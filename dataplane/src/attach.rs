@@ -31,7 +31,7 @@ use crate::bpffs::PinDir;
 use crate::explain::Probe;
 use crate::guard::Mac;
 use crate::interface::{Interface, Netlink};
-use crate::object::Object;
+use crate::object::{Buffers, Object};
 use crate::sink::TableSink;
 use crate::table::TableWriter;
 
@@ -147,7 +147,7 @@ impl Loaded {
 /// # Errors
 /// What the kernel says against it.
 pub fn rehearse() -> Result<Loaded, AttachError> {
-    Object::load_unpinned().map(Loaded)
+    Object::load_unpinned(Buffers::native()).map(Loaded)
 }
 
 /// What is there before the filter is attached.
@@ -155,6 +155,7 @@ struct Survey {
     pins: PinDir,
     netlink: Netlink,
     places: Vec<link::Place>,
+    buffers: Buffers,
 }
 
 impl Survey {
@@ -164,7 +165,7 @@ impl Survey {
         let interfaces = find_all(&mut netlink, &options.ports)?;
         link::check_mode(&interfaces, options.mode)?;
         let places = link::survey(&pins, &interfaces)?;
-        Ok(Self { pins, netlink, places })
+        Ok(Self { pins, netlink, places, buffers: link::buffers(&interfaces, options.mode) })
     }
 }
 
@@ -174,9 +175,9 @@ impl Survey {
 /// # Errors
 /// The refusal.
 pub fn try_out(options: &Options, loaded: &mut Option<Loaded>) -> Result<(), AttachError> {
-    Survey::of(options)?;
+    let buffers = Survey::of(options)?.buffers;
     if loaded.is_none() {
-        *loaded = Some(rehearse()?);
+        *loaded = Some(Loaded(Object::load_unpinned(buffers)?));
     }
     Ok(())
 }
@@ -228,12 +229,12 @@ impl Filter {
         options: &Options,
         loaded: &mut Option<Loaded>,
     ) -> Result<(Self, TakenUp), AttachError> {
-        let Survey { pins, netlink, places } = Survey::of(options)?;
+        let Survey { pins, netlink, places, buffers } = Survey::of(options)?;
         let adopted = pins::adopt(&pins, &options.identity)?;
         let mut object = match loaded.take() {
-            _ if adopted => Object::load_pinned(pins.path())?,
-            Some(Loaded(object)) => object,
-            None => Object::load_unpinned()?,
+            _ if adopted => Object::load_pinned(pins.path(), buffers)?,
+            Some(Loaded(object)) if object.buffers == buffers => object,
+            Some(_) | None => Object::load_unpinned(buffers)?,
         };
         let ports = pins::write_ports(&mut object, &options.ports)?;
         pins::write_identity(&mut object, &options.identity)?;
@@ -312,6 +313,15 @@ impl Filter {
         let mut netlink = self.netlink.lock().unwrap_or_else(PoisonError::into_inner);
         let ask = |port: &Port| verify::ask(&mut netlink, &port.config, self.object.program_id());
         self.ports.iter().filter_map(ask).collect()
+    }
+
+    /// Whether the frames of this interface lose their Ethernet header on the way into the hop. That happens on some
+    /// kernels if the program was loaded for a driver, and this interface runs it in generic mode.
+    #[must_use]
+    pub fn loses_headers(&self, ifindex: u32) -> bool {
+        let interface = self.netlink.lock().unwrap_or_else(PoisonError::into_inner).by_index(ifindex);
+        let is_generic = interface.ok().flatten().is_some_and(|interface| interface.native.is_empty());
+        is_generic && self.object.buffers != Buffers::generic()
     }
 
     /// Verdicts by reason since the maps were made, summed over all CPUs.

@@ -20,11 +20,13 @@ const BPF_PROG_TEST_RUN: libc::c_long = 10;
 const BPF_MAP_LOOKUP_BATCH: libc::c_long = 24;
 const BPF_LINK_CREATE: libc::c_long = 28;
 const BPF_LINK_DETACH: libc::c_long = 34;
+const BPF_PROG_TYPE_SCHED_CLS: u32 = 3;
 const BPF_PROG_TYPE_XDP: u32 = 6;
 const BPF_PROG_TYPE_CGROUP_SOCK_ADDR: u32 = 18;
 /// A group further down may have a program of its own instead.
 const BPF_F_ALLOW_OVERRIDE: u32 = 1;
 const BPF_XDP: u32 = 37;
+const BPF_TCX_INGRESS: u32 = 46;
 /// The program takes frames that lie in several buffers.
 const BPF_F_XDP_HAS_FRAGS: u32 = 1 << 5;
 const XDP_FLAGS_SKB_MODE: u32 = 1 << 1;
@@ -261,19 +263,25 @@ pub(crate) fn test_run(program: &OwnedFd, frame: &mut [u8]) -> io::Result<u32> {
 /// # Errors
 /// The driver cannot, or another program is there.
 pub fn attach_native(program: &OwnedFd, ifindex: u32) -> io::Result<OwnedFd> {
-    attach(program, ifindex, XDP_FLAGS_DRV_MODE)
+    attach(program, ifindex, BPF_XDP, XDP_FLAGS_DRV_MODE)
 }
 
 /// As [`attach_native`], in generic mode.
 pub(crate) fn attach_generic(program: &OwnedFd, ifindex: u32) -> io::Result<OwnedFd> {
-    attach(program, ifindex, XDP_FLAGS_SKB_MODE)
+    attach(program, ifindex, BPF_XDP, XDP_FLAGS_SKB_MODE)
 }
 
-fn attach(program: &OwnedFd, ifindex: u32, flags: u32) -> io::Result<OwnedFd> {
+/// Loads `program` as a classifier of tc, and runs it on incoming frames until the descriptor is closed. It needs Linux 6.6.
+pub(crate) fn attach_classifier(program: &[u64], ifindex: u32) -> io::Result<OwnedFd> {
+    let program = load(program, Kind { prog_type: BPF_PROG_TYPE_SCHED_CLS, flags: 0, hook: 0 })?;
+    attach(&program, ifindex, BPF_TCX_INGRESS, 0)
+}
+
+fn attach(program: &OwnedFd, ifindex: u32, attach_type: u32, flags: u32) -> io::Result<OwnedFd> {
     let mut attr = LinkCreateAttr {
         prog_fd: program.as_raw_fd().cast_unsigned(),
         target_ifindex: ifindex,
-        attach_type: BPF_XDP,
+        attach_type,
         flags,
     };
     // SAFETY: the arm fits the command.

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::fd::AsRawFd;
+use std::sync::OnceLock;
 
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::{
@@ -21,15 +22,55 @@ const WITHOUT_FRAGS: &str = "FARM_WITHOUT_XDP_FRAGS";
 pub const SINGLE_BUFFER_MTU: u32 = 3_000;
 
 const XDP_PASS: i32 = 2;
+const PASS_ALL: [u64; 2] = [insn(0xb7, 0, 0, 0, XDP_PASS), insn(0x95, 0, 0, 0, 0)];
 
 /// Whether the kernel has multi-buffer XDP (`BPF_F_XDP_HAS_FRAGS`, Linux 5.18). If it refuses every program, the answer
 /// is yes, and loading the filter reports the cause.
 #[must_use]
 pub fn has_frags() -> bool {
-    let pass = [insn(0xb7, 0, 0, 0, XDP_PASS), insn(0x95, 0, 0, 0, 0)];
-    let refuses_flag = bpf::load_xdp(&pass).is_ok()
-        && bpf::load_xdp_frags(&pass).is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL));
+    let refuses_flag = bpf::load_xdp(&PASS_ALL).is_ok()
+        && bpf::load_xdp_frags(&PASS_ALL).is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL));
     !refuses_flag && std::env::var_os(WITHOUT_FRAGS).is_none()
+}
+
+/// Whether the kernel has multi-buffer XDP that also works in generic mode. Since 6.9, Linux copies a frame for such a
+/// program. Before a fix (6.12.120), the copy has no `mac_len`, so tc and the `fwd` of nftables lose its Ethernet header.
+pub(crate) fn has_generic_frags() -> bool {
+    static ANSWER: OnceLock<bool> = OnceLock::new();
+    *ANSWER.get_or_init(|| {
+        has_frags()
+            && keeps_ethernet_header().unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot test whether multi-buffer XDP works in generic mode");
+                false
+            })
+    })
+}
+
+/// Sends a frame through a multi-buffer program on `lo` of a private network namespace. A classifier of tc marks the frame
+/// if it has become shorter.
+fn keeps_ethernet_header() -> io::Result<bool> {
+    const LENGTH: i32 = 60;
+    const MARK: i32 = libc::PACKET_OTHERHOST as i32;
+    let mark_short = [
+        insn(0x61, 2, 1, 0, 0),      // r2 = len
+        insn(0x15, 2, 0, 2, LENGTH), // if r2 == LENGTH skip the call
+        insn(0xb7, 2, 0, 0, MARK),   // r2 = MARK
+        insn(0x85, 0, 0, 0, 32),     // bpf_skb_change_type(r1, r2)
+        insn(0xb7, 0, 0, 0, 0),      // r0 = TCX_PASS
+        insn(0x95, 0, 0, 0, 0),      // exit
+    ];
+    let mut frame = [0; LENGTH as usize];
+    frame[12] = 0x08;
+    NetNs::create()?.run(|| {
+        let _classifier = match bpf::attach_classifier(&mark_short, LOOPBACK) {
+            // A kernel without this hook is older than the copy.
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return Ok(true),
+            attached => attached?,
+        };
+        Netlink::open()?.set_up(LOOPBACK)?;
+        let _link = bpf::attach_generic(&bpf::load_xdp_frags(&PASS_ALL)?, LOOPBACK)?;
+        Ok(send_to_self(&frame)?.pkttype() == libc::PACKET_HOST)
+    })?
 }
 
 /// Whether flood mode works with a filter in generic mode. Before Linux 5.13, the stack drops a frame that arrived for the

@@ -55,10 +55,36 @@ unsafe impl Pod for Raw<Workspace> {}
 /// The object file that `build.rs` has chosen.
 static BYTES: &[u8] = include_bytes_aligned!(env!("FARM_XDP"));
 
+/// Whether the program is declared to accept frames that lie in several buffers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Buffers {
+    Single,
+    Multiple,
+}
+
+impl Buffers {
+    /// For a program that a driver runs, or that is not attached.
+    pub(crate) fn native() -> Self {
+        if kernel::has_frags() { Self::Multiple } else { Self::Single }
+    }
+
+    /// For a program that runs only in generic mode, where the kernel can merge the buffers of a frame.
+    pub(crate) fn generic() -> Self {
+        if kernel::has_generic_frags() { Self::Multiple } else { Self::Single }
+    }
+
+    fn object_file(self) -> Cow<'static, [u8]> {
+        match self {
+            Self::Single => without_frags(BYTES).into(),
+            Self::Multiple => BYTES.into(),
+        }
+    }
+}
+
 /// The filter's object file, in the form that this kernel accepts.
 #[must_use]
 pub fn object_file() -> Cow<'static, [u8]> {
-    if kernel::has_frags() { BYTES.into() } else { without_frags(BYTES).into() }
+    Buffers::native().object_file()
 }
 
 /// Renames the program's section from `xdp.frags` to `xdp`, because aya derives `BPF_F_XDP_HAS_FRAGS` from that name alone.
@@ -76,34 +102,35 @@ fn without_frags(object: &[u8]) -> Vec<u8> {
 pub(crate) struct Object {
     ebpf: Ebpf,
     id: u32,
+    pub(crate) buffers: Buffers,
 }
 
 impl Object {
     /// Loads the program with the maps pinned in `directory`; those that are missing are made and pinned.
-    pub(crate) fn load_pinned(directory: &Path) -> Result<Self, AttachError> {
-        Self::load(directory, &MAPS)
+    pub(crate) fn load_pinned(directory: &Path, buffers: Buffers) -> Result<Self, AttachError> {
+        Self::load(directory, &MAPS, buffers)
     }
 
     /// Loads the program with private maps.
-    pub(crate) fn load_unpinned() -> Result<Self, AttachError> {
-        Self::load(Path::new(""), &[])
+    pub(crate) fn load_unpinned(buffers: Buffers) -> Result<Self, AttachError> {
+        Self::load(Path::new(""), &[], buffers)
     }
 
     /// Loads another instance that decides alike, but counts and reports into maps of its own.
     pub(crate) fn load_second(directory: &Path) -> Result<Self, AttachError> {
-        Self::load(directory, &DECIDING)
+        Self::load(directory, &DECIDING, Buffers::native())
     }
 
-    fn load(directory: &Path, pinned: &[&str]) -> Result<Self, AttachError> {
+    fn load(directory: &Path, pinned: &[&str], buffers: Buffers) -> Result<Self, AttachError> {
         let mut loader = EbpfLoader::new();
         for map in pinned {
             loader.map_pin_path(map, directory.join(map));
         }
-        let mut ebpf = loader.load(&object_file())?;
+        let mut ebpf = loader.load(&buffers.object_file())?;
         let program = filter(&mut ebpf)?;
         program.load()?;
         let id = program.info()?.id();
-        Ok(Self { ebpf, id })
+        Ok(Self { ebpf, id, buffers })
     }
 
     /// Pins the maps in `directory`. The identity is last, so that pins which a crash leaves incomplete have no owner.

@@ -12,7 +12,7 @@ use crate::bpffs::PinDir;
 use crate::hop;
 use crate::interface::{Interface, driver};
 use crate::kernel;
-use crate::object::Object;
+use crate::object::{Buffers, Object};
 
 /// Name prefix of pinned links.
 pub(super) const PREFIX: &str = "link-";
@@ -169,6 +169,15 @@ pub(super) fn is_native(interface: &Interface, mode: XdpMode) -> bool {
     modes(interface, mode).iter().any(|(_, word)| *word == NATIVE.1)
 }
 
+/// The form of the one program that runs on all `interfaces`. A driver decides it, because it may need several buffers.
+pub(super) fn buffers(interfaces: &[Interface], mode: XdpMode) -> Buffers {
+    // An attached filter keeps its mode.
+    let runs_in_driver = |interface: &Interface| {
+        if interface.programs.is_empty() { is_native(interface, mode) } else { !interface.native.is_empty() }
+    };
+    if interfaces.iter().any(runs_in_driver) { Buffers::native() } else { Buffers::generic() }
+}
+
 /// Whether native mode is refused for interfaces of this driver. The ports of a bond would run the filter, which takes their
 /// frames for those of another network.
 #[must_use]
@@ -233,7 +242,7 @@ mod tests {
             assert!(Command::new("ip").args(uneven.split(' ')).status().unwrap().success());
             let mut netlink = Netlink::open().unwrap();
             let interface = netlink.by_name("eth0").unwrap().unwrap();
-            let mut object = Object::load_unpinned().unwrap();
+            let mut object = Object::load_unpinned(Buffers::native()).unwrap();
             let refused = attach_in(object.program().unwrap(), &interface, &[NATIVE]).map(drop).unwrap_err();
             let (link, word) = attach_in(object.program().unwrap(), &interface, &[NATIVE, GENERIC]).unwrap();
             let found = netlink.by_name("eth0").unwrap().unwrap();

@@ -5,6 +5,7 @@ mod askers;
 mod attach;
 mod attach_support;
 mod flows;
+mod forwarding;
 mod fuzz;
 mod guard;
 mod hop;

@@ -92,6 +92,7 @@ impl Hop {
             fact!("hop_address_gone", "no interface has its address {ip}", ip = tunnel.local)
         })?;
         let plan = self.plan(state, &tunnel, (device, &all), mtu);
+        let forwarding = self.check_forwarding(&plan.rules);
         let is_new = self.applied.as_ref() != Some(&plan);
         let has_failed = view.routing.has_trouble(RoutingPart::Rules);
         if is_due || is_new || has_failed || !device.up {
@@ -107,7 +108,21 @@ impl Hop {
                 .await
                 .map_err(|error| error.to_fact())?;
         }
-        Ok(Some(mtu))
+        // The hop is open in either case, because it also brings this node its clients.
+        forwarding.map(|()| Some(mtu))
+    }
+
+    fn check_forwarding(&self, rules: &HopRules) -> Result<(), Fact> {
+        let filter = self.task.view.filter();
+        let is_broken = |ifindex: u32| filter.as_ref().is_some_and(|filter| filter.loses_headers(ifindex));
+        rules.interfaces.iter().find(|(_, ifindex)| is_broken(*ifindex)).map_or(Ok(()), |(interface, _)| {
+            Err(fact!(
+                "hop_mixed_modes",
+                "this kernel cannot forward from {interface}, whose filter was loaded for native mode but runs in generic mode; \
+                 set xdp_mode = \"generic\" in farmd.toml, then stop and start farmd",
+                interface
+            ))
+        })
     }
 
     fn plan(
