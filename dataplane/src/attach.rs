@@ -319,9 +319,11 @@ impl Filter {
     /// kernels if the program was loaded for a driver, and this interface runs it in generic mode.
     #[must_use]
     pub fn loses_headers(&self, ifindex: u32) -> bool {
+        if self.object.buffers == Buffers::generic() {
+            return false;
+        }
         let interface = self.netlink.lock().unwrap_or_else(PoisonError::into_inner).by_index(ifindex);
-        let is_generic = interface.ok().flatten().is_some_and(|interface| interface.native.is_empty());
-        is_generic && self.object.buffers != Buffers::generic()
+        interface.ok().flatten().is_some_and(|interface| interface.native.is_empty())
     }
 
     /// Verdicts by reason since the maps were made, summed over all CPUs.
