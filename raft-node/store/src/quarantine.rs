@@ -28,7 +28,7 @@ pub fn quarantine(dir: &Path) -> io::Result<PathBuf> {
     if let Some(parent) = dir.parent() {
         sync_dir(parent)?;
     }
-    tracing::warn!(from = %dir.display(), to = %aside.display(), "a bad store was moved aside");
+    tracing::info!(from = %dir.display(), to = %aside.display(), "the store was moved aside");
     Ok(aside)
 }
 
