@@ -22,7 +22,8 @@ const WITHOUT_FRAGS: &str = "FARM_WITHOUT_XDP_FRAGS";
 pub const SINGLE_BUFFER_MTU: u32 = 3_000;
 
 const XDP_PASS: i32 = 2;
-const PASS_ALL: [u64; 2] = [insn(0xb7, 0, 0, 0, XDP_PASS), insn(0x95, 0, 0, 0, 0)];
+/// An XDP program that passes every frame.
+pub const PASS_ALL: [u64; 2] = [insn(0xb7, 0, 0, 0, XDP_PASS), insn(0x95, 0, 0, 0, 0)];
 
 /// Whether the kernel has multi-buffer XDP (`BPF_F_XDP_HAS_FRAGS`, Linux 5.18). If it refuses every program, the answer
 /// is yes, and loading the filter reports the cause.

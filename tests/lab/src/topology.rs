@@ -15,7 +15,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use farm_dataplane::bpf::{self, insn};
+use farm_dataplane::{bpf, kernel};
 
 use crate::lab::Spec;
 use crate::names::{Family, Network, Place};
@@ -119,10 +119,8 @@ fn without_checksum_offload(switch: &NetNs, port: &str) -> Result<()> {
 
 /// What native XDP on veth sends back is dropped unless the other end runs a program too: this one passes everything.
 fn with_program(switch: &NetNs, port: &str) -> Result<()> {
-    const XDP_PASS: i32 = 2;
-    let pass = [insn(0xb7, 0, 0, 0, XDP_PASS), insn(0x95, 0, 0, 0, 0)];
-    let load = if farm_dataplane::kernel::has_frags() { bpf::load_xdp_frags } else { bpf::load_xdp };
-    let program = load(&pass).context("the program that passes everything")?;
+    let load = if kernel::has_frags() { bpf::load_xdp_frags } else { bpf::load_xdp };
+    let program = load(&kernel::PASS_ALL).context("the program that passes everything")?;
     let about = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", program.as_raw_fd()))?;
     let id = about.lines().find_map(|line| line.strip_prefix("prog_id:")).context("the id of a program")?;
     // By netlink, not by a link of our own: it stays when this process ends.
