@@ -23,6 +23,9 @@ use crate::{Error, Netlink};
 /// `INFINITY_LIFE_TIME` of `linux/if_addr.h`.
 const FOREVER: u32 = u32::MAX;
 
+/// The kernel gives `lo` this index in every network namespace.
+const LOOPBACK_IFINDEX: u32 = 1;
+
 /// The kernel enters an IPv6 address's route within microseconds; only a stuck one takes this long.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -67,7 +70,7 @@ fn set_peer(message: &mut AddressMessage, peer: IpAddr) {
 
 async fn add(netlink: &Netlink, ip: IpAddr, peer: IpAddr) -> Result<(), Error> {
     // The kernel answers before it enters the route of an IPv6 address, which a work queue does.
-    let new = ip.is_ipv6() && !virtual_present(netlink, ip).await?;
+    let new = ip.is_ipv6() && !virtual_present(&links::list(netlink).await?, ip);
     let routes = new.then(|| Watch::open(&[MulticastGroup::Ipv6Route])).transpose()?;
     put_on_loopback(netlink, ip, peer).await?;
     match routes {
@@ -78,9 +81,8 @@ async fn add(netlink: &Netlink, ip: IpAddr, peer: IpAddr) -> Result<(), Error> {
 
 async fn put_on_loopback(netlink: &Netlink, ip: IpAddr, peer: IpAddr) -> Result<(), Error> {
     let action = || fact!("host_add_address", "add virtual address {ip} to lo", ip);
-    let lo = loopback(netlink).await?;
     let addresses = netlink.handle(action)?.address();
-    let mut request = addresses.add(lo.ifindex, ip, host_prefix(ip).prefix_len()).replace();
+    let mut request = addresses.add(LOOPBACK_IFINDEX, ip, host_prefix(ip).prefix_len()).replace();
     let message = request.message_mut();
     set_peer(message, peer);
     message.header.flags = AddressHeaderFlags::Nodad;
@@ -91,7 +93,7 @@ async fn put_on_loopback(netlink: &Netlink, ip: IpAddr, peer: IpAddr) -> Result<
     match request.execute().await.map_err(|e| Error::rtnetlink(action(), e)) {
         // A missing capability gives EPERM instead.
         Err(e) if ip.is_ipv6() && e.errno() == Some(Errno::EACCES) => {
-            Err(Error::NoIpv6 { action: action(), interface: lo.name })
+            Err(Error::NoIpv6 { action: action(), interface: "lo".into() })
         }
         result => result,
     }
@@ -126,10 +128,9 @@ fn is_local_route(message: &RouteNetlinkMessage, ip: IpAddr) -> bool {
 /// [`Error::System`], usually for lack of `CAP_NET_ADMIN`.
 pub async fn remove_virtual(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
     let action = || fact!("host_remove_address", "remove virtual address {ip} from lo", ip);
-    let lo = loopback(netlink).await?;
     let addresses = netlink.handle(action)?.address();
     // The same message that adds it names it.
-    let mut message = addresses.add(lo.ifindex, ip, host_prefix(ip).prefix_len()).message_mut().clone();
+    let mut message = addresses.add(LOOPBACK_IFINDEX, ip, host_prefix(ip).prefix_len()).message_mut().clone();
     for other_end in [ip, peer(ip)] {
         set_peer(&mut message, other_end);
         match addresses.del(message.clone()).execute().await.map_err(|e| Error::rtnetlink(action(), e)) {
@@ -141,30 +142,20 @@ pub async fn remove_virtual(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> 
 }
 
 /// Whether `lo` holds `ip` as a host prefix.
-///
-/// # Errors
-/// [`Error::System`] when a netlink dump is refused.
-pub async fn virtual_present(netlink: &Netlink, ip: IpAddr) -> Result<bool, Error> {
-    Ok(loopback(netlink).await?.addresses.contains(&host_prefix(ip)))
+#[must_use]
+pub fn virtual_present(links: &[LinkInfo], ip: IpAddr) -> bool {
+    links.iter().any(|link| link.loopback && link.addresses.contains(&host_prefix(ip)))
 }
 
 /// The interface, other than `lo`, on which another tool (ifupdown, netplan, keepalived) has configured `ip`. Farm must
 /// neither serve nor remove such an address.
-///
-/// # Errors
-/// [`Error::System`] when a netlink dump is refused.
-pub async fn held_elsewhere(netlink: &Netlink, ip: IpAddr) -> Result<Option<String>, Error> {
-    let links = links::list(netlink).await?;
+#[must_use]
+pub fn held_elsewhere(links: &[LinkInfo], ip: IpAddr) -> Option<String> {
     let holds = |link: &LinkInfo| link.addresses.iter().any(|net| net.addr() == ip);
     let is_own = |link: &LinkInfo| link.loopback || link.name == crate::export::DEVICE;
-    Ok(links.into_iter().find(|link| !is_own(link) && holds(link)).map(|link| link.name))
+    links.iter().find(|link| !is_own(link) && holds(link)).map(|link| link.name.clone())
 }
 
 fn host_prefix(ip: IpAddr) -> IpNet {
     IpNet::from(ip)
-}
-
-async fn loopback(netlink: &Netlink) -> Result<LinkInfo, Error> {
-    let found = links::list(netlink).await?.into_iter().find(|link| link.loopback);
-    found.ok_or_else(|| Error::NoSuchInterface("lo".into()))
 }

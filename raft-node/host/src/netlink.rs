@@ -5,6 +5,7 @@ use std::sync::Arc;
 use farm_core::{Fact, fact};
 use futures::{TryStream, TryStreamExt};
 use rtnetlink::Handle;
+use tokio::runtime;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
@@ -17,20 +18,23 @@ use crate::Error;
 pub struct Netlink {
     handle: Handle,
     driver: Driver,
+    /// Dumps run here too, so that a caller with a low priority never keeps the turn from an urgent one.
+    runtime: runtime::Handle,
     /// Whose dump it is now.
     turn: Arc<Mutex<()>>,
 }
 
 impl Netlink {
     /// Opens the socket in the calling thread's network namespace. Must be called within a tokio
-    /// runtime, whose I/O driver it uses.
+    /// runtime. Every request waits for that runtime, also one from a thread with a higher priority.
     ///
     /// # Errors
     /// [`Error::System`] when the kernel gives no socket.
     pub fn open() -> Result<Self, Error> {
         let (connection, handle, _unsolicited) = rtnetlink::new_connection()
             .map_err(|e| Error::system(fact!("host_open_netlink", "open a routing netlink socket"), e))?;
-        Ok(Netlink { handle, driver: Driver::spawn(connection), turn: Arc::default() })
+        let runtime = runtime::Handle::current();
+        Ok(Netlink { handle, driver: Driver::spawn(connection), runtime, turn: Arc::default() })
     }
 
     pub(crate) fn handle(&self, action: impl FnOnce() -> Fact) -> Result<&Handle, Error> {
@@ -52,7 +56,7 @@ impl Netlink {
         S::Ok: Send + 'static,
     {
         let (handle, turn) = (self.handle(action)?.clone(), self.turn.clone());
-        let dump = tokio::spawn(async move {
+        let dump = self.runtime.spawn(async move {
             let _turn = turn.lock_owned().await;
             request(&handle).try_collect::<Vec<_>>().await
         });

@@ -19,13 +19,15 @@ use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 
 use super::start::{MemberId, Setup};
+use super::tasks::Tasks;
 use crate::config::Config;
 use crate::failover::fencing::Fencing;
 
-pub(super) fn new_host(setup: &Setup) -> Result<FilterHost, Problem> {
+pub(super) fn new_host(setup: &Setup, tasks: &Tasks) -> Result<FilterHost, Problem> {
     let MemberId { cluster, node } = setup.member_id;
     let identity =
         layout::Identity { cluster: cluster.0, node: node.0, layout: layout::LAYOUT_VERSION, reserved: 0 };
+    let _urgent = tasks.enter_netlink();
     FilterHost::new(&setup.config.traffic(), identity)
         .map_err(|e| Problem::new("no_netlink", Fact::foreign(e), "systemctl start farmd"))
 }

@@ -108,7 +108,7 @@ impl Member {
     /// Starts everything. The node renews, grants and serves as soon as the agreed state says so.
     pub(super) async fn start(setup: Setup) -> Result<Arc<Self>, Problem> {
         let tasks = Tasks::new()?;
-        let mut host = new_host(&setup)?;
+        let mut host = new_host(&setup, &tasks)?;
         // Before the node takes part, because loading the filter takes up to a second.
         host.self_test().await;
         let listeners = bind_peers(&setup.config)?;

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use farm_core::{Problem, fact};
 use farm_dataplane::realtime;
 use futures::FutureExt;
-use tokio::runtime::Runtime;
+use tokio::runtime::{EnterGuard, Runtime};
 use tokio::task::{AbortHandle, JoinSet};
 
 /// One for the driver, one for the follower, which may wait for nft.
@@ -14,13 +14,23 @@ const CONTROL_THREADS: usize = 2;
 /// Owns tasks. All of them are level-triggered, so they can be cancelled at any await.
 pub(super) struct Tasks {
     all: Mutex<JoinSet<()>>,
-    /// The runtime `farm-control`; `None` only during the drop.
-    control: Option<Runtime>,
+    control: UrgentRuntime,
+    /// Separate from `control`, because the kernel blocks the sender of a request while any program changes an interface.
+    netlink: UrgentRuntime,
 }
 
 impl Tasks {
     pub(super) fn new() -> Result<Self, Problem> {
-        Ok(Self { all: Mutex::default(), control: Some(control_runtime()?) })
+        Ok(Self {
+            all: Mutex::default(),
+            control: UrgentRuntime::start("farm-control", CONTROL_THREADS)?,
+            netlink: UrgentRuntime::start("farm-netlink", 1)?,
+        })
+    }
+
+    /// While the guard lives, new sockets are served with high priority, so urgent tasks may wait for them.
+    pub(super) fn enter_netlink(&self) -> EnterGuard<'_> {
+        self.netlink.get().enter()
     }
 
     /// Runs `task` on `farm-api`, with normal priority.
@@ -30,8 +40,7 @@ impl Tasks {
 
     /// Runs `task` on `farm-control`, with high priority, because a failover waits for it.
     pub(super) fn spawn_urgent(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let control = self.control.as_ref().expect("it is taken only by drop");
-        lock(&self.all).spawn_on(task, control.handle());
+        lock(&self.all).spawn_on(task, self.control.get().handle());
     }
 
     pub(super) fn abort_all(&self) {
@@ -39,29 +48,38 @@ impl Tasks {
     }
 }
 
-impl Drop for Tasks {
-    fn drop(&mut self) {
-        if let Some(control) = self.control.take() {
-            // The last reference may go away on another runtime, where blocking is not allowed.
-            control.shutdown_background();
-        }
+/// Threads with real-time priority; `None` only during the drop.
+struct UrgentRuntime(Option<Runtime>);
+
+impl UrgentRuntime {
+    fn start(name: &str, threads: usize) -> Result<Self, Problem> {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(threads)
+            .thread_name(name)
+            .on_thread_start(realtime::prefer)
+            .enable_all()
+            .build();
+        runtime.map(Some).map(Self).map_err(|e| {
+            Problem::new(
+                "no_runtime",
+                fact!("no_runtime", "cannot start threads: {error}", error = e),
+                "systemctl status farmd",
+            )
+        })
+    }
+
+    fn get(&self) -> &Runtime {
+        self.0.as_ref().expect("it is taken only by drop")
     }
 }
 
-fn control_runtime() -> Result<Runtime, Problem> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(CONTROL_THREADS)
-        .thread_name("farm-control")
-        .on_thread_start(realtime::prefer)
-        .enable_all()
-        .build();
-    runtime.map_err(|e| {
-        Problem::new(
-            "no_runtime",
-            fact!("no_runtime", "cannot start threads: {error}", error = e),
-            "systemctl status farmd",
-        )
-    })
+impl Drop for UrgentRuntime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            // The last reference may go away on another runtime, where blocking is not allowed.
+            runtime.shutdown_background();
+        }
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {

@@ -14,7 +14,7 @@ use farm_core::{Fact, fact};
 use farm_dataplane::attach::{self, AttachError, Filter, Loaded, Options};
 use farm_dataplane::bpffs;
 use farm_dataplane::guard::{Guard, GuardError, GuardState, Rules};
-use farm_host::links::LinkInfo;
+use farm_host::links::{self, LinkInfo};
 use farm_host::tunnel::Tunnel;
 use farm_host::{address, blocking, export, fdb};
 use farm_lease::{LeaseHandle, Order};
@@ -150,8 +150,12 @@ impl FilterHost {
         carried: &BTreeMap<VirtualIp, Carried>,
     ) -> Result<Vec<IpAddr>, HostError> {
         let mut restored = Vec::new();
+        if !carried.values().any(|c| c.local) {
+            return Ok(restored);
+        }
+        let all = links::list(&self.view.netlink).await?;
         for (vip, carried) in carried.iter().filter(|(_, c)| c.local) {
-            if !address::virtual_present(&self.view.netlink, vip.ip).await? {
+            if !address::virtual_present(&all, vip.ip) && !restored.contains(&vip.ip) {
                 self.add_address(vip.ip, carried.mode).await?;
                 restored.push(vip.ip);
             }
@@ -192,8 +196,9 @@ impl FilterHost {
         if wanted.is_empty() {
             return if self.attached() { Ok(()) } else { self.try_out().await };
         }
+        let all = links::list(&self.view.netlink).await?;
         for vip in addresses(wanted) {
-            if let Some(device) = address::held_elsewhere(&self.view.netlink, vip).await? {
+            if let Some(device) = address::held_elsewhere(&all, vip) {
                 return Err(HostError::HeldElsewhere { vip, device });
             }
         }

@@ -1,5 +1,5 @@
-//! Publishes tables while the follower waits for a slow change of the host. A node that is fenced meanwhile gets no lease
-//! until the new table is in force, and the removal of a service fences all of its servers at once.
+//! Publishes tables while the follower waits for a slow change or check of the host. A node that is fenced meanwhile gets no
+//! lease until the new table is in force, and the removal of a service fences all of its servers at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

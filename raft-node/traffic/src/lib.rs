@@ -170,7 +170,7 @@ impl Follower {
                     // Coalesce a burst of alarms, such as from a firewall reload or from containers that start and stop.
                     let also: Vec<Alarm> = std::iter::from_fn(|| alarms.try_recv().ok()).collect();
                     let alarm = if also.iter().all(|a| *a == alarm) { alarm } else { Alarm::Routine };
-                    self.on_alarm(alarm).await;
+                    self.on_alarm(alarm, state.clone()).await;
                 }
                 done = self.guarding.done() => self.on_guard_job(done).await,
                 Some(()) = announce.recv() => self.announce(|_| true),
@@ -338,7 +338,20 @@ impl Follower {
         Ok(())
     }
 
-    async fn on_alarm(&mut self, alarm: Alarm) {
+    /// Keeps publishing tables during the check, because the kernel answers late while any program changes an interface.
+    async fn on_alarm(&mut self, alarm: Alarm, later: tokio_watch::Receiver<Arc<Snapshot>>) {
+        let (guarded, lease) = (self.carried.clone(), self.lease.clone());
+        let interim =
+            Interim { me: self.me, view: self.host.view(), guarded: &guarded, tunnel: self.host.tunnel() };
+        let is_current = self.resumed && self.host.attached() && self.last_error.is_none();
+        tokio::select! {
+            biased;
+            () = self.check_host(alarm) => {}
+            never = interim.publish(later, &lease), if is_current => match never {},
+        }
+    }
+
+    async fn check_host(&mut self, alarm: Alarm) {
         self.restore_addresses().await;
         // This comes first, so that a lost device does not count as a lost filter, which would close all addresses.
         self.host.repair_hop().await;

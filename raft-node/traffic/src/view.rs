@@ -190,7 +190,7 @@ impl HostView {
         location: IpAddr,
         wait: Duration,
     ) -> Result<Option<Fact>, farm_host::Error> {
-        if let Some(device) = address::held_elsewhere(&self.netlink, vip.ip).await? {
+        if let Some(device) = address::held_elsewhere(&links::list(&self.netlink).await?, vip.ip) {
             return Ok(Some(fact!("vip_held_here", "configured on {device} of this node", device)));
         }
         let all = self.service_links().await?.into_iter().zip(&self.config);

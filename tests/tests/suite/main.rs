@@ -53,6 +53,7 @@ mod served;
 mod snapshot;
 mod splits;
 mod standby;
+mod starved;
 mod structure;
 mod survivors;
 mod templates;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::IpAddr;
 
-use farm_host::{Error, Mac, Netlink, address, fdb, sysctl};
+use farm_host::{Error, Mac, Netlink, address, fdb, links, sysctl};
 
 use crate::namespace::{CABLE, Lab, NODE_IP, VIP, VIP6, output, run, setting};
 
@@ -15,15 +15,15 @@ fn a_virtual_address_comes_and_goes() {
     run(async {
         let netlink = Netlink::open().unwrap();
         for vip in [IpAddr::from(VIP), VIP6.into()] {
-            assert!(!address::virtual_present(&netlink, vip).await.unwrap());
+            assert!(!address::virtual_present(&links::list(&netlink).await.unwrap(), vip));
             for _twice in 0..2 {
                 address::add_virtual(&netlink, vip).await.unwrap();
-                assert!(address::virtual_present(&netlink, vip).await.unwrap());
+                assert!(address::virtual_present(&links::list(&netlink).await.unwrap(), vip));
             }
-            assert_eq!(address::held_elsewhere(&netlink, vip).await.unwrap(), None);
+            assert_eq!(address::held_elsewhere(&links::list(&netlink).await.unwrap(), vip), None);
             for _twice in 0..2 {
                 address::remove_virtual(&netlink, vip).await.unwrap();
-                assert!(!address::virtual_present(&netlink, vip).await.unwrap());
+                assert!(!address::virtual_present(&links::list(&netlink).await.unwrap(), vip));
             }
         }
     });
@@ -54,13 +54,19 @@ fn an_address_of_somebody_else_is_named() {
     let lab = Lab::new();
     run(async {
         let netlink = Netlink::open().unwrap();
-        let held = address::held_elsewhere(&netlink, NODE_IP.into()).await.unwrap();
+        let held = address::held_elsewhere(&links::list(&netlink).await.unwrap(), NODE_IP.into());
         assert_eq!(held.as_deref(), Some(CABLE));
         lab.node.ip(&format!("address add {VIP}/32 dev {CABLE}"));
-        assert_eq!(address::held_elsewhere(&netlink, VIP.into()).await.unwrap().as_deref(), Some(CABLE));
-        assert!(!address::virtual_present(&netlink, VIP.into()).await.unwrap());
+        assert_eq!(
+            address::held_elsewhere(&links::list(&netlink).await.unwrap(), VIP.into()).as_deref(),
+            Some(CABLE)
+        );
+        assert!(!address::virtual_present(&links::list(&netlink).await.unwrap(), VIP.into()));
         address::remove_virtual(&netlink, VIP.into()).await.unwrap();
-        assert!(address::held_elsewhere(&netlink, VIP.into()).await.unwrap().is_some(), "not ours to remove");
+        assert!(
+            address::held_elsewhere(&links::list(&netlink).await.unwrap(), VIP.into()).is_some(),
+            "not ours to remove"
+        );
     });
 }
 

@@ -18,6 +18,10 @@ use crate::error::HostError;
 use crate::routing::RoutingPart;
 
 impl FilterHost {
+    pub(crate) fn tunnel(&self) -> Option<Tunnel> {
+        self.tunnel
+    }
+
     /// Creates or removes the device, and its link of the filter.
     pub async fn want_hop(&mut self, tunnel: Option<Tunnel>) {
         if self.role == Role::Server && (!self.is_tunnel_known || tunnel != self.tunnel) {

@@ -1,0 +1,100 @@
+//! Buckets move without a lapse of the lease while some threads of a daemon do not run, as on a busy server.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use farm_lab::{Mode, Place, WEB_MODULE, shell};
+use farm_tests::farm::{Farm, LIMIT};
+use farm_tests::load::Load;
+use nix::libc;
+use nix::sys::ptrace;
+use nix::sys::wait::{WaitPidFlag, waitpid};
+use nix::unistd::Pid;
+
+#[test]
+fn a_server_takes_clients_without_its_threads_of_normal_priority() -> Result<()> {
+    let farm = Farm::up("starved", Mode::Directed)?;
+    let leader = farm.leader()?;
+    let busy = farm.others(leader)[0];
+    let weigh =
+        |weight: &str| farm.farmctl(leader, &["module", "weight", WEB_MODULE, &busy.to_string(), weight]);
+    weigh("0")?;
+    farm.await_shared_by(&farm.others(busy))?;
+    farm.await_applied()?;
+
+    let load = Load::start(&farm, Place::Client)?;
+    let stopped = StoppedThread::all(&farm, busy, "farm-api")?;
+    weigh("100")?;
+    load.await_answers_of(&[busy])?;
+    drop(stopped);
+    load.upheld(leader).map(drop)
+}
+
+#[test]
+fn a_server_keeps_its_lease_while_a_check_of_its_interfaces_waits() -> Result<()> {
+    let farm = Farm::up("checking", Mode::Directed)?;
+    let leader = farm.leader()?;
+    let busy = farm.others(leader)[0];
+    farm.await_applied()?;
+    let known = farm.events(busy)?.len();
+
+    let stopped = StoppedThread::all(&farm, busy, "farm-netlink")?;
+    // Every change of the firewall starts a check.
+    shell::run(farm.command(busy, "nft")?.args(["add", "table", "inet", "other"]))?;
+    farm.farmctl(leader, &["module", "weight", WEB_MODULE, &busy.to_string(), "0"])?;
+    farm.await_owned_by(&farm.others(busy))?;
+    farm.await_applied()?;
+    drop(stopped);
+    let events = farm.events(busy)?.split_off(known);
+    ensure!(events.iter().all(|event| event.kind != "lease_lost"), "{events:?}");
+    Ok(())
+}
+
+/// Continues when this value is dropped.
+struct StoppedThread(Pid);
+
+impl StoppedThread {
+    fn all(farm: &Farm, node: Place, name: &str) -> Result<Vec<Self>> {
+        let daemon = farm.farmd(node)?.context("farmd does not run")?.pid;
+        shell::await_value(&format!("{name} is idle"), LIMIT, || {
+            let mut stopped = Vec::new();
+            for thread in fs::read_dir(format!("/proc/{daemon}/task"))? {
+                let id = Pid::from_raw(thread?.file_name().to_string_lossy().parse()?);
+                if fs::read_to_string(format!("/proc/{id}/comm")).is_ok_and(|found| found.trim() == name) {
+                    // A thread of the blocking pool may just have ended.
+                    let Ok(thread) = Self::stop(id) else { return Ok(None) };
+                    stopped.push(thread);
+                }
+            }
+            ensure!(!stopped.is_empty(), "farmd has no thread {name}");
+            Ok(stopped.iter().all(Self::is_idle).then_some(stopped))
+        })
+    }
+
+    fn stop(id: Pid) -> nix::Result<Self> {
+        ptrace::seize(id, ptrace::Options::empty())?;
+        ptrace::interrupt(id)?;
+        waitpid(id, Some(WaitPidFlag::__WALL))?;
+        Ok(Self(id))
+    }
+
+    /// Whether it was waiting for work. Elsewhere, it may hold a lock that the other threads need.
+    fn is_idle(&self) -> bool {
+        let call = fs::read_to_string(format!("/proc/{}/syscall", self.0)).unwrap_or_default();
+        let [number, _, operation, ..] = call.split(' ').collect::<Vec<&str>>()[..] else { return false };
+        let wake = format!("{:#x}", libc::FUTEX_WAKE | libc::FUTEX_PRIVATE_FLAG);
+        match number.parse() {
+            Ok(libc::SYS_futex) => operation != wake,
+            #[cfg(target_arch = "x86_64")]
+            Ok(libc::SYS_epoll_wait) => true,
+            number => number == Ok(libc::SYS_epoll_pwait),
+        }
+    }
+}
+
+impl Drop for StoppedThread {
+    fn drop(&mut self) {
+        // This fails only if the thread has ended.
+        let _ = ptrace::detach(self.0, None);
+    }
+}
