@@ -31,7 +31,7 @@ use tonic::service::RoutesBuilder;
 use crate::api::standard::Standard;
 use crate::api::{Api, LEVELS, offers_dry_run, socket};
 use crate::config::{Config, RoleName};
-use crate::daemon::Daemon;
+use crate::daemon::{Daemon, start_threads};
 use crate::handles::Lifecycle;
 use crate::membership::program::Program;
 use crate::membership::restart::Replace;
@@ -63,24 +63,13 @@ pub fn run(config: &Path, role: Option<RoleName>) -> Result<(), Problem> {
         let fact = format!("cannot find the program file of farmd: {e}");
         Problem::new("no_program", fact.into(), "mount -t proc proc /proc")
     })?;
-    let (grpc, http) = (start_threads("farm-network", 1)?, start_threads("farm-network", 1)?);
+    let (grpc, http) = (start_threads("farm-network", 1, || ())?, start_threads("farm-network", 1, || ())?);
     runtime()?.block_on(serve(config, program, grpc.handle(), http.handle()))
 }
 
 /// For everything that has no threads of its own.
 pub(crate) fn runtime() -> Result<Runtime, Problem> {
-    start_threads("farm-api", 2)
-}
-
-fn start_threads(name: &str, count: usize) -> Result<Runtime, Problem> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(count)
-        .thread_name(name)
-        .enable_all()
-        .build();
-    runtime.map_err(|e| {
-        Problem::new("no_runtime", format!("cannot start threads: {e}").into(), "systemctl status farmd")
-    })
+    start_threads("farm-api", 2, || ())
 }
 
 fn init_logs() {

@@ -32,6 +32,7 @@ use farm_store::{OpenOptions, Store};
 use farm_telemetry::journal::Journal;
 use farm_traffic::LinkConfig;
 use farm_wire::Wire;
+pub(crate) use tasks::start_threads;
 use tokio::sync::{Mutex, mpsc, watch};
 
 use self::start::{Member, MemberId, Setup};

@@ -53,19 +53,7 @@ struct UrgentRuntime(Option<Runtime>);
 
 impl UrgentRuntime {
     fn start(name: &str, threads: usize) -> Result<Self, Problem> {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(threads)
-            .thread_name(name)
-            .on_thread_start(realtime::prefer)
-            .enable_all()
-            .build();
-        runtime.map(Some).map(Self).map_err(|e| {
-            Problem::new(
-                "no_runtime",
-                fact!("no_runtime", "cannot start threads: {error}", error = e),
-                "systemctl status farmd",
-            )
-        })
+        start_threads(name, threads, realtime::prefer).map(|runtime| Self(Some(runtime)))
     }
 
     fn get(&self) -> &Runtime {
@@ -80,6 +68,22 @@ impl Drop for UrgentRuntime {
             runtime.shutdown_background();
         }
     }
+}
+
+pub(crate) fn start_threads(name: &str, threads: usize, on_start: fn()) -> Result<Runtime, Problem> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads)
+        .thread_name(name)
+        .on_thread_start(on_start)
+        .enable_all()
+        .build();
+    runtime.map_err(|e| {
+        Problem::new(
+            "no_runtime",
+            fact!("no_runtime", "cannot start threads: {error}", error = e),
+            "systemctl status farmd",
+        )
+    })
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
