@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use farm_auth::PrivateKey;
@@ -10,9 +11,11 @@ use farm_core::keyring::TlsKey;
 use farm_core::{Fact, fact};
 use farm_proto::v1::admission_client::AdmissionClient;
 use hyper_util::rt::TokioIo;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
@@ -20,8 +23,34 @@ use tower::service_fn;
 pub(crate) const ADMISSION_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time for the first byte and the TLS handshake, on both sides. It allows for a distant witness and a lost segment.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// A connection whose peer vanished without a FIN is given up after this much silence (interval plus timeout).
+/// How long the result of an attempt to connect waits for a call. It exceeds the pause between two elections in every profile.
+const UNUSED_MAX: Duration = Duration::from_secs(3);
+/// The interval of pings, which detect a peer that vanished without a FIN. It is also their usual timeout.
 const KEEPALIVE: Duration = Duration::from_millis(500);
+/// The timeout of a ping if either daemon may be too busy to run.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// When a connection to a member is given up.
+#[derive(Clone, Copy)]
+pub(crate) struct Timeouts {
+    pub(crate) connect: Duration,
+    /// For an answer of the daemon.
+    ping: Duration,
+    /// For an acknowledgement of the kernel (`TCP_USER_TIMEOUT`).
+    acknowledgement: Option<Duration>,
+}
+
+impl Timeouts {
+    /// Gives up as soon as the daemon is silent.
+    pub(crate) const fn prompt(connect: Duration) -> Self {
+        Self { connect, ping: KEEPALIVE, acknowledgement: None }
+    }
+
+    /// Waits for a busy daemon, but not for a machine or network that is silent for longer than a lease.
+    pub(crate) fn patient(connect: Duration, lease: Duration) -> Self {
+        Self { connect, ping: BUSY_TIMEOUT, acknowledgement: Some(lease.max(KEEPALIVE)) }
+    }
+}
 
 /// A connection with or without TLS.
 pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -37,25 +66,52 @@ pub(crate) enum Authentication {
     Key(TlsKey),
 }
 
-/// A channel to `farm.v1.Peer`. It connects when it is used, and again after a failure. `limit` bounds each attempt.
-pub(crate) fn member(own: &PrivateKey, address: SocketAddr, by: Authentication, limit: Duration) -> Channel {
+/// A channel to `farm.v1.Peer`. It connects when it is used, and again after a failure.
+pub(crate) fn member(
+    own: &PrivateKey,
+    address: SocketAddr,
+    by: Authentication,
+    timeouts: Timeouts,
+) -> Channel {
     let own = own.clone();
     let connector = service_fn(move |_| {
-        // In a task, so that the handshake continues after the call that started it has timed out.
-        let connecting = tokio::spawn(connect(own.clone(), address, by, limit));
-        async { connecting.await?.map(TokioIo::new) }
+        let own = own.clone();
+        async move {
+            loop {
+                if let Some(result) = detached(connect(own.clone(), address, by, timeouts)).await? {
+                    return result.map(TokioIo::new);
+                }
+            }
+        }
     });
-    let endpoint = endpoint(address).http2_keep_alive_interval(KEEPALIVE).keep_alive_timeout(KEEPALIVE);
+    let endpoint = endpoint(address).http2_keep_alive_interval(KEEPALIVE).keep_alive_timeout(timeouts.ping);
     endpoint.keep_alive_while_idle(true).connect_with_connector_lazy(connector)
+}
+
+/// Continues `attempt` after the call that started it has timed out, so that the next call finds a connection. Returns `None` if
+/// that call comes too late: an old error may no longer hold, and nothing pings a connection before its first use.
+async fn detached<T: Send + 'static>(
+    attempt: impl Future<Output = T> + Send + 'static,
+) -> io::Result<Option<T>> {
+    let (sender, receiver) = oneshot::channel();
+    tokio::spawn(async move {
+        let result = Arc::new(Mutex::new(Some(attempt.await)));
+        if sender.send(Arc::downgrade(&result)).is_ok() {
+            sleep(UNUSED_MAX).await;
+        }
+    });
+    let result = receiver.await.map_err(io::Error::other)?;
+    Ok(result.upgrade().and_then(|result| result.lock().ok()?.take()))
 }
 
 async fn connect(
     own: PrivateKey,
     address: SocketAddr,
     by: Authentication,
-    limit: Duration,
+    timeouts: Timeouts,
 ) -> io::Result<Box<dyn Io>> {
-    let stream = tcp(address, limit).await?;
+    let stream = tcp(address, timeouts.connect).await?;
+    SockRef::from(&stream).set_tcp_user_timeout(timeouts.acknowledgement)?;
     let Authentication::Key(key) = by else { return Ok(Box::new(stream)) };
     let (stream, session) = timeout(HANDSHAKE_TIMEOUT, tls::connect(&own, Alpn::Peer, stream)).await??;
     if session.peer != key {

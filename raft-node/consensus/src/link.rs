@@ -1,5 +1,6 @@
 //! One connection to one peer, over whichever of its addresses works.
 
+use std::error::Error;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -9,10 +10,10 @@ use farm_proto::MESSAGE_MAX;
 use farm_proto::v1::peer_client::PeerClient;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Code, ConnectError, Response, Status};
 
 use crate::denied::{Denied, refusal};
-use crate::dial::{self, Authentication};
+use crate::dial::{self, Authentication, Timeouts};
 use crate::gate::{Gate, Stamp};
 use crate::types::Endpoint;
 
@@ -42,6 +43,8 @@ pub enum CallError {
         address: SocketAddr,
         /// The transport's error message.
         reason: String,
+        /// Whether there was a connection. If not, the peer has certainly not executed the call.
+        was_connected: bool,
     },
     /// The membership names no address for the peer.
     NoAddress,
@@ -83,7 +86,7 @@ impl CallError {
                 address,
                 after = format!("{after:?}")
             ),
-            Self::Unreachable { address, reason } => {
+            Self::Unreachable { address, reason, .. } => {
                 fact!("call_unreachable", "{address} cannot be reached: {error}", address, error = reason)
             }
             Self::NoAddress => {
@@ -117,9 +120,9 @@ pub struct Link {
     to: Option<NodeId>,
     endpoint: Endpoint,
     at: usize,
-    timeouts: u32,
+    misses: u32,
     opened: Instant,
-    connect_timeout: Duration,
+    timeouts: Timeouts,
     client: Option<(Authentication, Client)>,
 }
 
@@ -127,8 +130,8 @@ impl Link {
     /// Creates an unconnected link to the node `to`, or to any node at `endpoint` if it is `None`.
     #[must_use]
     pub fn new(gate: Gate, to: Option<NodeId>, endpoint: Endpoint) -> Self {
-        let (opened, connect_timeout) = (Instant::now(), dial::ADMISSION_CONNECT_TIMEOUT);
-        Self { gate, to, endpoint, at: 0, timeouts: 0, opened, connect_timeout, client: None }
+        let (opened, timeouts) = (Instant::now(), Timeouts::prompt(dial::ADMISSION_CONNECT_TIMEOUT));
+        Self { gate, to, endpoint, at: 0, misses: 0, opened, timeouts, client: None }
     }
 
     /// This node's credentials.
@@ -141,12 +144,12 @@ impl Link {
         self.client.is_none()
     }
 
-    /// From the next call on the peer is at `endpoint`, and an address counts as unreachable after `connect_timeout`.
-    pub(crate) fn redirect(&mut self, endpoint: &Endpoint, connect_timeout: Duration) {
+    /// From the next call on the peer is at `endpoint`. `timeouts` apply from the next connection on.
+    pub(crate) fn redirect(&mut self, endpoint: &Endpoint, timeouts: Timeouts) {
         if self.endpoint != *endpoint {
             *self = Self::new(self.gate.clone(), self.to, endpoint.clone());
         }
-        self.connect_timeout = connect_timeout;
+        self.timeouts = timeouts;
     }
 
     /// Makes one call. Must run on a tokio runtime. Cancel-safe: a dropped call leaves the link usable.
@@ -177,7 +180,7 @@ impl Link {
         let by = by.ok_or(CallError::NoKey)?;
         let connect = || {
             self.opened = Instant::now();
-            let channel = dial::member(self.gate.credentials().key(), address, by, self.connect_timeout);
+            let channel = dial::member(self.gate.credentials().key(), address, by, self.timeouts);
             let client =
                 PeerClient::with_interceptor(channel, Stamp { gate: self.gate.clone(), to: self.to });
             (by, client.max_decoding_message_size(MESSAGE_MAX).max_encoding_message_size(MESSAGE_MAX))
@@ -191,7 +194,7 @@ impl Link {
         by: Authentication,
         response: Response<T>,
     ) -> Result<T, CallError> {
-        self.timeouts = 0;
+        self.misses = 0;
         let answer = self.gate.check_answer(self.to, by, response.metadata());
         answer.map_err(|denied| CallError::Answer { address, denied })?;
         Ok(response.into_inner())
@@ -207,15 +210,18 @@ impl Link {
         match status.code() {
             Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled => {
                 self.rotate();
-                CallError::Unreachable { address, reason: reason(&status) }
+                let was_connected = !causes(&status).any(<dyn Error>::is::<ConnectError>);
+                // The innermost cause says what happened; the outer ones say "transport error".
+                let reason = causes(&status).last().unwrap_or(&status).to_string();
+                CallError::Unreachable { address, reason, was_connected }
             }
             _ => CallError::Status { address, status: Box::new(status) },
         }
     }
 
     fn timed_out(&mut self) {
-        self.timeouts += 1;
-        if self.timeouts >= TIMEOUTS_MAX && self.opened.elapsed() >= self.connect_timeout * YOUNG {
+        self.misses += 1;
+        if self.misses >= TIMEOUTS_MAX && self.opened.elapsed() >= self.timeouts.connect * YOUNG {
             self.rotate();
         }
     }
@@ -223,16 +229,11 @@ impl Link {
     /// Switches to the next address. Drops the connection, because reusing a dead one would cut the peer off forever.
     fn rotate(&mut self) {
         self.client = None;
-        self.timeouts = 0;
+        self.misses = 0;
         self.at = (self.at + 1) % self.endpoint.0.len().max(1);
     }
 }
 
-/// The innermost cause says what happened; the outer ones say "transport error".
-fn reason(status: &Status) -> String {
-    let mut cause: &dyn std::error::Error = status;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    cause.to_string()
+fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    std::iter::successors(status.source(), |cause| (*cause).source())
 }

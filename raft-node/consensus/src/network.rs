@@ -19,6 +19,7 @@ use openraft::raft::{
 };
 
 use crate::codec::{RaftWire, transfer_from_wire};
+use crate::dial::Timeouts;
 use crate::gate::Gate;
 use crate::heartbeats::Heartbeats;
 use crate::link::{CallError, Client, Link};
@@ -137,8 +138,8 @@ impl PeerNetwork {
     {
         let now = self.published.state.borrow().state.nodes.get(&NodeId(self.target)).map(Endpoint::of);
         // Fall back to the original addresses, so that a mistyped one does not cost the quorum needed to correct it.
-        self.link
-            .redirect(&now.unwrap_or_default().or(&self.joined_at), self.call_timing().connect_timeout());
+        let endpoint = now.unwrap_or_default().or(&self.joined_at);
+        self.link.redirect(&endpoint, Timeouts::prompt(self.call_timing().connect_timeout()));
         self.link.call(timeout, call).await
     }
 

@@ -11,8 +11,8 @@ use farm_core::command::Command;
 use farm_core::condition::Absence;
 use farm_core::controller::DrainState;
 use farm_core::id::{Epoch, NodeId};
-use farm_core::lease::{Ask, Expiry};
-use farm_core::model::ModuleName;
+use farm_core::lease::{self, Ask, Expiry};
+use farm_core::model::{ModuleName, Profile};
 use farm_core::time::{BootTime, Span};
 use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
@@ -21,6 +21,7 @@ use farm_wire::{Wire, problem_from_wire, problem_to_wire};
 use tokio::runtime;
 use tonic::{Code, Response, Status};
 
+use crate::dial::Timeouts;
 use crate::{
     Applied, CallError, Caller, Client, Cluster, Endpoint, Gate, Link, PeerHandler, Timing, no_leader,
     servers_only,
@@ -127,12 +128,22 @@ enum Purpose {
 }
 
 impl Purpose {
-    /// A person waits for probes and examinations, and a busy server answers late. Other calls must not wait for a dead one.
-    fn connect_timeout(self, timing: Timing) -> Duration {
-        if matches!(self, Self::Probe | Self::Examine) {
+    /// Whether a late answer is better than a failure. The other calls are soon repeated, perhaps to another node.
+    fn is_patient(self) -> bool {
+        !matches!(self, Self::Propose | Self::Expiry | Self::Drain | Self::Look | Self::Lists)
+    }
+
+    fn timeouts(self, timing: Timing, profile: Profile) -> Timeouts {
+        // A person waits for probes and examinations, and a busy server answers late. Other calls must not wait for a dead one.
+        let connect = if matches!(self, Self::Probe | Self::Examine) {
             Duration::from_secs(1)
         } else {
             timing.connect_timeout()
+        };
+        if self.is_patient() {
+            Timeouts::patient(connect, Duration::from_nanos(lease::Timing::of(profile).lease.0))
+        } else {
+            Timeouts::prompt(connect)
         }
     }
 }
@@ -188,20 +199,31 @@ impl Peers {
         Some((handler, Caller { node: Some(node), level: LEVEL, member: true, witness: false }))
     }
 
-    /// Calls a node at its current address.
+    /// Calls a node at its current address. A patient call tries each address until it has a connection.
     async fn call<T, F, Fut>(&self, to: (NodeId, Purpose), wait: Duration, call: F) -> Result<T, CallError>
     where
-        F: FnOnce(Client) -> Fut,
+        F: FnOnce(Client) -> Fut + Clone,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let link = self.link(to);
         let mut link = link.lock().await;
-        let now = self.cluster.snapshot().state.nodes.get(&to.0).map(Endpoint::of);
-        let timing = self.cluster.timing().or_slower(self.cluster.snapshot().state.profile);
-        link.redirect(&now.unwrap_or_default(), to.1.connect_timeout(timing));
+        let endpoint = self.cluster.snapshot().state.nodes.get(&to.0).map(Endpoint::of).unwrap_or_default();
+        let profile = self.cluster.snapshot().state.profile;
+        let timing = self.cluster.timing().or_slower(profile);
+        link.redirect(&endpoint, to.1.timeouts(timing, profile));
+        let wait = wait.max(timing.call_timeout_min());
+        let addresses = if to.1.is_patient() { endpoint.0.len() } else { 1 };
         // A failover waits for expiry reports, so they stay on its urgent runtime.
         let runtime = (to.1 != Purpose::Expiry).then_some(&self.runtime);
-        let mut answer = pin!(link.call(wait.max(timing.call_timeout_min()), call));
+        let mut answer = pin!(async {
+            for _ in 1..addresses {
+                match link.call(wait, call.clone()).await {
+                    Err(CallError::Unreachable { was_connected: false, .. }) => {}
+                    answer => return answer,
+                }
+            }
+            link.call(wait, call).await
+        });
         poll_fn(|context| {
             let _entered = runtime.map(runtime::Handle::enter);
             answer.as_mut().poll(context)
@@ -458,7 +480,7 @@ impl Peers {
         let ask = || self.call((node, Purpose::Examine), EXAMINE_TIMEOUT, call);
         let answer = match ask().await {
             // Retry once: the connection may break during a call of several seconds, and the next address may work.
-            Err(CallError::Unreachable { .. }) => ask().await,
+            Err(CallError::Unreachable { was_connected: true, .. }) => ask().await,
             answer => answer,
         };
         answer.map_err(|error| not_responding(&error.to_fact()))

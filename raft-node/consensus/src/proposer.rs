@@ -1,5 +1,6 @@
 //! Proposes commands from any member, and forwards them to the leader if necessary.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use farm_core::command::{Body, Command, Trait};
@@ -10,7 +11,7 @@ use farm_telemetry::journal::Journal;
 use futures::future::join_all;
 
 use crate::peers::{Peers, Proposed, surely_not_proposed};
-use crate::{Handle, ProposeError};
+use crate::{CallError, Handle, ProposeError};
 
 /// Delay between attempts to find a leader. It is shorter than an election of the fastest profile.
 const RETRY: Duration = Duration::from_millis(50);
@@ -46,6 +47,7 @@ impl Proposer {
     /// [`ProposeError`] if there is no leader, or the outcome is unknown.
     pub async fn propose(&self, command: Command) -> Result<Proposed, ProposeError> {
         let mut role = self.raft.role();
+        let mut unreachable = BTreeSet::new();
         for _ in 0..TRIES {
             let leader = role.borrow_and_update().leader;
             match leader {
@@ -57,6 +59,9 @@ impl Proposer {
                 Some(leader) => match self.peers.propose(leader, &command).await {
                     Ok(proposed) => return Ok(proposed),
                     Err(error) if command.has(Trait::Repeatable) || surely_not_proposed(&error) => {}
+                    // The next call uses the next address.
+                    Err(CallError::Unreachable { address, was_connected: false, .. })
+                        if unreachable.insert(address) => {}
                     Err(_) => return Err(ProposeError::Unknown),
                 },
                 None => {}

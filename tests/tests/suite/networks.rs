@@ -1,6 +1,7 @@
 //! Several cluster networks, and where the daemons listen.
 
 use anyhow::{Context, Result, ensure};
+use farm_lab::app::App;
 use farm_lab::topology::mac_text;
 use farm_lab::witness::BootTime;
 use farm_lab::{FIRST_VIP, Mode, Network, Place, Status, shell};
@@ -83,6 +84,35 @@ fn the_loss_of_one_of_two_networks_moves_nothing() -> Result<()> {
     let events = farm.events(follower)?.split_off(known);
     ensure!(moves(&events).is_empty(), "nobody was missed and nothing moved: {events:?}");
     load.upheld(follower).map(drop)
+}
+
+#[test]
+fn the_first_command_after_the_loss_of_either_network_succeeds() -> Result<()> {
+    let farm = Farm::of("networks-call", 3, farm_lab::Spec::second_network)?;
+    farm.farmctl(ALL[0], &["cluster", "profile", "standard"])?;
+    farm.await_status(ALL[0], "both networks are known", LIMIT, |status| known_on(status, 2))?;
+    App::nginx("shop", [10, 77, 0, 101].into(), 8080)?.run(&farm)?;
+    for (network, verb) in [(Network::Lan, "stop"), (Network::Second, "start")] {
+        let interface = network.interface();
+        let node = farm.others(farm.leader()?)[0];
+        shell::feed(farm.command(node, "nft")?.args(["-f", "-"]), &DEAF.replace("eth0", interface))?;
+        await_disconnected(&farm, node, network)?;
+        // Unlike most changes, this one is not repeated after a failure.
+        farm.farmctl(node, &["cluster", "rename", interface])?;
+        farm.farmctl(node, &["module", verb, "shop", "--wait"])?;
+        shell::run(farm.command(node, "nft")?.args(["delete", "table", "inet", "deaf"]))?;
+    }
+    Ok(())
+}
+
+fn await_disconnected(farm: &Farm, node: Place, network: Network) -> Result<()> {
+    let filter = format!("src {} dport 7601", network.address(node.host().context("it is a node")?));
+    let mut open = String::new();
+    shell::await_value("the connections have timed out", LIMIT, || {
+        open = shell::run(farm.command(node, "ss")?.args(["-Htnio", "state", "established", &filter]))?;
+        Ok(open.is_empty().then_some(()))
+    })
+    .context(open)
 }
 
 #[test]

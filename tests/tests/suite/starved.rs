@@ -1,8 +1,10 @@
-//! Buckets move without a lapse of the lease while some threads of a daemon do not run, as on a busy server.
+//! Buckets move and commands succeed while some threads of a daemon do not run, as on a busy server.
 
-use std::fs;
+use std::time::Duration;
+use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
+use farm_lab::app::App;
 use farm_lab::{Mode, Place, WEB_MODULE, shell};
 use farm_tests::farm::{Farm, LIMIT};
 use farm_tests::load::Load;
@@ -48,6 +50,29 @@ fn a_server_keeps_its_lease_while_a_check_of_its_interfaces_waits() -> Result<()
     let events = farm.events(busy)?.split_off(known);
     ensure!(events.iter().all(|event| event.kind != "lease_lost"), "{events:?}");
     Ok(())
+}
+
+#[test]
+fn a_command_waits_for_a_server_that_is_too_busy_to_answer() -> Result<()> {
+    /// Twice the time after which Raft gives up a connection.
+    const STALL: Duration = Duration::from_secs(2);
+    let farm = Farm::up("stalled", Mode::Directed)?;
+    let app = App::nginx("shop", [10, 77, 0, 101].into(), 8080)?;
+    app.run(&farm)?;
+    let leader = farm.leader()?;
+    let busy = farm.others(leader)[0];
+    let control = |verb: &str| farm.farmctl(leader, &["module", verb, "shop", "--node", &busy.to_string()]);
+    // Opens the connection.
+    control("start")?;
+
+    let stopped = StoppedThread::all(&farm, busy, "farm-raft")?;
+    thread::scope(|scope| {
+        let command = scope.spawn(|| control("stop"));
+        thread::sleep(STALL);
+        drop(stopped);
+        command.join().ok().context("the command panicked")?
+    })?;
+    app.await_served_by(&farm, &farm.others(busy)).map(drop)
 }
 
 /// Continues when this value is dropped.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use farm_consensus::{CallError, Denied, Endpoint, Gate, Handle, Link, MembersError, ProposeError, Runs};
 use farm_core::command::Command;
@@ -12,6 +13,7 @@ use futures::stream::FuturesUnordered;
 use raft_support::{
     CLUSTER, Group, LEVEL, Notes, Notification, PATIENCE, SECRET, weight, weight_in, with_secret,
 };
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::raft_support;
 
@@ -350,8 +352,31 @@ async fn a_dead_address_is_passed_over() {
     let mut ask =
         async || link.call(PATIENCE, |mut c| async move { c.join(v1::JoinRequest::default()).await }).await;
     match ask().await {
-        Err(CallError::Unreachable { address, .. }) => assert_eq!(address, free),
+        Err(CallError::Unreachable { address, was_connected: false, .. }) => assert_eq!(address, free),
         other => panic!("somebody answered on a free port: {other:?}"),
     }
     ask().await.expect("the other address answers");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_that_came_too_late_for_its_call_is_not_kept() {
+    let group = Group::found().await;
+    let founder = group.at(NodeId(1));
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let endpoint = listener.local_addr().into_iter().collect();
+    let relay = async || {
+        let (mut caller, _) = listener.accept().await?;
+        tokio::io::copy_bidirectional(&mut caller, &mut TcpStream::connect(founder.address).await?).await
+    };
+    let mut link = Link::new(founder.handle().gate().clone(), Some(NodeId(1)), endpoint);
+    let mut ask =
+        async |wait| link.call(wait, |mut c| async move { c.join(v1::JoinRequest::default()).await }).await;
+
+    let unanswered = ask(Duration::from_millis(200)).await;
+    assert!(matches!(unanswered, Err(CallError::Timeout { .. })), "{unanswered:?}");
+    assert!(tokio::time::timeout(PATIENCE, relay()).await.is_ok(), "the connection stays open");
+    tokio::select! {
+        answer = ask(PATIENCE) => drop(answer.expect("a new connection")),
+        ended = relay() => panic!("the new connection has ended: {ended:?}"),
+    }
 }
