@@ -154,6 +154,11 @@ impl Lab {
     /// It runs already, or the program is missing.
     pub fn spawn_farmd(&self, node: Place) -> Result<Process> {
         ensure!(self.farmd(node)?.is_none(), "farmd runs on {node} already");
+        // A child that was between fork and exec still has the sockets of a killed daemon. systemd also waits for it.
+        let socket = self.socket(node)?;
+        shell::await_value(&format!("the last farmd on {node} has no socket left"), shell::LIMIT, || {
+            Ok(UnixStream::connect(&socket).err())
+        })?;
         let config = self.directory(node)?.join("farmd.toml");
         let config = if config.exists() { config } else { self.configure(node)? };
         let mut command = self.daemon(node)?;

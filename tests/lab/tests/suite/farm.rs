@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, ErrorKind, Read};
 use std::net::TcpListener;
+use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::sync::{Mutex, PoisonError};
@@ -296,4 +297,18 @@ fn a_farm_that_crashed_gives_way_to_a_second_one_of_its_name() -> Result<()> {
     ensure!(alive.is_empty(), "of the crashed farm still run: {alive:?}");
     second.end(Signal::SIGINT)?;
     second.left_nothing(&farm)
+}
+
+#[test]
+fn a_daemon_starts_only_when_the_socket_of_the_last_one_is_closed() -> Result<()> {
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let kept = Kept::up("leftover", &["--nodes", "1"])?;
+    let (lab, node) = (Lab::attach(&kept.0)?, Place::Node(1));
+    lab.kill_farmd(node)?;
+    std::fs::remove_file(lab.socket(node)?)?;
+    let leftover = UnixListener::bind(lab.socket(node)?)?;
+    // Without the wait, the lab and the daemon would both connect to it.
+    std::thread::spawn(move || leftover.incoming().take(5).count());
+    lab.start_farmd(node)?;
+    lab.farmctl(node, &["node", "list"]).map(drop)
 }
