@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use farm_core::apply::LEVEL;
-use farm_core::command::Command;
+use farm_core::command::{Command, Trait};
 use farm_core::condition::Absence;
 use farm_core::controller::DrainState;
 use farm_core::id::{Epoch, NodeId};
@@ -115,6 +115,8 @@ pub fn surely_not_proposed(error: &CallError) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Purpose {
     Propose,
+    /// A proposal that cannot be repeated.
+    ProposeOnce,
     Expiry,
     Drain,
     Look,
@@ -263,8 +265,8 @@ impl Peers {
     pub async fn propose(&self, leader: NodeId, command: &Command) -> Result<Proposed, CallError> {
         let request = v1::ProposeRequest { command: Some(command.to_wire()) };
         let call = |mut client: Client| async move { client.propose(request).await };
-        let answer: v1::ProposeResponse =
-            self.call((leader, Purpose::Propose), PROPOSE_TIMEOUT, call).await?;
+        let purpose = if command.has(Trait::Repeatable) { Purpose::Propose } else { Purpose::ProposeOnce };
+        let answer: v1::ProposeResponse = self.call((leader, purpose), PROPOSE_TIMEOUT, call).await?;
         Ok(Proposed::from_wire(answer))
     }
 

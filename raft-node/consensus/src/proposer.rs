@@ -1,6 +1,5 @@
 //! Proposes commands from any member, and forwards them to the leader if necessary.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use farm_core::command::{Body, Command, Trait};
@@ -11,12 +10,14 @@ use farm_telemetry::journal::Journal;
 use futures::future::join_all;
 
 use crate::peers::{Peers, Proposed, surely_not_proposed};
-use crate::{CallError, Handle, ProposeError};
+use crate::{Handle, ProposeError};
 
 /// Delay between attempts to find a leader. It is shorter than an election of the fastest profile.
 const RETRY: Duration = Duration::from_millis(50);
 /// Attempts to find a leader. Together they outlast two elections of the slowest profile.
 const TRIES: u32 = 100;
+/// How long a call waits even if the leader is replaced. One that has handed over still answers.
+const FORWARD_MIN: Duration = Duration::from_secs(1);
 
 /// How long to wait for this node to apply a committed command: several heartbeats.
 const LEARN_MAX: Duration = Duration::from_secs(2);
@@ -47,7 +48,6 @@ impl Proposer {
     /// [`ProposeError`] if there is no leader, or the outcome is unknown.
     pub async fn propose(&self, command: Command) -> Result<Proposed, ProposeError> {
         let mut role = self.raft.role();
-        let mut unreachable = BTreeSet::new();
         for _ in 0..TRIES {
             let leader = role.borrow_and_update().leader;
             match leader {
@@ -56,13 +56,9 @@ impl Proposer {
                     Err(ProposeError::Unknown) if command.has(Trait::Repeatable) => {}
                     done => return done,
                 },
-                Some(leader) => match self.peers.propose(leader, &command).await {
-                    Ok(proposed) => return Ok(proposed),
-                    Err(error) if command.has(Trait::Repeatable) || surely_not_proposed(&error) => {}
-                    // The next call uses the next address.
-                    Err(CallError::Unreachable { address, was_connected: false, .. })
-                        if unreachable.insert(address) => {}
-                    Err(_) => return Err(ProposeError::Unknown),
+                Some(leader) => match self.forward(leader, &command).await {
+                    Err(ProposeError::NotLeader { .. }) => {}
+                    done => return done,
                 },
                 None => {}
             }
@@ -70,6 +66,28 @@ impl Proposer {
             let _ = tokio::time::timeout(RETRY, role.changed()).await;
         }
         Err(ProposeError::NotLeader { leader: None })
+    }
+
+    /// Hands `command` to `leader`. After [`ProposeError::NotLeader`], it is safe to try again.
+    async fn forward(&self, leader: NodeId, command: &Command) -> Result<Proposed, ProposeError> {
+        let is_repeatable = command.has(Trait::Repeatable);
+        let replaced = async {
+            tokio::time::sleep(FORWARD_MIN).await;
+            drop(self.raft.role().wait_for(|role| role.leader != Some(leader)).await);
+        };
+        let cause = tokio::select! {
+            biased;
+            answer = self.peers.propose(leader, command) => match answer {
+                Ok(proposed) => return Ok(proposed),
+                Err(error) if is_repeatable || surely_not_proposed(&error) => {
+                    return Err(ProposeError::NotLeader { leader: None });
+                }
+                Err(error) => error.to_string(),
+            },
+            () = replaced, if !is_repeatable => "it no longer leads".to_owned(),
+        };
+        tracing::warn!(%leader, cause, "the leader did not confirm a command");
+        Err(ProposeError::Unknown)
     }
 
     /// Like [`Proposer::propose`], but also waits until this node has applied the command. The next local query then

@@ -1,6 +1,6 @@
 //! Buckets move and commands succeed while some threads of a daemon do not run, as on a busy server.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
@@ -12,6 +12,9 @@ use nix::libc;
 use nix::sys::ptrace;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
+
+/// Twice the time after which Raft gives up a connection.
+const STALL: Duration = Duration::from_secs(2);
 
 #[test]
 fn a_server_takes_clients_without_its_threads_of_normal_priority() -> Result<()> {
@@ -54,8 +57,6 @@ fn a_server_keeps_its_lease_while_a_check_of_its_interfaces_waits() -> Result<()
 
 #[test]
 fn a_command_waits_for_a_server_that_is_too_busy_to_answer() -> Result<()> {
-    /// Twice the time after which Raft gives up a connection.
-    const STALL: Duration = Duration::from_secs(2);
     let farm = Farm::up("stalled", Mode::Directed)?;
     let app = App::nginx("shop", [10, 77, 0, 101].into(), 8080)?;
     app.run(&farm)?;
@@ -73,6 +74,49 @@ fn a_command_waits_for_a_server_that_is_too_busy_to_answer() -> Result<()> {
         command.join().ok().context("the command panicked")?
     })?;
     app.await_served_by(&farm, &farm.others(busy)).map(drop)
+}
+
+#[test]
+fn a_change_waits_for_a_late_answer_of_the_leader() -> Result<()> {
+    /// Holds back the answers of other daemons, but neither their own calls nor the acknowledgements of their kernels.
+    const LATE: &str = "add table inet late
+        add chain inet late input { type filter hook input priority 0; }
+        add rule inet late input tcp sport 7601 tcp flags psh drop";
+    let farm = Farm::up("late-answer", Mode::Directed)?;
+    farm.farmctl(farm.leader()?, &["cluster", "profile", "standard"])?;
+    let follower = farm.others(farm.leader()?)[0];
+    rename(&farm, follower, "connected")?;
+
+    shell::feed(farm.command(follower, "nft")?.args(["-f", "-"]), LATE)?;
+    thread::scope(|scope| {
+        let change = scope.spawn(|| rename(&farm, follower, "late"));
+        thread::sleep(STALL);
+        shell::run(farm.command(follower, "nft")?.args(["delete", "table", "inet", "late"]))?;
+        change.join().ok().context("the change panicked")?
+    })
+}
+
+#[test]
+fn a_change_does_not_wait_for_a_leader_that_was_replaced() -> Result<()> {
+    const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+    let farm = Farm::up("replaced", Mode::Directed)?;
+    let leader = farm.leader()?;
+    let follower = farm.others(leader)[0];
+    rename(&farm, follower, "connected")?;
+
+    let _stopped = StoppedThread::all(&farm, leader, "farm-raft")?;
+    let begun = Instant::now();
+    // It succeeds if the election comes first.
+    if let Err(error) = rename(&farm, follower, "replaced") {
+        ensure!(format!("{error:#}").contains("outcome_unknown"), error);
+    }
+    ensure!(begun.elapsed() < PROPOSE_TIMEOUT, "the change waited for its timeout");
+    Ok(())
+}
+
+/// A change that is not repeated after a failure.
+fn rename(farm: &Farm, node: Place, name: &str) -> Result<()> {
+    farm.farmctl(node, &["cluster", "rename", name]).map(drop)
 }
 
 /// Continues when this value is dropped.
