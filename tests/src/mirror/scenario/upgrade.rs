@@ -2,6 +2,8 @@
 
 use std::fs::File;
 use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use farm_lab::machine::{Machine, eventually};
@@ -10,6 +12,11 @@ use farm_lab::shell;
 use crate::mirror::{Application, Engine, Guest, Mirror, Module, Roles, Servers};
 
 const DEBS: &str = "/var/tmp/debs";
+/// The time for apt, without its waits for the guest's only processor.
+const APT_LIMIT: Duration = Duration::from_mins(9);
+const APT_STALL_MAX: Duration = Duration::from_mins(20);
+/// Each look takes processor time from apt.
+const APT_POLL: Duration = Duration::from_secs(5);
 
 /// An application as Debian installs it.
 struct Packaged {
@@ -146,9 +153,33 @@ fn apt(guest: &Guest, last: &str) -> Result<()> {
         echo $? >{DEBS}/code"
     );
     guest.feed(&format!("cat >{DEBS}/last"), last.as_bytes())?;
-    guest.feed(&format!("cat >{DEBS}/run; systemd-run --collect sh {DEBS}/run"), script.as_bytes())?;
-    // In emulation, it can take longer than one wait.
-    let ended = || eventually("apt ends", || guest.run(&format!("test -s {DEBS}/code")));
-    ended().or_else(|_| ended()).or_else(|_| ended())?;
+    guest.feed(
+        &format!("cat >{DEBS}/run; systemd-run --collect --unit=upgrade sh {DEBS}/run"),
+        script.as_bytes(),
+    )?;
+    await_apt(guest)?;
     guest.run(&format!("cat {DEBS}/log >&2; test $(cat {DEBS}/code) = 0; sync")).map(drop)
+}
+
+fn await_apt(guest: &Guest) -> Result<()> {
+    let look = format!("cat /sys/fs/cgroup/system.slice/upgrade.service/cpu.pressure || test -s {DEBS}/code");
+    let (begun, mut stalled) = (Instant::now(), Duration::ZERO);
+    // The last line counts the time in which all runnable processes of the unit waited.
+    while let Some((_, micros)) =
+        eventually("apt runs or has ended", || guest.run(&look))?.rsplit_once("total=")
+    {
+        stalled = Duration::from_micros(micros.trim().parse()?);
+        ensure!(
+            begun.elapsed() < APT_LIMIT + stalled.min(APT_STALL_MAX),
+            "apt does not end, and waited {stalled:.0?} for the processor: {}",
+            guest.run(&format!("cat {DEBS}/log"))?
+        );
+        thread::sleep(APT_POLL);
+    }
+    println!(
+        "    apt took {:.0?} on {}, and waited {stalled:.0?} for the processor",
+        begun.elapsed(),
+        guest.place
+    );
+    Ok(())
 }
