@@ -75,18 +75,17 @@ impl Proposer {
             tokio::time::sleep(FORWARD_MIN).await;
             drop(self.raft.role().wait_for(|role| role.leader != Some(leader)).await);
         };
-        let cause = tokio::select! {
+        tokio::select! {
             biased;
             answer = self.peers.propose(leader, command) => match answer {
                 Ok(proposed) => return Ok(proposed),
                 Err(error) if is_repeatable || surely_not_proposed(&error) => {
                     return Err(ProposeError::NotLeader { leader: None });
                 }
-                Err(error) => error.to_string(),
+                Err(error) => tracing::warn!(%leader, %error, "the leader did not confirm a command"),
             },
-            () = replaced, if !is_repeatable => "it no longer leads".to_owned(),
-        };
-        tracing::warn!(%leader, cause, "the leader did not confirm a command");
+            () = replaced, if !is_repeatable => tracing::warn!(%leader, "the leader changed during a command"),
+        }
         Err(ProposeError::Unknown)
     }
 
