@@ -15,8 +15,8 @@ use tokio::time::sleep;
 /// Interval between checks that the socket file still exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often, and how far apart, a listener of the previous program is checked: two seconds in all.
-const OWN_LISTENER_POLLS: u32 = 100;
-const OWN_LISTENER_INTERVAL: Duration = Duration::from_millis(20);
+const LISTENER_POLLS: u32 = 100;
+const LISTENER_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Listens at `path`.
 ///
@@ -24,8 +24,7 @@ const OWN_LISTENER_INTERVAL: Duration = Duration::from_millis(20);
 /// `already_running` if another process listens there; otherwise `socket_failed`.
 pub async fn bind(path: &Path) -> Result<UnixListener, Problem> {
     let shown = path.display();
-    wait_for_own_listener(path).await;
-    if UnixStream::connect(path).await.is_ok() {
+    if is_taken(path).await {
         let fact = fact!("already_running", "another farmd answers at {shown}", shown);
         return Err(Problem::new("already_running", fact, "systemctl stop farmd"));
     }
@@ -75,22 +74,24 @@ fn inode(path: &Path) -> Option<u64> {
     fs::metadata(path).map(|metadata| metadata.ino()).ok()
 }
 
-/// After a planned restart, a child that was between fork and exec still has the sockets and locks of the previous program.
-/// The listener then has the pid of this process, and closes with all the others when the child runs again.
-async fn wait_for_own_listener(path: &Path) {
-    let pid = Some(std::process::id().cast_signed());
-    let is_own = |stream: UnixStream| stream.peer_cred().is_ok_and(|peer| peer.pid() == pid);
-    for _ in 0..OWN_LISTENER_POLLS {
-        if !UnixStream::connect(path).await.is_ok_and(is_own) {
-            return;
+/// Whether a listener stays at `path`. After a restart or a kill, a child that was between fork and exec still has the sockets
+/// and locks of the previous daemon. They all close when the child runs again.
+async fn is_taken(path: &Path) -> bool {
+    for _ in 0..LISTENER_POLLS {
+        // `WouldBlock`: the backlog of a frozen daemon is full.
+        if UnixStream::connect(path).await.is_err_and(|e| e.kind() != io::ErrorKind::WouldBlock) {
+            return false;
         }
-        tokio::time::sleep(OWN_LISTENER_INTERVAL).await;
+        sleep(LISTENER_INTERVAL).await;
     }
+    true
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
     use std::pin::pin;
+    use std::process::{Command, Stdio};
 
     use futures::StreamExt;
 
@@ -117,8 +118,15 @@ mod tests {
     async fn a_listener_of_the_previous_program_is_waited_for() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("farmd.sock");
-        let previous = UnixListener::bind(&path).unwrap();
-        let close = async move { drop(previous.accept().await) };
-        tokio::join!(bind(&path), close).0.unwrap();
+        let accept_once = "import socket, sys; s = socket.create_server(sys.argv[1], family=socket.AF_UNIX); print(); s.accept()";
+        let mut previous = Command::new("python3")
+            .args(["-uc", accept_once])
+            .arg(&path)
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        previous.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        bind(&path).await.unwrap();
+        assert!(previous.wait().unwrap().success());
     }
 }
