@@ -93,7 +93,25 @@ fn run_in_thread(lab: &Lab, address: &str) {
     });
 }
 
-/// Found by the kernel: first it asks, then it knows.
+fn tentative() -> Finding {
+    bad(format!(
+        "the address {VIP6} on interface cable is not ready: the kernel is still checking that it is unique"
+    ))
+}
+
+#[test]
+fn an_address_that_the_kernel_still_checks_is_bad() {
+    let lab = Lab::dual();
+    setting(&format!("ipv6/conf/{CABLE}/accept_dad"), "1");
+    // The kernel sends one probe per second and gets no answer, so its check outlasts the test.
+    setting(&format!("ipv6/conf/{CABLE}/dad_transmits"), "200");
+    lab.node.ip(&format!("address add {VIP6}/64 dev {CABLE}"));
+    run(async {
+        assert_eq!(interface(CABLE, Some(VIP6.into())).await, tentative());
+        assert_eq!(address(VIP6, None).await, tentative());
+    });
+}
+
 #[test]
 fn an_address_that_the_kernel_does_not_use_is_bad() {
     let lab = Lab::dual();
@@ -102,21 +120,16 @@ fn an_address_that_the_kernel_does_not_use_is_bad() {
     run(async {
         let mut changes = links::watch().unwrap();
         lab.node.ip(&format!("address add {VIP6}/64 dev {CABLE}"));
-        let mut seen = Vec::new();
-        while seen.last().is_none_or(|last: &String| last.contains("still checking")) {
-            match interface(CABLE, Some(VIP6.into())).await {
-                Finding::Bad(why) => seen.push(why.text),
-                other => panic!("{other:?} after {seen:?}"),
-            }
-            if seen.last().is_some_and(|last| last.contains("still checking")) {
-                tokio::time::timeout(PATIENCE, changes.next()).await.expect("it stays tentative");
-            }
+        // The kernel probes after a random delay, so it may already have found the other host.
+        let mut finding = interface(CABLE, Some(VIP6.into())).await;
+        while finding == tentative() {
+            tokio::time::timeout(PATIENCE, changes.next()).await.expect("it stays tentative");
+            finding = interface(CABLE, Some(VIP6.into())).await;
         }
-        assert!(seen.len() >= 2, "{seen:?}");
-        let twice = format!(
+        let twice = bad(format!(
             "the address {VIP6} on interface cable cannot be used: the kernel found another host that has it"
-        );
-        assert_eq!(seen.last(), Some(&twice));
-        assert_eq!(address(VIP6, None).await, bad(twice));
+        ));
+        assert_eq!(finding, twice);
+        assert_eq!(address(VIP6, None).await, twice);
     });
 }
