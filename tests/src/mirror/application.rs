@@ -23,9 +23,14 @@ echo 'host all postgres 10.0.0.0/8 trust' >>pg_hba.conf
 echo 'CREATE TABLE IF NOT EXISTS ledger (entry text)' |
     setpriv --reuid postgres --regid postgres --init-groups /usr/lib/postgresql/*/bin/postgres --single -D "$PWD" postgres"#;
 
+/// Without a certificate, the MariaDB of Debian 13 generates an RSA key at each start.
+/// That takes a random time, which can exceed a minute in emulation.
 const MARIADB: &str = r"systemctl disable --now mariadb mariadb.socket
 cd /etc/mysql
-printf '%s\n' '[mysqld]' 'bind-address = *' skip-name-resolve 'init-file = /etc/mysql/lab.sql' >mariadb.conf.d/99-lab.cnf
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=lab -keyout lab.key -out lab.crt
+chown mysql lab.key
+printf '%s\n' '[mysqld]' 'bind-address = *' skip-name-resolve 'init-file = /etc/mysql/lab.sql' \
+    'ssl-cert = /etc/mysql/lab.crt' 'ssl-key = /etc/mysql/lab.key' >mariadb.conf.d/99-lab.cnf
 printf '%s;\n' 'CREATE DATABASE IF NOT EXISTS lab' 'CREATE TABLE IF NOT EXISTS lab.ledger (entry text)' \
     'CREATE USER IF NOT EXISTS lab' 'GRANT ALL ON lab.* TO lab' >lab.sql";
 
