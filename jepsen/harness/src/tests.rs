@@ -88,6 +88,19 @@ fn a_routed_address_keeps_its_promises_under_faults() {
 
 #[test]
 #[ignore = "slow"]
+fn an_isolated_server_stays_closed_if_it_reboots_before_its_announcement_expires() {
+    // From seed 1798889754, for each server, with a shorter reboot.
+    let layout = Layout { vip: FIRST_VIP6, ..Layout::plain(Mode::Routed) };
+    let plan = (0..3).fold(Plan::quiet(layout), |plan, number| {
+        let server = Target::Machine(number as usize);
+        let plan = plan.at(number, 0, Fault::Isolate(server, Span::millis(2736)));
+        plan.at(number, 208, Fault::Reboot(server, Span::millis(200)))
+    });
+    assert!(play_and_pass(&plan).judgement.coverage.count(Situation::ClosedUnderLoad) > 0);
+}
+
+#[test]
+#[ignore = "slow"]
 fn two_servers_keep_their_promises_for_ipv6_and_udp() {
     let lasts = Span::seconds(3);
     for members in [Members::TwoAndWitness, Members::TwoAndRouter] {

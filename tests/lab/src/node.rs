@@ -9,6 +9,9 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use farm_dataplane::hop;
+use farm_host::export;
+use nix::net::if_::if_nametoindex;
 use nix::sys::signal::Signal;
 use serde::Serialize;
 
@@ -298,8 +301,8 @@ impl Lab {
         self.running_farmd(node)?.signal(Signal::SIGCONT).map(drop)
     }
 
-    /// The node loses power: cable dead, every process gone, and with the kernel its pins, filter, guard and connections.
-    /// The data directory stays.
+    /// The node loses power: cable dead, every process gone, and with the kernel its pins, filter, guard, connections and
+    /// the devices of routed addresses. The data directory stays.
     ///
     /// # Errors
     /// Something did not go.
@@ -317,6 +320,11 @@ impl Lab {
             std::fs::remove_file(held)?;
         }
         shell::run(namespace.command("nft")?.args(["flush", "ruleset"]))?;
+        for device in [export::DEVICE, hop::DEVICE] {
+            if namespace.run(|| Ok(if_nametoindex(device).is_ok()))? {
+                namespace.ip(&format!("link delete {device}\n"))?;
+            }
+        }
         // Connections and queued packets outlive their processes, because the kernel keeps running.
         shell::run(namespace.command("ss")?.args(["--kill", "--tcp", "state", "connected"]))?;
         namespace
