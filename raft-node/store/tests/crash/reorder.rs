@@ -13,8 +13,8 @@ use farm_store::Store;
 use farm_store::planted::Faults;
 
 use crate::Tally;
-use crate::common::options;
 use crate::common::rng::Rng;
+use crate::common::{database, options};
 use crate::verdict::{Acknowledged, judge};
 use crate::workload::{drive, note};
 
@@ -53,7 +53,7 @@ struct State {
 
 impl Faults for Recorder {
     fn sync(&self, db: &File) -> io::Result<()> {
-        let now = fs::read(&self.db)?;
+        let now = database::read(&self.db)?;
         let mut state = self.state.lock().expect("one writer");
         if self.armed.load(Ordering::SeqCst) {
             let image = self.image(&mut state, &now)?;
@@ -89,6 +89,7 @@ impl Recorder {
 
 /// The synced content with some of the sectors that differ now, in one of four manners of dying.
 fn mix(synced: &[u8], now: &[u8], rng: &mut Rng) -> (Vec<u8>, String) {
+    let synced = database::surviving(synced, now);
     let sectors = now.len().div_ceil(SECTOR);
     let span = |sector: usize| sector * SECTOR..now.len().min((sector + 1) * SECTOR);
     let differs = |sector: &usize| synced.get(span(*sector)) != now.get(span(*sector));
@@ -105,7 +106,7 @@ fn mix(synced: &[u8], now: &[u8], rng: &mut Rng) -> (Vec<u8>, String) {
     };
     let mut db = synced.to_vec();
     // The size may have grown with or without the content.
-    let grown = rng.below(2) == 0 || now.len() < db.len();
+    let grown = rng.below(2) == 0;
     db.resize(if grown { now.len() } else { db.len() }, 0);
     for sector in &present {
         let span = span(*sector);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use farm_store::planted::Faults;
 use farm_store::{LogStore, Store, wait};
 
-use crate::common::options;
+use crate::common::{database, options};
 
 const BLOCK: usize = 256 << 10;
 
@@ -21,20 +21,29 @@ struct Syncs {
 
 impl Faults for Syncs {
     fn sync(&self, _db: &File) -> io::Result<()> {
-        self.contents.lock().expect("one writer").push(fs::read(&self.db)?);
+        self.contents.lock().expect("one writer").push(database::read(&self.db)?);
         Ok(())
     }
 }
 
 /// What a disk may hold that has stored everything since `synced`, except one block.
 fn images(synced: &[u8], written: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    let mut synced = synced.to_vec();
+    let mut synced = database::surviving(synced, written).to_vec();
     synced.resize(written.len(), 0);
     (0..written.len()).step_by(BLOCK).filter_map(move |start| {
         let block = start..written.len().min(start + BLOCK);
         let is_changed = synced[block.clone()] != written[block.clone()];
         is_changed.then(|| [&written[..start], &synced[block.clone()], &written[block.end..]].concat())
     })
+}
+
+#[test]
+fn no_image_revives_a_truncated_segment() {
+    let kept = vec![1; database::SEGMENT];
+    let synced = [&kept[..], &vec![2; database::SEGMENT]].concat();
+    let written = [&kept[..], &[3; 4]].concat();
+    let tails: Vec<_> = images(&synced, &written).map(|mut image| image.split_off(kept.len())).collect();
+    assert_eq!(tails, [[0; 4]]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! What the tests of the store share.
 #![allow(dead_code, reason = "each test binary uses its own part")]
 
+pub mod database;
 pub mod disk;
 pub mod model;
 pub mod rng;
