@@ -262,6 +262,7 @@ impl Member {
             cluster: h.cluster.clone(),
             peers: h.peers.clone(),
             host: h.host.clone(),
+            lease: h.lease.clone(),
             modules: h.modules.clone(),
             results: results.clone(),
         };

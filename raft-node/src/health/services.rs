@@ -47,6 +47,19 @@ pub(super) fn conditions(state: &ClusterState, reports: &NodeReports, reach: &Re
     alike.values().filter_map(|faults| merged(state, faults)).chain(forwarding).collect()
 }
 
+/// The condition of the first server that has not yet seen whether its clients are served.
+pub(super) fn recheck(state: &ClusterState, reports: &NodeReports) -> Option<v1::Condition> {
+    let (id, _) =
+        reports.iter().find(|(_, look)| look.services.as_ref().is_some_and(|report| report.rechecking))?;
+    let node = state.name_of(*id);
+    let cause = fact!(
+        "node_unproven_clients",
+        "{node} is checking whether clients are served, because a service or farmd has just started",
+        node
+    );
+    Some(farm_wire::condition(ConditionCode::NodeUnproven, &node, cause, "farmctl watch"))
+}
+
 /// Compares what `sender` has forwarded with what its peers have received.
 fn forwarding(
     state: &ClusterState,

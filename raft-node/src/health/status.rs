@@ -68,6 +68,10 @@ pub(super) async fn of(health: &Health) -> (v1::StatusResponse, NodeReports) {
         colour: v1::Colour::Unspecified.into(),
         incident: None,
     };
+    // A recheck is pending during the outage too, where it would only distract from the cause.
+    if farm_view::Open::all(&status).is_empty() {
+        status.conditions.extend(services::recheck(state, &reports));
+    }
     status.colour = farm_view::Open::colour(&status).into();
     (status, reports)
 }

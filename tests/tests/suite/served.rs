@@ -129,6 +129,35 @@ fn a_peer_confirms_that_no_connection_completes() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn an_outage_that_continues_behind_a_firewall_is_never_green() -> Result<()> {
+    const OUTAGE: Duration = Duration::from_secs(6);
+    let farm = Farm::up("served-again", Mode::Directed)?;
+    let app = App::nginx("shop", IpAddr::V4(Ipv4Addr::new(10, 77, 0, 110)), 8088)?;
+    app.apply(&farm, ONE)?;
+    let sources = SynStream::clients(Place::Client, Family::V4, 60);
+    let clients = SynStream { from: Place::Client, sources, service: app.at, rate: 50 }.start(&farm)?;
+    let faults = [
+        ("input", "iifname eth0 tcp dport 8088 drop", "port_blocked"),
+        ("output", "oifname eth0 tcp sport 8088 drop", "connections_failing"),
+    ];
+    for (hook, rule, code) in faults {
+        farm.farmctl(ONE, &["module", "start", "shop", "--wait"])?;
+        await_green(&farm)?;
+        farm.farmctl(ONE, &["module", "stop", "shop", "--no-drain", "--wait"])?;
+        farm.nodes().try_for_each(|node| shut(&farm, node, "inet", hook, rule))?;
+        std::thread::sleep(OUTAGE);
+        farm.farmctl(ONE, &["module", "start", "shop"])?;
+        let status =
+            farm.await_status(ONE, code, LIMIT, |s| s.colour == "green" || find(s, code).is_some())?;
+        ensure!(status.colour == "red", "it is green before {code}");
+        farm.nodes().try_for_each(|node| reopen(&farm, node, "inet"))?;
+    }
+    await_green(&farm)?;
+    clients.stop().map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_switch_that_checks_source_addresses_is_red() -> Result<()> {
     let rule = |n: u8| format!("iifname node{n} ip saddr != {{ 10.77.0.1{n}, 10.77.0.100 }} drop");
     behind_port_security(Mode::Directed, rule, "forwarding_blocked")

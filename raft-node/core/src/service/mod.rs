@@ -4,12 +4,14 @@
 
 mod forwarding;
 mod obstacle;
+mod recheck;
 mod source;
 mod standing;
 mod watch;
 
 pub use forwarding::{PeerWatch, is_lost};
 pub use obstacle::{Listener, LocalFacts, Obstacle, Refused, Site, label};
+pub use recheck::Recheck;
 pub use source::{ProbeSource, probe_source};
 pub use standing::{Standing, Standings};
 pub use watch::{Fault, ServiceWatch};

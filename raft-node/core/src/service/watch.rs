@@ -140,9 +140,16 @@ impl ServiceWatch {
             unanswered = counts.attempts.saturating_sub(completed).max(counts.repeats);
             self.unanswered.extend(now, unanswered);
         } else {
+            // Otherwise the record would lack the clients that an earlier obstacle has failed before it was reported.
+            let is_unreported = self.obstacle(previous).is_some() && self.fault(previous, true).is_none();
+            let onset = if is_unreported && self.stall.count > 0 && !has_completed {
+                self.onsets.stall
+            } else {
+                midway
+            };
             // The counts may be from before the change, and earlier SYNs say nothing about the new state.
             *self = Self { obstacle: obstacle.map(|obstacle| (obstacle, now)), ..Self::default() };
-            self.onsets.obstacle = midway;
+            self.onsets.obstacle = onset;
         }
         (self.full, self.sampled) = (full, Some((first, now)));
         if has_completed {
@@ -183,6 +190,13 @@ impl ServiceWatch {
     pub fn last_unanswered(&self, now: BootTime) -> Option<BootTime> {
         let Series { last, count, .. } = self.unanswered;
         (count > 0 && now.since(last) < STALL).then(|| self.onsets.unanswered.unwrap_or(last))
+    }
+
+    /// Whether there is a sign of a fault, confirmed or not.
+    #[must_use]
+    pub fn has_doubt(&self, now: BootTime) -> bool {
+        let is_obstructed = self.obstacle(now).is_some_and(|(obstacle, _)| obstacle.grace(false).is_some());
+        is_obstructed || self.last_unanswered(now).is_some()
     }
 
     /// Whether a peer should try to connect.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use farm_common::tally::ServiceCounts;
 use farm_core::id::NodeId;
 use farm_core::model::Criterion;
-use farm_core::service::{Fault, Obstacle, ServiceWatch, Standing, Standings, probe_source};
+use farm_core::service::{Fault, Obstacle, Recheck, ServiceWatch, Standing, Standings, probe_source};
 use farm_core::time::{BootTime, Span};
 
 use crate::world::{World, service};
@@ -178,6 +178,21 @@ fn a_fault_begins_in_the_middle_of_the_sample_with_its_first_sign() {
 }
 
 #[test]
+fn a_fault_includes_the_clients_that_an_unreported_obstacle_has_failed_before_it() {
+    for (seconds, counts, began) in
+        [(2, FAILING, 500), (2, IDLE, 2_500), (2, SERVED, 2_500), (9, FAILING, 9_500)]
+    {
+        let mut server = Server::default();
+        server.run(1, SERVED);
+        server.obstacle = Some(Obstacle::NoListener);
+        server.run(seconds, counts);
+        server.obstacle = Some(Obstacle::PortBlocked);
+        server.run(4, FAILING);
+        assert_eq!(onset(&server), Some(began), "{seconds} s of {counts:?}");
+    }
+}
+
+#[test]
 fn a_dead_gateway_dates_back_to_its_last_answer_but_not_before_the_service_opened() {
     let mut server = Server::default();
     server.run(11, SERVED);
@@ -286,4 +301,31 @@ fn an_obstacle_that_is_removed_is_not_reported_for_ever_longer() {
             assert_eq!(standing.failure().is_some(), obstacle.is_some(), "round {round}");
         }
     }
+}
+
+/// For how many samples a recheck is pending after an outage of `outage` seconds.
+fn recheck_after(outage: u64, mut server: Server, counts: ServiceCounts) -> usize {
+    let mut recheck = Recheck::Done;
+    for _ in 0..outage {
+        server.now = server.now + Span::seconds(1);
+        recheck.update(server.now, true, false);
+    }
+    let is_pending = |_: &u32| {
+        server.run(1, counts);
+        recheck.update(server.now, false, server.watch.has_doubt(server.now));
+        recheck.is_pending()
+    };
+    (0..60).take_while(is_pending).count()
+}
+
+#[test]
+fn a_recheck_follows_a_long_outage_and_is_short_unless_there_is_a_sign_of_a_fault() {
+    let behind = |obstacle| Server { obstacle: Some(obstacle), ..Server::default() };
+    assert_eq!(recheck_after(3, Server::default(), FAILING), 0);
+    assert_eq!(recheck_after(4, Server::default(), IDLE), 1);
+    assert_eq!(recheck_after(60, Server::default(), SERVED), 1);
+    assert_eq!(recheck_after(60, behind(Obstacle::NoListener), IDLE), 1);
+    assert_eq!(recheck_after(60, behind(Obstacle::PortBlocked), IDLE), 15);
+    assert_eq!(recheck_after(60, Server::default(), FAILING), 15);
+    assert_eq!(recheck_after(60, Server::default(), ServiceCounts { repeats: 1, ..SERVED }), 15);
 }

@@ -10,13 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_consensus::{Cluster, Peers};
+use farm_core::condition::{Applications, unserved};
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Node, Readiness, ServiceKey};
-use farm_core::service::{LocalFacts, PeerWatch, ServiceWatch, Site, Standing, Standings};
+use farm_core::service::{LocalFacts, PeerWatch, Recheck, ServiceWatch, Site, Standing, Standings};
 use farm_core::state::ClusterState;
 use farm_core::time::{BootTime, Span};
 use farm_core::{Fact, fact};
 use farm_host::handshake::may_be_crowded;
+use farm_lease::LeaseHandle;
 use farm_proto::v1;
 use farm_supervisor::Modules;
 use farm_telemetry::journal::now_ms;
@@ -43,6 +45,8 @@ pub struct ClientCheck {
     pub peers: Peers,
     /// The filter and the interfaces of this node.
     pub host: Arc<HostView>,
+    /// The lease of this node.
+    pub lease: LeaseHandle,
     /// The applications on this node.
     pub modules: Arc<Modules>,
     /// Receives the results.
@@ -52,6 +56,8 @@ pub struct ClientCheck {
 impl ClientCheck {
     /// Runs until it is cancelled. `alarms` reports changes of the firewall.
     pub async fn run(self, alarms: mpsc::Receiver<Alarm>) {
+        // A new daemon does not know whether the clients were served before its start.
+        let has_clients = self.cluster.snapshot().state.modules.values().any(Module::has_clients);
         let mut checker = Checker {
             context: self,
             reader: FactReader::new(alarms),
@@ -59,6 +65,7 @@ impl ClientCheck {
             standings: BTreeMap::new(),
             peers: BTreeMap::new(),
             resolution: Resolution::default(),
+            recheck: if has_clients { Recheck::Due } else { Recheck::Done },
             turn: 0,
         };
         let (mut has_fault, mut checked) = (false, BTreeSet::new());
@@ -89,6 +96,7 @@ struct Checker {
     standings: BTreeMap<ModuleName, Standing>,
     peers: BTreeMap<NodeId, PeerWatch>,
     resolution: Resolution,
+    recheck: Recheck,
     /// Counts the probes, so that services take turns.
     turn: usize,
 }
@@ -117,8 +125,19 @@ impl Checker {
         faults
             .extend(self.resolution.check(&self.context.host, state, own.id, &reach.reached, &counts).await);
         let has_fault = !faults.is_empty();
-        self.context.results.put_services(v1::ServiceReport { faults, peers, ..self.reader.report() }, now);
+        self.update_recheck(now, state);
+        let rechecking = self.recheck.is_pending();
+        let report = v1::ServiceReport { faults, peers, rechecking, ..self.reader.report() };
+        self.context.results.put_services(report, now);
         has_fault
+    }
+
+    fn update_recheck(&mut self, now: BootTime, state: &ClusterState) {
+        let is_unserved =
+            |module| unserved(state, module, &BTreeMap::new(), &Applications::default()).is_some();
+        let lacks_lease = !self.services.is_empty() && !self.context.lease.is_valid();
+        let is_outage = lacks_lease || state.modules.iter().any(is_unserved);
+        self.recheck.update(now, is_outage, self.services.values().any(|watch| watch.has_doubt(now)));
     }
 
     fn observe_services(&mut self, now: BootTime, facts: &BTreeMap<ServiceKey, LocalFacts>, counts: &Counts) {
