@@ -4,7 +4,7 @@ use std::fmt;
 
 use farm_lab::{Mode, Place};
 
-use super::troubles::{APPLICATION, HOST, Nature, OPERATOR, STOPPED, Scope, Trouble};
+use super::troubles::{APPLICATION, CLIENTS_FAIL, HOST, NO_ROUTE, Nature, OPERATOR, STOPPED, Scope, Trouble};
 
 /// The fewest servers of which one can fail without a quorum loss.
 pub const NODES: u8 = 3;
@@ -140,11 +140,12 @@ impl Episode {
         })
     }
 
-    /// Whether the application breaks while it is stopped. Only its next start can show that.
+    /// Whether the application or the path of its clients breaks while it is stopped. Only its next start can show that.
     pub fn breaks_unseen(&self) -> bool {
         let [first, second] = &self.steps;
         let is_stop = first.is(&[Nature::Mistake]) && first.trouble.codes.contains(&STOPPED);
-        let breaks = second.group == Group::Application && second.is(&[Nature::Failure]);
+        let is_on_path = [CLIENTS_FAIL, NO_ROUTE].iter().any(|codes| second.trouble.codes.contains(codes));
+        let breaks = (second.group == Group::Application || is_on_path) && second.is(&[Nature::Failure]);
         is_stop && breaks && second.victims().contains(&first.node)
     }
 

@@ -167,7 +167,8 @@ fn outage(episode: &Episode, history: &History) -> Option<Ruling> {
                 let recorded = period(history, recorded);
                 return Some(Err(format!("{node} records an outage {recorded}; the clients saw {felt:?}")));
             }
-            has_seen |= recorded.contains(look.at);
+            // The repair follows the look at once, so an end that is precise enough can lie before the look.
+            has_seen |= recorded.contains(look.at) || seen.is_some_and(|seen| is_near(&seen, recorded));
             judged = true;
         }
         if let Some(seen) = seen.filter(|_| !has_seen) {

@@ -161,6 +161,17 @@ fn a_record_that_differs_from_the_wire_is_a_miss() {
 }
 
 #[test]
+fn a_record_may_end_before_the_look_only_if_it_is_within_a_second_of_the_wire() {
+    let is_right = |records| {
+        let history =
+            History { attempts: attempts(|at| (13_000..34_200).contains(&at)), records, ..true_history() };
+        judge(&last_server(), &history)[&Aspect::Outage].is_ok()
+    };
+    assert!(is_right(record(13_000, 33_800)));
+    assert!(!is_right(lower_bound(13_000, 33_000)));
+}
+
+#[test]
 fn an_outage_of_few_clients_may_last_until_the_next_of_them_calls() {
     let few = |until| {
         let attempts = attempts(|at| (13_000..35_000).contains(&at) && at % 2_400 < 480);
@@ -217,6 +228,7 @@ fn only_an_application_that_is_stopped_can_break_unseen() {
     let broken = |scope| step("the application cannot start", scope);
     assert!(episode([stop, broken(Scope::One)]).breaks_unseen());
     assert!(!episode([stop, broken(Scope::Others)]).breaks_unseen());
+    assert!(episode([stop, step("the firewall drops the answers", Scope::One)]).breaks_unseen());
     assert!(!episode([stop, step("the power fails", Scope::One)]).breaks_unseen());
     assert!(!episode([step("all weights are set to 0", Scope::Farm), broken(Scope::One)]).breaks_unseen());
 }

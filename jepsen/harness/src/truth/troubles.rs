@@ -89,7 +89,8 @@ const SILENT: &[&str] = &["node_silent", "no_leader", "quorum_lost", "obstacle_u
 const NO_LEASE: &[&str] = &["node_idle", "no_lease", "lease_lost"];
 const UNREACHED: &[&str] = &["node_unreached", "service_network_down", "link_changed"];
 const NO_LISTENER: &[&str] = &["no_listener"];
-const CLIENTS_FAIL: &[&str] = &["connections_failing", "connections_retried", "port_blocked"];
+pub const NO_ROUTE: &[&str] = &["no_route_back"];
+pub const CLIENTS_FAIL: &[&str] = &["connections_failing", "connections_retried", "port_blocked"];
 
 const ANY: &[Scope] = &[One, Others, Each];
 const SOME: &[Scope] = &[One, Others];
@@ -303,7 +304,7 @@ pub const HOST: &[Trouble] = &[
         "the switch drops the frames to the router",
         Failure,
         &[One, Each],
-        &[&["no_route_back"], CLIENTS_FAIL, UNREACHED],
+        &[NO_ROUTE, CLIENTS_FAIL, UNREACHED],
         Call(|site, node| site.farm.block(&[(node, Place::Router)]), |site, node| site.farm.heal(node)),
     ),
     row(
@@ -348,7 +349,7 @@ pub const HOST: &[Trouble] = &[
         "the default route is lost",
         Failure,
         ANY,
-        &[&["no_route_back"]],
+        &[NO_ROUTE],
         Server("ip route del default", "ip route replace default via $ROUTER"),
     ),
     row(
