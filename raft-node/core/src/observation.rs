@@ -159,6 +159,23 @@ impl Open {
         (&known.kind, &known.resource, known.isolated) == (&now.kind, &now.resource, now.isolated)
             && (names(now, known) || names(known, now))
     }
+
+    /// Whether `now` is the rest of this recorded share. If servers recover one by one, none of these rests lasts by itself.
+    fn shrinks_to(&self, now: &Entry) -> bool {
+        let known = &self.entry;
+        self.is_recorded
+            && !(known.isolated || now.isolated)
+            && known.resource == now.resource
+            && (1..known.unserved_permille()).contains(&now.unserved_permille())
+            && now.also.iter().any(|cause| known.also.contains(cause))
+    }
+}
+
+/// Whether `entry` was unknown only because `cause` was. A share has the time of its youngest cause, but a server may
+/// confirm an older one later.
+fn reveals(cause: &Entry, entry: &Entry) -> bool {
+    let is_confirmed = cause.fails() == Fails::Service && matches!(cause.part(), Part::Fault(_));
+    cause.at == entry.at || (is_confirmed && cause.at < entry.at && entry.also.contains(&cause.resource))
 }
 
 /// Compares each observation with the previous one.
@@ -196,33 +213,34 @@ impl Recorder {
                 Some(known) if now.0.abs_diff(known.seen.0) > CONFIRMED_TOGETHER => {
                     spread.extend((condition.names.len() > known.entry.names.len()).then_some(condition.at));
                 }
-                _ => new_causes.push(condition.at),
+                _ => new_causes.push(condition),
             }
         }
         // An isolated node knows only its own conditions.
         let is_known = |e: &Entry| !e.isolated || e.resource == e.node || e.unserved_permille() > 0;
-        for entry in found.into_iter().filter(|e| matches!(e.part(), Part::Fault(_)) && is_known(e)) {
-            let key = key(&entry);
+        for entry in found.iter().filter(|e| matches!(e.part(), Part::Fault(_)) && is_known(e)) {
+            let key = key(entry);
             if self.open.contains_key(&key) {
                 continue;
             }
-            let names = entry.names.clone();
             let mut open = before.remove(&key).unwrap_or_else(|| {
                 let id = format!("{}-{:x}-{}", entry.node, now.0, self.open.len());
                 // Buckets that came to a server with an old fault were served until they moved.
                 let at = last
-                    .filter(|_| !new_causes.contains(&entry.at))
+                    .filter(|_| !new_causes.iter().any(|cause| reveals(cause, entry)))
                     .map_or(entry.at, |last| last.max(entry.at));
                 let inexact = last.is_none() || spread.contains(&entry.at);
-                Open { entry: Entry { at, id, inexact, ..entry }, seen: now, is_recorded: false }
+                Open { entry: Entry { at, id, inexact, ..entry.clone() }, seen: now, is_recorded: false }
             });
             let lasting = if open.entry.isolated { LASTING_ISOLATED } else { LASTING };
-            let is_due = now.0.abs_diff(open.seen.0) >= lasting || is_just_confirmed(&open.entry, now);
+            let is_due = now.0.abs_diff(open.seen.0) >= lasting
+                || is_just_confirmed(&open.entry, now)
+                || before.values().any(|known| known.shrinks_to(entry));
             if is_due && !std::mem::replace(&mut open.is_recorded, true) {
                 entries.push(open.entry.clone());
             }
             if open.is_recorded {
-                open.entry.names = names;
+                open.entry.names.clone_from(&entry.names);
             }
             self.open.insert(key, open);
         }

@@ -16,6 +16,8 @@ use crate::time::UnixTime;
 pub(super) const QUIET: u64 = 30_000;
 /// Faults within this many ms have one cause, because clocks differ and a failure is noticed before its cause is.
 pub(super) const TOGETHER: u64 = 2_000;
+/// P7: the largest error in ms of the recorded start or end of an outage.
+const PRECISION: u64 = 1_000;
 /// An hour: the longest time from a fault to its condition, for example after four starts that hang.
 pub(super) const REACH: u64 = 3_600_000;
 /// A request or a change is shown with a fault that follows within this many ms.
@@ -30,6 +32,25 @@ pub(super) struct Period<'r> {
     pub end: Option<&'r Entry>,
     /// It is observed now.
     pub is_live: bool,
+}
+
+impl Period<'_> {
+    /// Whether it lasts throughout `other`.
+    fn covers(&self, other: &Self) -> bool {
+        let times = |period: &Self| (period.entry.at.0, period.end.map_or(u64::MAX, |end| end.at.0));
+        let ((from, until), (start, end)) = (times(self), times(other));
+        from < end.min(start + PRECISION) && start.max(end.saturating_sub(PRECISION)) < until
+    }
+
+    /// Whether the `losses` of leases show that no part of the farm had a quorum during it: a node had lost its quorum, and
+    /// half of the nodes that it missed had no lease either.
+    fn lacks_any_quorum(&self, losses: &[&Self]) -> bool {
+        let covering: Vec<&Entry> =
+            losses.iter().filter(|loss| loss.covers(self)).map(|loss| loss.entry).collect();
+        let has_no_lease = |node: &&String| covering.iter().any(|loss| loss.node == **node);
+        let mut missed = covering.iter().map(|loss| &loss.also).filter(|nodes| !nodes.is_empty());
+        missed.any(|nodes| nodes.iter().filter(has_no_lease).count() * 2 >= nodes.len())
+    }
 }
 
 /// How the true length of an interruption compares with the recorded one.
@@ -126,9 +147,10 @@ pub(super) fn merge<'r>(record: &'r [Entry], live: &'r [Entry]) -> Vec<Incident<
     }
     let with_quorum: Vec<&Period<'_>> =
         periods.iter().filter(|p| p.entry.observation.is_some() && !p.entry.isolated).collect();
+    let losses: Vec<&Period<'_>> = periods.iter().filter(|p| p.entry.is(&[QuorumLost, LeaseLost])).collect();
     for incident in &mut incidents {
-        incident.cause = incident.likeliest_cause();
-        incident.interruptions = incident.unserved(&with_quorum);
+        incident.cause = incident.likeliest_cause(&losses);
+        incident.interruptions = incident.unserved(&with_quorum, &losses);
     }
     incidents
 }
@@ -319,11 +341,12 @@ impl<'r> Incident<'r> {
             && self.faults.iter().rev().take(CANDIDATES).any(is_unended)
     }
 
-    /// Whether other nodes have taken the clients of `node`, which they can do only with a quorum.
-    fn has_replaced(&self, node: &str) -> bool {
-        self.events
-            .iter()
-            .any(|event| event.kind == BucketsMoved && event.subjects().any(|name| name == node))
+    /// Whether other nodes have taken the clients of the node that recorded `view`. A move alone does not prove that, because
+    /// the log may work while leases do not.
+    fn has_replaced(&self, view: &Period<'r>, losses: &[&Period<'r>]) -> bool {
+        let mut moves = self.events.iter().filter(|event| event.kind == BucketsMoved);
+        moves.any(|event| event.subjects().any(|name| name == view.entry.node))
+            && !view.lacks_any_quorum(losses)
     }
 
     /// Whether an event is an action or a consequence of this incident. `cause` is the id of the entry that caused it, or empty.
@@ -347,7 +370,7 @@ impl<'r> Incident<'r> {
 
     /// The fault with the best rank among the first ones. While the incident is open, a fault that has ended is not its cause,
     /// and a failed start is, whatever stopped the application before.
-    fn likeliest_cause(&self) -> &'r Entry {
+    fn likeliest_cause(&self, losses: &[&Period<'r>]) -> &'r Entry {
         let is_open = self.is_open();
         let faults = || self.faults.iter().filter(|fault| !self.is_request() && !fault.entry.is_symptom());
         let lasting = || faults().filter(|fault| is_open && fault.end.is_none()).map(|fault| fault.entry);
@@ -360,20 +383,21 @@ impl<'r> Incident<'r> {
             counts && fault.entry.at.0.abs_diff(first.at.0) <= TOGETHER
         });
         // A node that was cut off blames the others.
-        let is_view = |entry: &Entry| entry.kind == QuorumLost && self.has_replaced(&entry.node);
-        let best = near.min_by_key(|fault| (is_view(fault.entry), fault.entry.part(), !fault.is_live));
+        let is_view = |fault: &Period<'r>| fault.entry.kind == QuorumLost && self.has_replaced(fault, losses);
+        let best = near.min_by_key(|fault| (is_view(fault), fault.entry.part(), !fault.is_live));
         best.map_or(self.cause, |fault| fault.entry)
     }
 
     /// The view of an isolated node does not count if other nodes had a quorum: they took its clients, or recorded its failure.
-    fn unserved(&self, with_quorum: &[&Period<'_>]) -> Vec<Interruption> {
-        let is_refuted = |view: &Entry| {
+    fn unserved(&self, with_quorum: &[&Period<'_>], losses: &[&Period<'r>]) -> Vec<Interruption> {
+        let is_refuted = |fault: &Period<'r>| {
+            let view = fault.entry;
             let is_missed = |other: &&Period<'_>| {
                 let overlaps =
                     other.entry.at.0 <= view.at.0 + TOGETHER && other.end.is_none_or(|e| e.at >= view.at);
                 other.entry.resource == view.node && other.entry.node != view.node && overlaps
             };
-            view.is_isolated() && (self.has_replaced(&view.node) || with_quorum.iter().any(is_missed))
+            view.is_isolated() && (self.has_replaced(fault, losses) || with_quorum.iter().any(is_missed))
         };
         let missing = self.faults.iter().filter(|f| f.entry.kind == QuorumLost).flat_map(|f| &f.entry.also);
         let failed: Vec<String> =
@@ -393,7 +417,7 @@ impl<'r> Incident<'r> {
             view_of: if entry.is_isolated() { entry.node.clone() } else { String::new() },
             concerns: failed.iter().chain(&entry.also).chain([&entry.resource]).cloned().collect(),
         };
-        let shares = self.faults.iter().filter(|f| f.entry.unserved_permille() > 0 && !is_refuted(f.entry));
+        let shares = self.faults.iter().filter(|f| f.entry.unserved_permille() > 0 && !is_refuted(f));
         shares.map(interruption).collect()
     }
 }

@@ -143,7 +143,7 @@ impl ServiceWatch {
             // Otherwise the record would lack the clients that an earlier obstacle has failed before it was reported.
             let is_unreported = self.obstacle(previous).is_some() && self.fault(previous, true).is_none();
             let onset = if is_unreported && self.stall.count > 0 && !has_completed {
-                self.onsets.stall
+                self.onsets.obstacle
             } else {
                 midway
             };

@@ -163,6 +163,13 @@ impl Journals {
         story(&Known { record, live: &live, silent, unrecorded, now: UnixTime(START + now) }, question)
     }
 
+    /// The share, the start and the end of each interruption that the record alone shows for the last incident.
+    fn interruptions(&self) -> Vec<(u32, u64, Option<u64>)> {
+        let known = Known { record: &self.told, now: UnixTime(START + 60_000), ..Known::default() };
+        let gaps = story(&known, &Question::default()).expect("an incident").interruptions;
+        gaps.iter().map(|gap| (gap.permille, gap.from.0 - START, gap.to.map(|to| to.0 - START))).collect()
+    }
+
     fn answer(&mut self, command: &[&str]) -> String {
         match command {
             ["reset"] => *self = Self::default(),
@@ -410,6 +417,34 @@ fn an_outage_does_not_begin_with_the_first_server_that_had_its_fault() {
 }
 
 #[test]
+fn an_outage_begins_with_its_youngest_cause_whichever_is_confirmed_last() {
+    for (first, second) in [(500, 700), (700, 500)] {
+        let mut journals = Journals { has_buckets: true, ..Journals::default() };
+        journals.observe(3_500);
+        journals.open(first, ["no_listener", "web", "node2"], "it fails on node2", "");
+        [4_000, 6_000].into_iter().for_each(|now| journals.observe(now));
+        journals.open(second, ["port_blocked", "web", "node1"], "blocked on node1, node3", "");
+        journals.observe(6_500);
+        assert_eq!(journals.interruptions().last(), Some(&(1000, 700, None)), "{first} {second}");
+    }
+}
+
+#[test]
+fn an_outage_is_recorded_until_its_last_server_recovers() {
+    let mut journals = Journals { has_buckets: true, ..Journals::default() };
+    journals.observe(0);
+    let all = "node1, node2, node3";
+    for (now, nodes) in [(4_000, all), (20_000, all), (20_500, "node1, node2"), (21_000, "node1")] {
+        journals.open(500, ["port_blocked", "web", "node1"], &format!("blocked on {nodes}"), "");
+        journals.observe(now);
+        journals.open.clear();
+    }
+    journals.observe(21_500);
+    let expected = [(1000, 500, Some(20_000)), (666, 20_000, Some(20_500)), (333, 20_500, Some(21_000))];
+    assert_eq!(journals.interruptions(), expected);
+}
+
+#[test]
 fn a_loss_that_cannot_be_counted_is_not_denied() {
     for condition in [["forwarding_blocked", "node1", "-"], ["vip_duplicate", "192.0.2.1", "-"]] {
         let mut journals = Journals { has_buckets: true, ..Journals::default() };
@@ -427,6 +462,30 @@ fn the_cause_of_a_cut_is_what_the_quorum_saw() {
     journals.add("taken", 20_400, &["node1", "shop"]);
     let answer = journals.answer(&["why"]);
     assert!(answer.starts_with("Cause: node1 does not respond"), "{answer}");
+}
+
+#[test]
+fn a_move_does_not_hide_an_outage_in_which_no_node_had_a_lease() {
+    for moved in [20_400, 40_000] {
+        // A further node without a lease, and the time of that. The last one is no elector.
+        for (other, (lost, regained), is_outage) in [
+            ("node2", (19_900, 39_900), true),
+            ("node2", (5_000, 50_000), true),
+            ("node2", (19_900, 22_000), false),
+            ("node2", (5_000, 19_500), false),
+            ("node4", (19_900, 39_900), false),
+        ] {
+            let mut journals = Journals::default();
+            journals.note(lost, [other, "lease_lost", other], "it has no lease");
+            journals.note(regained, [other, "lease_regained", other], "it has a lease again");
+            journals.add("node1-loses-quorum", 20_000, &[]);
+            journals.add("taken", moved, &["node1", "shop"]);
+            journals.note(40_000, ["node1", "lease_regained", "node1"], "it has a lease again");
+            journals.note(40_000, ["node1", "service_resumed", "shop"], "shop is served again");
+            let expected = Vec::from_iter(is_outage.then_some((1000, 20_000, Some(40_000))));
+            assert_eq!(journals.interruptions(), expected, "{moved} {other} {lost} {regained}");
+        }
+    }
 }
 
 #[test]

@@ -185,7 +185,9 @@ fn a_fault_includes_the_clients_that_an_unreported_obstacle_has_failed_before_it
         let mut server = Server::default();
         server.run(1, SERVED);
         server.obstacle = Some(Obstacle::NoListener);
-        server.run(seconds, counts);
+        // Its buckets may arrive only after the first sample.
+        server.run(1, IDLE);
+        server.run(seconds - 1, counts);
         server.obstacle = Some(Obstacle::PortBlocked);
         server.run(4, FAILING);
         assert_eq!(onset(&server), Some(began), "{seconds} s of {counts:?}");
