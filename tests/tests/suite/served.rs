@@ -12,6 +12,7 @@ use farm_telemetry::journal::now_ms;
 use farm_tests::farm::{Farm, LIMIT, Service, WEB};
 use farm_tests::load::Load;
 use serde_json::Value;
+use socket2::{Domain, Socket, Type};
 
 const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
@@ -300,6 +301,33 @@ fn the_next_step_replaces_the_last_server_if_it_fails_its_clients() -> Result<()
     farm.await_owned_by(&[ONE])?;
     load.await_everybody()?;
     load.stop(ONE).map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_handshake_from_before_a_firewall_rule_does_not_hide_it() -> Result<()> {
+    let farm = Farm::up("served-late", Mode::Directed)?;
+    farm.farmctl(ONE, &["module", "weights", WEB_MODULE, "node1=0", "node3=0"])?;
+    farm.await_shared_by(&[TWO])?;
+    shut(&farm, Place::Client, "inet", "input", "tcp sport 80 drop")?;
+    let _late = farm.namespace(Place::Client).run(|| {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None)?;
+        ensure!(socket.connect(&SocketAddr::new(FIRST_VIP, 80).into()).is_err(), "the answer has arrived");
+        Ok(socket)
+    })?;
+    shell::await_value("the handshake has begun", LIMIT, || {
+        let sockets =
+            shell::run(farm.command(TWO, "ss")?.args(["-Htn", "state", "syn-recv", "sport = :80"]))?;
+        Ok((!sockets.is_empty()).then_some(()))
+    })?;
+    shut(&farm, TWO, "inet", "input", "tcp dport 80 drop")?;
+    await_red(&farm, "port_blocked", &["node2"])?;
+    // The server repeats its answer, and the client completes the handshake.
+    reopen(&farm, Place::Client, "inet")?;
+    farm.await_status(ONE, "the rule seems refuted", LIMIT, |status| find(status, "port_blocked").is_none())?;
+    let clients = call(&farm, Place::Client, 50)?;
+    await_red(&farm, "port_blocked", &["node2"])?;
+    clients.stop().map(drop)
 }
 
 #[test]

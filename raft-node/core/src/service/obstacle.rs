@@ -196,6 +196,12 @@ impl Obstacle {
         }
     }
 
+    /// Whether it turns every attempt away.
+    #[must_use]
+    pub const fn refuses_all(self) -> bool {
+        matches!(self, Self::NoListener | Self::ListensElsewhere(_) | Self::PortBlocked)
+    }
+
     /// Whether it fails only the clients in other networks.
     #[must_use]
     pub const fn spares_local_clients(self) -> bool {

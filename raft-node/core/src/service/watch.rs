@@ -104,7 +104,7 @@ struct Onsets {
 pub struct ServiceWatch {
     /// The local obstacle, and when it was found.
     obstacle: Option<(Obstacle, BootTime)>,
-    /// A connection has completed in spite of it, so something that Farm cannot see serves the clients.
+    /// A connection has completed in spite of it, so something that Farm cannot see may serve the clients.
     refuted: bool,
     /// The SYNs since the last completion.
     stall: Series,
@@ -181,8 +181,7 @@ impl ServiceWatch {
     /// Whether this server turns every attempt away, for lack of a listener or by its firewall.
     #[must_use]
     pub fn refuses(&self, now: BootTime) -> bool {
-        use Obstacle::{ListensElsewhere, NoListener, PortBlocked};
-        matches!(self.obstacle(now), Some((NoListener | ListensElsewhere(_) | PortBlocked, _)))
+        self.obstacle(now).is_some_and(|(obstacle, _)| obstacle.refuses_all())
     }
 
     /// When clients have repeated a SYN or given up, if that was just now.
@@ -205,13 +204,22 @@ impl ServiceWatch {
         self.stall.lasts(now) && self.obstacle(now).is_none() && !self.full
     }
 
-    /// Takes the result of the `attempts` that peers have made at once. `answered` is `None` if their failure proves nothing.
+    /// Takes the result of the `attempts` that peers have made at once. `answered` is `None` if their failure alone proves nothing.
     pub fn on_probe(&mut self, answered: Option<bool>, attempts: u64) {
         self.resets += attempts;
+        // The handshake that has refuted the obstacle may have begun before it.
+        let doubted = self.obstacle.filter(|(obstacle, _)| self.refuted && obstacle.refuses_all());
         match answered {
             Some(true) => self.forget_attempts(),
-            Some(false) => self.failed_probes = self.failed_probes.saturating_add(1),
-            None => {}
+            None if doubted.is_none() => {}
+            _ => self.failed_probes = self.failed_probes.saturating_add(1),
+        }
+        if let Some((_, found)) = doubted.filter(|_| self.failed_probes >= FAILED_PROBES) {
+            self.refuted = false;
+            // Completions for a longer time were those of served clients.
+            if self.completed_at.since(found) > STALL {
+                self.onsets.obstacle = self.onsets.stall;
+            }
         }
     }
 

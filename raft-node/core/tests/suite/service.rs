@@ -195,6 +195,22 @@ fn a_fault_includes_the_clients_that_an_unreported_obstacle_has_failed_before_it
 }
 
 #[test]
+fn a_refuted_obstacle_counts_again_when_neither_clients_nor_peers_get_an_answer() {
+    for obstacle in [Obstacle::PortBlocked, Obstacle::NoListener] {
+        for (answers, seconds, began) in [(Some(false), 2, 500), (None, 2, 500), (None, 60, 60_500)] {
+            let mut server = Server { answers, ..Server::default() };
+            server.run(1, SERVED);
+            server.obstacle = Some(obstacle);
+            assert_eq!([server.run(seconds, SERVED), server.run(5, FAILING)], [None; 2]);
+            assert_eq!(server.run(1, FAILING), Some(Fault::Obstacle(obstacle)));
+            server.run(10, FAILING);
+            assert_eq!(onset(&server), Some(began), "{answers:?} after {seconds} s");
+            assert_eq!(server.run(1, SERVED), None);
+        }
+    }
+}
+
+#[test]
 fn a_dead_gateway_dates_back_to_its_last_answer_but_not_before_the_service_opened() {
     let mut server = Server::default();
     server.run(11, SERVED);
