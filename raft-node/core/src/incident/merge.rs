@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Entry;
+use super::{ALL_CLIENTS, Entry};
 use crate::code::ConditionCode::{ConnectionsFailing, ConnectionsRetried};
 use crate::code::EventCode::{
     BucketsMoved, CheckDown, ClientsReset, KeeperFailed, LeaseLost, ModuleOpened, ModuleUnusable, NodeAway,
@@ -84,6 +84,13 @@ pub struct Interruption {
 }
 
 impl Interruption {
+    /// Whether both concern all clients of one module, and differ only in their times.
+    pub(super) fn is_alike(&self, other: &Self) -> bool {
+        self.permille.min(other.permille) >= ALL_CLIENTS
+            && (&self.module, &self.view_of, self.bound) == (&other.module, &other.view_of, other.bound)
+            && self.to.is_some() == other.to.is_some()
+    }
+
     /// Whether one of the two ends about when the other begins, for as many clients of the same module.
     pub(super) fn borders_on(&self, other: &Self) -> bool {
         let precedes = |a: &Self, b: &Self| {

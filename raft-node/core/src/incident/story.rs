@@ -233,7 +233,22 @@ fn interruptions(all: &[Incident<'_>], incident: &Incident<'_>) -> Vec<Interrupt
         found.extend(shared.map(|gap| bounded(other, gap)));
     }
     found.sort_by_key(|gap| gap.from);
-    found
+    joined(found)
+}
+
+/// Joins the records of each outage, because they differ: the event `service_stopped` has the time at which a silent server
+/// was given up, and a share the time at which it was last heard. `gaps` are in order.
+fn joined(gaps: Vec<Interruption>) -> Vec<Interruption> {
+    let mut joined: Vec<Interruption> = Vec::new();
+    for gap in gaps {
+        match joined.iter_mut().rfind(|earlier| earlier.is_alike(&gap)) {
+            Some(earlier) if earlier.to.is_none_or(|to| gap.from <= to) => {
+                earlier.to = earlier.to.max(gap.to)
+            }
+            _ => joined.push(gap),
+        }
+    }
+    joined
 }
 
 fn clients(incident: &Incident<'_>, interruptions: &[Interruption], known: &Known<'_>) -> Fact {

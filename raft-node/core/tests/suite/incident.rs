@@ -445,6 +445,23 @@ fn an_outage_is_recorded_until_its_last_server_recovers() {
 }
 
 #[test]
+fn an_outage_that_is_recorded_twice_is_one_interruption() {
+    let once = vec![(1000, 3_000, Some(24_800))];
+    let twice = vec![(1000, 3_000, Some(20_000)), (1000, 21_000, Some(24_800))];
+    for (stopped, expected) in [(4_100, once), (21_000, twice)] {
+        let mut journals = Journals { has_buckets: true, ..Journals::default() };
+        journals.observe(0);
+        journals.open(3_000, ["not_served", "web", "-"], "no node serves web", "");
+        [4_200, 20_000].into_iter().for_each(|now| journals.observe(now));
+        journals.open.clear();
+        journals.observe(20_500);
+        journals.note(stopped, ["node1", "service_stopped", "web"], "no node serves web");
+        journals.note(24_800, ["node1", "service_resumed", "web"], "web is served again");
+        assert_eq!(journals.interruptions(), expected);
+    }
+}
+
+#[test]
 fn a_loss_that_cannot_be_counted_is_not_denied() {
     for condition in [["forwarding_blocked", "node1", "-"], ["vip_duplicate", "192.0.2.1", "-"]] {
         let mut journals = Journals { has_buckets: true, ..Journals::default() };
