@@ -170,12 +170,12 @@ impl Site {
         Ok(overrides(&self.app)?.join(node.to_string()))
     }
 
-    fn restart_with(&self, node: Place, line: &str) -> Result<()> {
+    pub fn restart_with(&self, node: Place, line: &str) -> Result<()> {
         fs::write(self.override_file(node)?, line)?;
         self.crash(node)
     }
 
-    fn forget_override(&self, node: Place) -> Result<()> {
+    pub fn forget_override(&self, node: Place) -> Result<()> {
         let file = self.override_file(node)?;
         if file.exists() {
             fs::remove_file(file)?;

@@ -230,7 +230,14 @@ pub const OPERATOR: &[Trouble] = &[
 pub const APPLICATION: &[Trouble] = &[
     row("the application crashes", Minor, ANY, &[CRASHED], Call(Site::crash, Site::nothing)),
     row("the application hangs", Minor, ANY, &[CHECK], Call(Site::hang, Site::crash)),
-    row("the application restarts slowly", Minor, ANY, &[CRASHED], Start("sleep 4")),
+    // It needs no restart as a repair. That would be a third trouble, and blur the end of the other one.
+    row(
+        "the application restarts slowly",
+        Minor,
+        ANY,
+        &[CRASHED],
+        Call(|site, node| site.restart_with(node, "sleep 4"), Site::forget_override),
+    ),
     row(
         "the application loses its scripts",
         Minor,
