@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ALL_CLIENTS, Entry};
-use crate::code::ConditionCode::{ConnectionsFailing, ConnectionsRetried};
+use crate::code::ConditionCode::{AcceptQueueFull, ConnectionsFailing, ConnectionsRetried};
 use crate::code::EventCode::{
     BucketsMoved, CheckDown, ClientsReset, KeeperFailed, LeaseLost, ModuleOpened, ModuleUnusable, NodeAway,
     NodeIdle, NodeLeaving, NodeSilent, QuorumLost, ScriptFailed,
@@ -17,7 +17,7 @@ pub(super) const QUIET: u64 = 30_000;
 /// Faults within this many ms have one cause, because clocks differ and a failure is noticed before its cause is.
 pub(super) const TOGETHER: u64 = 2_000;
 /// P7: the largest error in ms of the recorded start or end of an outage.
-const PRECISION: u64 = 1_000;
+pub(super) const PRECISION: u64 = 1_000;
 /// An hour: the longest time from a fault to its condition, for example after four starts that hang.
 pub(super) const REACH: u64 = 3_600_000;
 /// A request or a change is shown with a fault that follows within this many ms.
@@ -409,8 +409,9 @@ impl<'r> Incident<'r> {
         let missing = self.faults.iter().filter(|f| f.entry.kind == QuorumLost).flat_map(|f| &f.entry.also);
         let failed: Vec<String> =
             missing.cloned().chain(self.resources.iter().map(|r| (*r).to_owned())).collect();
-        // A health check notices a failure only after its interval and its timeout.
-        let is_late = self.faults.iter().any(|fault| fault.entry.kind == CheckDown);
+        // A health check notices a failure only after its interval and its timeout, and an accept queue takes time to fill.
+        let is_late =
+            self.faults.iter().any(|f| f.entry.kind == CheckDown || f.entry.kind == AcceptQueueFull);
         let interruption = |&Period { entry, end, .. }: &Period<'_>| Interruption {
             module: entry.resource.clone(),
             permille: entry.unserved_permille(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::merge::{Bound, Incident, Interruption, Period, QUIET, REACH, TOGETHER, merge};
+use super::merge::{Bound, Incident, Interruption, PRECISION, Period, QUIET, REACH, TOGETHER, merge};
 use super::{ALL_CLIENTS, Entry};
 use crate::code::EventCode::{
     BucketsActivated, BucketsMoved, CheckDown, ClientsReset, KeeperFailed, LeaseLost, ModuleOpened,
@@ -166,7 +166,10 @@ fn choose<'i, 'r>(all: &'i [Incident<'r>], question: &Question) -> Option<&'i In
     let is_felt = |i: &Incident<'_>| interruptions(all, i).iter().any(|gap| gap.to.is_none());
     let is_current = |i: &Incident<'_>| match question.at {
         None => i.is_open() && (is_own(i) || is_felt(i)),
-        Some(at) => i.interruptions.iter().any(|gap| gap.from <= at && gap.to.is_none_or(|to| at <= to)),
+        Some(at) => i
+            .interruptions
+            .iter()
+            .any(|gap| gap.from <= at && gap.to.is_none_or(|to| at.0 <= to.0 + PRECISION)),
     };
     let open = asked.iter().copied().filter(|i| is_current(i));
     let urgent = open.max_by_key(|i| {

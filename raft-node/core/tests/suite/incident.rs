@@ -273,6 +273,18 @@ fn an_outage_that_a_health_check_has_found_is_a_lower_bound() {
 }
 
 #[test]
+fn an_outage_that_a_full_accept_queue_has_shown_is_a_lower_bound() {
+    for (code, is_bound) in [("accept_queue_full", true), ("port_blocked", false)] {
+        let mut journals = Journals { has_buckets: true, ..Journals::default() };
+        journals.observe(0);
+        journals.open(1_000, [code, "web", "node1"], "it fails on node1", "");
+        journals.observe(4_500);
+        let answer = journals.answer(&["why"]);
+        assert_eq!(answer.contains("at least"), is_bound, "{answer}");
+    }
+}
+
+#[test]
 fn clients_that_a_failing_server_forwards_are_served() {
     for (condition, unserved) in [(["no_listener", "web", "node1"], 0), (["node_silent", "node1", "-"], 333)]
     {
@@ -312,6 +324,12 @@ fn an_outage_is_not_hidden_by_what_ended_it() {
     };
     assert_eq!(after(["weight_set", "node2"], None), "port_blocked");
     assert_eq!(after(["process_down", "shop"], Some(20_100)), "port_blocked");
+    assert_eq!(
+        after(["process_down", "shop"], Some(20_500)),
+        "port_blocked",
+        "it may have lasted until then"
+    );
+    assert_eq!(after(["process_down", "shop"], Some(22_000)), "process_down");
     assert_eq!(after(["process_down", "shop"], None), "process_down");
 }
 
