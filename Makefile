@@ -93,7 +93,7 @@ test-kernel: setup-test ## the XDP program and a small farm on stock kernels of 
 test-mirrors: setup-mirrors ## every fault and scenario of mirror modules, in QEMU: hours
 	@scripts/test-mirrors.sh all
 
-mirror-campaign: setup-mirrors ## FAULTS faults in a row, which is 200, for each engine; SEED repeats an order
+mirror-campaign: setup-mirrors ## FAULTS faults in a row, which is 200, for each engine; SEED repeats an order, MINUTES and FROM divide it
 	@scripts/test-mirrors.sh campaign
 
 mirror-bench: setup-mirrors ## failover, swap and throughput of PostgreSQL on a mirror, in QEMU

@@ -14,6 +14,8 @@
 #
 #   BUILT=DIR   a release build of farmd and farmctl; without it, they are built
 #   LABS="3 4"  only the labs with these numbers, to continue an interrupted run on the same commit; 0 is user-mode Linux
+#   MINUTES=90  a campaign begins no further fault after this time, compares the copies, and prints how to continue
+#   FROM=121    a campaign continues with this fault, in a new lab; it needs the SEED and FAULTS of its first part
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -78,7 +80,7 @@ upgrade() {
 }
 
 campaign() {
-    local options=(--faults "${FAULTS:-200}" --seed "${SEED:-$RANDOM}")
+    local options=(--faults "${FAULTS:-200}" --seed "${SEED:-$RANDOM}" --from "${FROM:-1}" ${MINUTES:+--minutes "$MINUTES"})
     echo "campaign: ${options[*]}"
     lab bookworm "${options[@]}" drbd ledger campaign verify remove
     lab trixie "${options[@]}" md ledger campaign verify remove
@@ -96,6 +98,7 @@ main | all | upgrade | campaign | bench) run=("${1:-main}") ;;
 bookworm | trixie) run=(lab "$@") ;;
 *) sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' scripts/test-mirrors.sh >&2 && exit 2 ;;
 esac
+[ -z "${FROM:-}" ] || [ -n "${SEED:-}" ] || { echo "FROM needs the SEED that the first part of the campaign printed" >&2 && exit 2; }
 build
 "${run[@]}"
 for number in ${LABS:-}; do

@@ -10,7 +10,7 @@ use clap::{Args, Parser, ValueEnum};
 use farm_lab::machine::{agent, run_in_guest};
 use farm_lab::{Lab, LabName, Place};
 use farm_tests::mirror::{
-    Application, Engine, Fault, Mirror, Module, Scenario, Servers, ledger, storage_state,
+    Application, Campaign, Engine, Fault, Mirror, Module, Scenario, Servers, ledger, storage_state,
 };
 
 #[derive(Parser)]
@@ -43,12 +43,8 @@ struct Run {
     /// The timing profile of the cluster
     #[arg(long, default_value = "virtual")]
     profile: String,
-    /// The number of faults in a campaign; by default, each fault once
-    #[arg(long, default_value_t = Fault::value_variants().len())]
-    faults: usize,
-    /// Decides the order of those faults
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
+    #[command(flatten)]
+    campaign: Campaign,
     /// Keep the lab up, also after a failure, and read more steps from the standard input
     #[arg(long)]
     keep: bool,
@@ -135,7 +131,7 @@ impl<'a> Runner<'a> {
     fn operate(&mut self, operation: Operation) -> Result<()> {
         let servers = self.servers;
         match operation {
-            Operation::Campaign => Fault::campaign(self.mirror()?, self.options.faults, self.options.seed),
+            Operation::Campaign => self.options.campaign.run(self.mirror()?),
             Operation::Verify => self.mirror()?.module.command(&servers.guests[0], "verify --wait").map(drop),
             Operation::Remove => {
                 println!("    all {} acknowledged writes were found", self.mirror()?.judge.check()?);
@@ -158,6 +154,7 @@ impl<'a> Runner<'a> {
 }
 
 fn run(options: &Run) -> Result<()> {
+    options.campaign.validate()?;
     let servers = Servers::build(options.name.clone(), &options.image, options.released.as_deref())?;
     let mut runner = Runner { options, servers: &servers, engine: Engine::Drbd, mirror: None };
     let mut result = runner

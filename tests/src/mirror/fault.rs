@@ -11,7 +11,7 @@ use farm_lab::machine::{Machine, eventually};
 use farm_lab::{Place, shell};
 
 use super::application::DATA;
-use super::{Guest, Mirror, Roles, name_of};
+use super::{Guest, Mirror, Roles};
 
 /// Something that goes wrong, and its repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -77,25 +77,7 @@ impl Fault {
         mirror.await_recovery().context("after the repair").map(drop)
     }
 
-    /// Injects `count` faults, in an order that depends only on `seed`. The smallest complete campaign has each fault
-    /// once. In a long one, those without a boot come four times as often, because they take a quarter of the time.
-    ///
-    /// # Errors
-    /// As [`Fault::inject`].
-    pub fn campaign(mirror: &Mirror, count: usize, seed: u64) -> Result<()> {
-        let all = Self::value_variants().iter().copied();
-        let quick: Vec<Self> = all.clone().filter(|fault| !fault.needs_boot()).collect();
-        let mut faults: Vec<Self> = all.chain(quick.repeat(3)).cycle().take(count).collect();
-        fastrand::Rng::with_seed(seed).shuffle(&mut faults);
-        for (number, fault) in (1..).zip(faults) {
-            let (began, name) = (Instant::now(), format!("fault {number} of {count}, {}", name_of(&fault)));
-            fault.inject(mirror).with_context(|| format!("seed {seed}, {name}"))?;
-            println!("    {name} ({:.0?})", began.elapsed());
-        }
-        Ok(())
-    }
-
-    fn needs_boot(self) -> bool {
+    pub(super) fn needs_boot(self) -> bool {
         matches!(
             self,
             Self::KillPrimary

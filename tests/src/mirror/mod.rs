@@ -5,6 +5,7 @@
 //! repairs something. The program `farm-mirror-lab` runs sequences of them: see `scripts/test-mirrors.sh`.
 
 mod application;
+mod campaign;
 pub mod client;
 mod fault;
 mod judge;
@@ -16,6 +17,7 @@ mod servers;
 use std::fs::{self, File};
 
 pub use application::Application;
+pub use campaign::Campaign;
 use farm_lab::machine::{Guest, LIMIT};
 pub use fault::Fault;
 pub use judge::{Judge, Receipt};
