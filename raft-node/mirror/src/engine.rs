@@ -23,6 +23,9 @@ use crate::Result;
 #[expect(clippy::missing_errors_doc, reason = "every call fails if the kernel or a tool refuses")]
 pub trait Engine: Send + Sync {
     /// The state at a moment after this call began. It does not wait for other calls.
+    ///
+    /// If the failure of the local disk has affected the link, the state shows that failure too. Otherwise a primary would
+    /// give up its peer, which then has the only good volume.
     fn state(&self) -> Result<EngineStatus>;
 
     /// Starts as a secondary without a link. Initializes the metadata of a new volume.

@@ -17,11 +17,12 @@ mod kernel;
 mod status;
 mod superblock;
 
-use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{fs, thread};
 
 use farm_core::{Problem, fact};
 use socket2::{Domain, Socket, Type};
@@ -36,6 +37,10 @@ use self::superblock::Superblock;
 use crate::error::{At, Result, failed};
 use crate::retry::retry;
 use crate::{Disk, Engine, EngineConfig, EngineStatus, Link, LinkState, Progress, lock, users};
+
+/// After a read error, DRBD marks the block as different, logs the error, and only then fails the disk. This is ample time
+/// for that, also with a serial console.
+const DETACH_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) struct Drbd {
     resource: Resource,
@@ -176,7 +181,12 @@ impl Engine for Drbd {
         self.events.ensure_running();
         // Before the status, so that the status has the result of a verification that has ended.
         let verification = self.events.verification();
-        let mut state = self.status()?.state();
+        let mut status = self.status()?;
+        if status.has_differences() {
+            thread::sleep(DETACH_DELAY);
+            status = self.status()?;
+        }
+        let mut state = status.state();
         if state.verification.is_none() && state.connection == LinkState::Synchronized {
             state.verification = verification.is_pending().then(Progress::default);
             state.verified_equal = verification == Verification::Ended;

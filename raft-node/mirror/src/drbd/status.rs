@@ -102,6 +102,15 @@ impl Status {
             && (!self.primary || self.frozen || self.peer_disk == "UpToDate")
     }
 
+    /// Whether two connected and healthy disks have blocks that are marked as different.
+    pub fn has_differences(&self) -> bool {
+        self.are_both_up_to_date() && self.connection() == LinkState::Degraded
+    }
+
+    fn are_both_up_to_date(&self) -> bool {
+        self.disk == "UpToDate" && self.peer_disk == "UpToDate"
+    }
+
     fn disk(&self) -> Disk {
         match self.disk.as_str() {
             "UpToDate" | "Consistent" => Disk::Complete,
@@ -113,7 +122,7 @@ impl Status {
     }
 
     fn connection(&self) -> LinkState {
-        let up_to_date = self.disk == "UpToDate" && self.peer_disk == "UpToDate";
+        let up_to_date = self.are_both_up_to_date();
         match self.link.as_str() {
             "" | "StandAlone" => LinkState::Isolated,
             // Differences count only when the verification has ended, because repairing them would interrupt it.

@@ -116,15 +116,8 @@ impl Md {
     }
 
     fn primary_state(&self, parts: &Parts) -> EngineStatus {
-        let healthy =
-            self.array.is_local_healthy() && parts.leg.as_ref().is_some_and(|leg| !leg.has_failed());
         let connection = parts.client.as_ref().map_or(LinkState::Isolated, |client| client.connection());
-        let mut state = EngineStatus {
-            disk: if healthy { Disk::Complete } else { Disk::Failed },
-            primary: true,
-            connection,
-            ..EngineStatus::default()
-        };
+        let mut state = EngineStatus { primary: true, connection, ..EngineStatus::default() };
         match connection {
             LinkState::Isolated | LinkState::Waiting | LinkState::Degraded | LinkState::Diverged => {
                 state.frozen = connection == LinkState::Isolated && self.array.remote().exists();
@@ -141,7 +134,10 @@ impl Md {
                 }
             }
         }
-        state
+        // Last, because a failure of the local leg also degrades the array and ends the link.
+        let healthy =
+            self.array.is_local_healthy() && parts.leg.as_ref().is_some_and(|leg| !leg.has_failed());
+        EngineStatus { disk: if healthy { Disk::Complete } else { Disk::Failed }, ..state }
     }
 }
 

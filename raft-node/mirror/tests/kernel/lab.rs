@@ -22,6 +22,8 @@ const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kernel/uml.sh")
 const CACHE: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/uml");
 /// For anything that must happen, on a busy host.
 const LIMIT: Duration = Duration::from_secs(90);
+/// The command of [`Machine::fail_disk`].
+pub const FAIL_DISK: &str = "dmsetup wipe_table --force --nolockfs --noudevsync disk";
 
 fn run(command: &mut Command) -> Result<()> {
     let output = command.output()?;
@@ -140,7 +142,7 @@ impl Machine {
 
     /// Fails all I/O of its disk until the next boot.
     pub fn fail_disk(&self) -> Result<()> {
-        self.ask("sh dmsetup wipe_table --force --nolockfs --noudevsync disk").map(drop)
+        self.ask(&format!("sh {FAIL_DISK}")).map(drop)
     }
 
     /// The daemon is started again at once.

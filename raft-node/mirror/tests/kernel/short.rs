@@ -5,11 +5,12 @@ use farm_module::EngineKind::{self, Drbd, Md};
 
 use crate::guest::{DATA, IMAGE};
 use crate::lab::Disk::{Ext4, Xfs};
-use crate::lab::{self, Machine, eventually};
+use crate::lab::{self, FAIL_DISK, Machine, eventually};
 use crate::{Mirror, in_lab};
 
 /// The smallest volume.
 pub const SIZE: u64 = 64 << 20;
+const ARRAY: &str = "/sys/block/md_farm0/md";
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/aa51cc2/mirror");
 
 #[test]
@@ -91,12 +92,40 @@ fn drbd_verifies_the_whole_volume() -> Result<()> {
 #[test]
 #[ignore = "slow"]
 fn md_verifies_the_whole_volume() -> Result<()> {
-    const ARRAY: &str = "/sys/block/md_farm0/md";
     in_lab(Md, SIZE, [Ext4(512); 2], |mirror| {
         let speed = |rate| format!("sh echo {rate} | tee {ARRAY}/sync_speed_min {ARRAY}/sync_speed_max");
         interrupted_verification(mirror, [speed(2048), speed(102_400)], |mirror| {
             mirror.primary.ask(&format!("sh echo idle >{ARRAY}/sync_action")).map(drop)
         })
+    })
+}
+
+/// A pipe in place of an attribute of the array holds the observation until the disk has failed.
+#[test]
+#[ignore = "slow"]
+fn md_does_not_blame_the_peer_for_a_disk_that_fails_during_an_observation() -> Result<()> {
+    in_lab(Md, SIZE, [Ext4(512); 2], |mirror| {
+        start(mirror)?;
+        mirror.primary.ask(&format!(
+            "sh mkfifo /run/pause; mount --bind /run/pause {ARRAY}/mismatch_cnt; \
+             (exec 3>/run/pause; {FAIL_DISK}; until grep -qx 1 {ARRAY}/degraded; do sleep 0.1; done) >/dev/null 2>&1 &"
+        ))?;
+        mirror.primary.shows("data: Failed")
+    })
+}
+
+/// A pipe in place of `/proc/drbd` shows the moment after a read error: the block is marked, and the disk has yet to fail.
+#[test]
+#[ignore = "slow"]
+fn drbd_does_not_blame_the_peer_for_a_disk_that_fails_during_an_observation() -> Result<()> {
+    in_lab(Drbd, SIZE, [Ext4(512); 2], |mirror| {
+        start(mirror)?;
+        mirror.primary.ask(&format!(
+            "sh sed s/oos:0/oos:4/ /proc/drbd >/run/marked; mkfifo /run/pause; mount --bind /run/pause /proc/drbd; \
+             (exec 3>/run/pause; umount --lazy /proc/drbd; {FAIL_DISK}; \
+             until grep -q Diskless /proc/drbd; do sleep 0.1; done; cat /run/marked >&3) >/dev/null 2>&1 &"
+        ))?;
+        mirror.primary.shows("data: Failed")
     })
 }
 
