@@ -106,6 +106,8 @@ pub struct ServiceWatch {
     obstacle: Option<(Obstacle, BootTime)>,
     /// A connection has completed in spite of it, so something that Farm cannot see may serve the clients.
     refuted: bool,
+    /// It has replaced a reported obstacle and refuses all clients, so the fault continues without a grace period.
+    continues_fault: bool,
     /// The SYNs since the last completion.
     stall: Series,
     /// The SYNs since the obstacle appeared that were repeated, or that no completion has followed.
@@ -147,9 +149,11 @@ impl ServiceWatch {
             } else {
                 midway
             };
+            let continues_fault = obstacle.is_some_and(Obstacle::refuses_all)
+                && matches!(self.fault(previous, false), Some((Fault::Obstacle(_), _)));
             // The counts may be from before the change, and earlier SYNs say nothing about the new state.
             *self = Self { obstacle: obstacle.map(|obstacle| (obstacle, now)), ..Self::default() };
-            self.onsets.obstacle = onset;
+            (self.onsets.obstacle, self.continues_fault) = (onset, continues_fault);
         }
         (self.full, self.sampled) = (full, Some((first, now)));
         if has_completed {
@@ -227,7 +231,8 @@ impl ServiceWatch {
     #[must_use]
     pub fn fault(&self, now: BootTime, has_application: bool) -> Option<(Fault, BootTime)> {
         if let Some((obstacle, since)) = self.obstacle(now) {
-            let is_old = obstacle.grace(has_application).is_some_and(|grace| now.since(since) >= grace);
+            let is_over = |grace| self.continues_fault || now.since(since) >= grace;
+            let is_old = obstacle.grace(has_application).is_some_and(is_over);
             return (is_old || self.clients_fail(now))
                 .then_some((Fault::Obstacle(obstacle), self.onsets.obstacle));
         }

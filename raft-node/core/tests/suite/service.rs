@@ -195,6 +195,28 @@ fn a_fault_includes_the_clients_that_an_unreported_obstacle_has_failed_before_it
 }
 
 #[test]
+fn a_server_without_clients_stays_at_fault_if_one_obstacle_has_hidden_another() {
+    use Obstacle::{NoListener, NoRoute, PortBlocked};
+    for (first, seconds, second, is_reported) in [
+        (PortBlocked, 20, NoListener, true),
+        (NoRoute, 20, PortBlocked, true),
+        // The reload of a firewall, also during a slow start.
+        (PortBlocked, 2, NoListener, false),
+        (NoListener, 20, PortBlocked, false),
+        // All clients may be local.
+        (PortBlocked, 20, NoRoute, false),
+    ] {
+        let mut server = Server { obstacle: Some(first), ..Server::default() };
+        server.run(seconds, IDLE);
+        server.obstacle = Some(second);
+        server.run(1, IDLE);
+        let fault = server.watch.fault(server.now, true).map(|(fault, _)| fault);
+        assert_eq!(fault, is_reported.then_some(Fault::Obstacle(second)), "{first:?} for {seconds} s");
+        assert!(!server.watch.should_give_up(server.now));
+    }
+}
+
+#[test]
 fn a_refuted_obstacle_counts_again_when_neither_clients_nor_peers_get_an_answer() {
     for obstacle in [Obstacle::PortBlocked, Obstacle::NoListener] {
         for (answers, seconds, began) in [(Some(false), 2, 500), (None, 2, 500), (None, 60, 60_500)] {
