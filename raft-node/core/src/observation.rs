@@ -1,8 +1,12 @@
 //! Turns what a node observes into entries of its record: the start and the end of each red condition, and of each share of
 //! clients that is not served. No decision depends on it.
 
+mod owners;
+
 use core::ops::Range;
 use std::collections::{BTreeMap, BTreeSet};
+
+pub use owners::EarlierOwners;
 
 use crate::code::{Fails, Part};
 use crate::fact;
@@ -41,7 +45,12 @@ pub(crate) fn percent(permille: u32) -> u32 {
 /// The share of each module that is not served, from the bucket map and from the rows of `conditions`. `observer` has the
 /// time and the fields that describe the observing node.
 #[must_use]
-pub fn shares(state: &ClusterState, conditions: &[Entry], observer: &Entry) -> Vec<Entry> {
+pub fn shares(
+    state: &ClusterState,
+    earlier: &EarlierOwners,
+    conditions: &[Entry],
+    observer: &Entry,
+) -> Vec<Entry> {
     let names: BTreeMap<&ModuleName, BTreeSet<String>> =
         state.modules.iter().map(|(name, module)| (name, module_names(name, module))).collect();
     let is_named = |condition: &Entry, names: &BTreeSet<String>| {
@@ -57,7 +66,7 @@ pub fn shares(state: &ClusterState, conditions: &[Entry], observer: &Entry) -> V
         let concerns =
             |c: &&Entry| is_named(c, &names[name]) || !names.values().any(|other| is_named(c, other));
         let conditions: Vec<&Entry> = conditions.iter().filter(concerns).collect();
-        found.extend(share(state, (name, module), &conditions, observer));
+        found.extend(share(state, (name, module), earlier, &conditions, observer));
     }
     found
 }
@@ -65,9 +74,14 @@ pub fn shares(state: &ClusterState, conditions: &[Entry], observer: &Entry) -> V
 /// The shares that are missing in `found`, because their buckets have moved since the previous observation, which saw the
 /// state `before`.
 #[must_use]
-pub fn moved_shares(before: &ClusterState, found: &[Entry], observer: &Entry) -> Vec<Entry> {
+pub fn moved_shares(
+    before: &ClusterState,
+    earlier: &EarlierOwners,
+    found: &[Entry],
+    observer: &Entry,
+) -> Vec<Entry> {
     let is_new = |share: &Entry| found.iter().all(|entry| entry.id != share.id);
-    let mut moved = shares(before, found, observer);
+    let mut moved = shares(before, earlier, found, observer);
     moved.retain(|share| is_just_confirmed(share, observer.at) && is_new(share));
     moved
 }
@@ -81,6 +95,7 @@ fn is_just_confirmed(entry: &Entry, now: UnixTime) -> bool {
 fn share(
     state: &ClusterState,
     (name, module): (&ModuleName, &Module),
+    earlier: &EarlierOwners,
     conditions: &[&Entry],
     observer: &Entry,
 ) -> Option<Entry> {
@@ -116,8 +131,10 @@ fn share(
     }
     let buckets = u32::try_from(module.assignment.len()).ok().filter(|_| count > 0)?;
     let unserved_permille = (count * ALL_CLIENTS / buckets).max(1);
+    // A fault can be older than the clients of its server, and yet become known only after they have arrived.
+    let served_until = earlier.last_served(name, serves).filter(|at| *at <= observer.at);
     Some(Entry {
-        at: since,
+        at: since.max(served_until.unwrap_or_default()),
         id: format!("{UNSERVED}-{name}"),
         kind: UNSERVED.into(),
         resource: name.0.clone(),

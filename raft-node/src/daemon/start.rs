@@ -482,6 +482,7 @@ fn handles(
         sources: condition_sources(setup, told.clone()),
         configured_open: setup.config.https.open,
         history: Mutex::default(),
+        earlier_owners: Mutex::default(),
         incident: Mutex::default(),
         incidents: Default::default(),
     });

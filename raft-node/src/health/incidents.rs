@@ -3,12 +3,12 @@
 mod list;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use farm_core::id::NodeId;
 use farm_core::incident::{Bound, Entry, Interruption, Known, Observation, Question, Story, story};
-use farm_core::observation::{Recorder, module_names, moved_shares, shares};
+use farm_core::observation::{EarlierOwners, Recorder, module_names, moved_shares, shares};
 use farm_core::state::ClusterState;
 use farm_core::time::{BootTime, Span, UnixTime};
 use farm_proto::v1;
@@ -53,20 +53,25 @@ pub async fn record_observations(health: Arc<Health>, journal: Journal) {
     let earlier: Vec<Entry> = journal.incidents(KEPT).into_iter().map(stored_entry).collect();
     Recorder::resume(&earlier).into_iter().for_each(write);
     let mut recorder = Recorder::default();
-    let mut before = health.cluster.snapshot();
+    let (mut before, mut observed_at) = (health.cluster.snapshot(), UnixTime(now_ms()));
     loop {
         sleep(OBSERVE_EVERY).await;
         let current = health.cluster.snapshot();
         let observes = health.cluster.leads() || !health.lease.is_valid();
         let conditions = if observes { Some(only_conditions(&health, &current.state).await) } else { None };
         let now = UnixTime(now_ms());
+        // Not `current`, because buckets may have moved while the conditions were collected.
+        if !Arc::ptr_eq(&before, &health.cluster.snapshot()) {
+            earlier_owners(&health).note(&before.state, observed_at);
+        }
         let found = conditions.map(|conditions| {
             let mut found = observed(&health, &without_arrivals(&health, &current.state, conditions), now);
-            let moved = moved_shares(&before.state, &found, &observer(&health, now));
+            let moved =
+                moved_shares(&before.state, &earlier_owners(&health), &found, &observer(&health, now));
             found.extend(moved);
             found
         });
-        before = current;
+        (before, observed_at) = (current, now);
         recorder.observe(now, found).into_iter().for_each(write);
     }
 }
@@ -81,6 +86,10 @@ fn without_arrivals(
     let history = health.history.lock().unwrap_or_else(PoisonError::into_inner);
     conditions.retain(|condition| !history.is_arrival(condition) || has_clients(&condition.resource));
     conditions
+}
+
+fn earlier_owners(health: &Health) -> MutexGuard<'_, EarlierOwners> {
+    health.earlier_owners.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn observer(health: &Health, now: UnixTime) -> Entry {
@@ -110,7 +119,7 @@ fn observed(health: &Health, conditions: &[v1::Condition], now: UnixTime) -> Vec
         }
     };
     let mut found: Vec<Entry> = conditions.iter().enumerate().map(condition).collect();
-    let unserved = shares(state, &found, &observer);
+    let unserved = shares(state, &earlier_owners(health), &found, &observer);
     found.extend(unserved);
     found
 }
@@ -216,10 +225,12 @@ impl Records {
             from_wire(*at, event, snapshot.state.name_of(NodeId(event.node)))
         };
         let record: Vec<Entry> = self.merged.events.iter().map(entry).collect();
-        let now = UnixTime(now_ms().saturating_add_signed(-self.merged.ahead));
-        let live = observed(health, &status.conditions, now);
+        let on_common_clock = |at: UnixTime| UnixTime(at.0.saturating_add_signed(-self.merged.ahead));
+        let now = UnixTime(now_ms());
+        let mut live = observed(health, &status.conditions, now);
+        live.iter_mut().for_each(|entry| entry.at = on_common_clock(entry.at));
         let (silent, unrecorded) = (self.silent.as_slice(), self.unrecorded.as_slice());
-        read(&Known { record: &record, live: &live, silent, unrecorded, now })
+        read(&Known { record: &record, live: &live, silent, unrecorded, now: on_common_clock(now) })
     }
 }
 

@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use conditions::ConditionHistory;
 use farm_consensus::{Cluster, Peers};
+use farm_core::observation::EarlierOwners;
 use farm_core::survival::SlowPaths;
 use farm_lease::LeaseHandle;
 use farm_proto::v1;
@@ -61,6 +62,8 @@ pub struct Health {
     pub configured_open: Option<bool>,
     /// When each condition began.
     pub history: Mutex<ConditionHistory>,
+    /// The servers that had the clients before.
+    pub earlier_owners: Mutex<EarlierOwners>,
     /// The incident that the status showed last.
     pub incident: Mutex<ShownIncident>,
     /// The incidents that were listed last.

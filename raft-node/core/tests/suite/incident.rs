@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use farm_core::id::{Epoch, NodeId};
 use farm_core::incident::{Bound, Entry, Known, Observation, Question, Story, stories, story};
 use farm_core::model::{BucketState, Criterion, Module, ModuleKind, ModuleName, Phase, Protocol};
-use farm_core::observation::{Recorder, shares};
+use farm_core::observation::{EarlierOwners, Recorder, shares};
 use farm_core::state::ClusterState;
 use farm_core::time::UnixTime;
 
@@ -19,10 +19,13 @@ struct Journals {
     told: Vec<Entry>,
     open: Vec<Entry>,
     recorder: Recorder,
+    earlier: EarlierOwners,
     /// Whether there is a bucket map.
     has_buckets: bool,
     /// The bucket of node1 is moving to node2.
     is_moving: bool,
+    /// The node that has all buckets.
+    only_owner: Option<u64>,
     silent: Vec<String>,
     unrecorded: Vec<String>,
 }
@@ -63,8 +66,8 @@ impl Journals {
         });
     }
 
-    /// The open conditions, and the shares that follow from them. The three nodes own a third of `web` each.
-    fn observed(&self, now: u64) -> Vec<Entry> {
+    /// The three nodes own a third of `web` each.
+    fn state(&self) -> ClusterState {
         let bucket = |owner| BucketState {
             current: Some(NodeId(owner)),
             previous: None,
@@ -75,7 +78,7 @@ impl Journals {
         let service = (IpAddr::from([192, 0, 2, 1]).into(), Protocol::Tcp, 80.into());
         let mut module = Module {
             services: [(service, Criterion::SourceAddress.into())].into(),
-            assignment: (1..=3).map(bucket).collect(),
+            assignment: (1..=3).map(|node| bucket(self.only_owner.unwrap_or(node))).collect(),
             ..Module::new(ModuleKind::Farm, 0, 3)
         };
         if self.is_moving {
@@ -83,16 +86,21 @@ impl Journals {
         }
         let modules = self.has_buckets.then(|| (ModuleName("web".into()), module)).into_iter().collect();
         let nodes = (1..=3_u8).map(|id| (NodeId(id.into()), node(id))).collect();
-        let state = ClusterState { modules, nodes, ..ClusterState::default() };
+        ClusterState { modules, nodes, ..ClusterState::default() }
+    }
+
+    /// The open conditions, and the shares that follow from them.
+    fn observed(&self, now: u64) -> Vec<Entry> {
         let isolated = self.open.iter().any(|entry| entry.isolated);
         let observer =
             Entry { at: UnixTime(START + now), node: "node1".into(), isolated, ..Entry::default() };
-        [self.open.clone(), shares(&state, &self.open, &observer)].concat()
+        [self.open.clone(), shares(&self.state(), &self.earlier, &self.open, &observer)].concat()
     }
 
     fn observe(&mut self, now: u64) {
         let found = self.observed(now);
         self.told.extend(self.recorder.observe(UnixTime(START + now), Some(found)));
+        self.earlier.note(&self.state(), UnixTime(START + now));
     }
 
     fn add(&mut self, command: &str, at: u64, rest: &[&str]) {
@@ -242,7 +250,7 @@ fn a_module_has_no_unserved_share_before_its_first_owner() {
     let unserved = |module: &Module| -> Vec<u32> {
         let modules = [(ModuleName("web".into()), module.clone())].into();
         let state = ClusterState { modules, nodes: [(NodeId(1), node(1))].into(), ..ClusterState::default() };
-        let found = shares(&state, &[], &Entry::default());
+        let found = shares(&state, &EarlierOwners::default(), &[], &Entry::default());
         found.into_iter().filter_map(|share| Some(share.observation?.unserved_permille)).collect()
     };
     assert!(unserved(&module).is_empty());
@@ -368,6 +376,21 @@ fn a_share_begins_when_its_buckets_come_to_a_failing_server() {
     [9_500, 10_000].into_iter().for_each(|now| journals.observe(now));
     let share = journals.told.last().expect("the share");
     assert_eq!((share.kind.as_str(), share.at.0 - START), ("clients_unserved", 9_000));
+}
+
+#[test]
+fn a_fault_that_is_confirmed_late_has_no_share_while_other_servers_had_all_clients() {
+    for (owner, began) in [(2, 5_900), (1, 3_400)] {
+        let mut journals = Journals { has_buckets: true, only_owner: Some(owner), ..Journals::default() };
+        [3_900, 5_900].into_iter().for_each(|now| journals.observe(now));
+        journals.only_owner = None;
+        journals.observe(6_400);
+        journals.open(3_400, ["port_blocked", "web", "node1"], "blocked on node1, node3", "");
+        let live = journals.ask(&Question::default(), 6_800).expect("an incident").interruptions;
+        assert_eq!(live.iter().map(|gap| gap.from.0 - START).collect::<Vec<_>>(), [began], "node{owner}");
+        [6_900, 7_400].into_iter().for_each(|now| journals.observe(now));
+        assert_eq!(journals.interruptions(), [(666, began, None)], "node{owner}");
+    }
 }
 
 #[test]
