@@ -93,8 +93,13 @@ pub struct History {
 impl History {
     /// The periods in which some or all clients were not served.
     pub fn outages(&self) -> Vec<Stretch> {
+        self.misses_within(GAP_MS)
+    }
+
+    /// The periods in which missed attempts were at most `gap` ms apart.
+    pub fn misses_within(&self, gap: u64) -> Vec<Stretch> {
         let missed: Vec<Attempt> = self.attempts.iter().copied().filter(|attempt| !attempt.served).collect();
-        missed.chunk_by(|a, b| b.at.saturating_sub(a.at) <= GAP_MS).map(stretch).collect()
+        missed.chunk_by(|a, b| b.at.saturating_sub(a.at) <= gap).map(stretch).collect()
     }
 
     /// The longest that `outage` can have been. Its clients call once in `round` ms, so they show neither end at once.

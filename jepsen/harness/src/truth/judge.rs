@@ -92,10 +92,14 @@ fn colour(episode: &Episode, history: &History, sample: &Sample) -> Ruling {
 /// Neither command may name anything else first. The status must name a lasting cause, and one of the commands must name
 /// a minor one.
 fn cause(episode: &Episode, history: &History) -> Ruling {
-    let lasting = episode.causes();
+    let look = &history.look;
+    let mut lasting = episode.causes();
+    // If all weights are 0, the clients stay where they are.
+    lasting.retain(|step| {
+        !(step.is(&[Nature::Mistake]) && all_served(&history.attempts, latest_round(look.at)))
+    });
     let accepted: Vec<&Step> =
         if lasting.is_empty() { episode.steps.iter().collect() } else { lasting.clone() };
-    let look = &history.look;
     let in_status = names_first("status", &told::conditions(&look.status), &accepted)?;
     let in_why = names_first("why", &told::events(&look.why, &look.status), &accepted)?;
     if !lasting.is_empty() && !in_status {
@@ -135,7 +139,8 @@ fn outage(episode: &Episode, history: &History) -> Option<Ruling> {
     let (look, blackouts) = (&history.look, history.blackouts());
     let was_red = look.status["colour"].as_str() == Some("red");
     let seen = blackouts.iter().copied().find(|b| was_red && b.contains(look.at) && b.length() >= ROUND_MS);
-    let wire = [blackouts.clone(), history.outages()].concat();
+    // Without a route, every second call fails. A failover just before that is another outage.
+    let wire = [blackouts.clone(), history.misses_within(RESUMED_MS), history.outages()].concat();
     let mut judged = false;
     for (node, why) in &history.records {
         let mut has_seen = false;
@@ -168,7 +173,8 @@ fn outage(episode: &Episode, history: &History) -> Option<Ruling> {
                 return Some(Err(format!("{node} records an outage {recorded}; the clients saw {felt:?}")));
             }
             // The repair follows the look at once, so an end that is precise enough can lie before the look.
-            has_seen |= recorded.contains(look.at) || seen.is_some_and(|seen| is_near(&seen, recorded));
+            has_seen |= recorded.contains(look.at)
+                || seen.is_some_and(|seen| seen.until.abs_diff(until) <= PRECISION_MS && from <= look.at);
             judged = true;
         }
         if let Some(seen) = seen.filter(|_| !has_seen) {

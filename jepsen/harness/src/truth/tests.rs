@@ -148,6 +148,17 @@ fn another_cause_or_node_or_none_is_a_miss() {
 }
 
 #[test]
+fn weights_of_zero_are_the_cause_only_if_clients_are_not_served() {
+    let weightless =
+        episode([step("all weights are set to 0", Scope::Farm), step("the application crashes", Scope::One)]);
+    for is_served in [true, false] {
+        let look = Look { at: 34_000, status: status(&[]), why: why(&[("process_down", "node3", 13_300)]) };
+        let history = History { look, attempts: attempts(|at| !is_served && at > 13_000), ..true_history() };
+        assert_eq!(judge(&weightless, &history)[&Aspect::Cause].is_ok(), is_served);
+    }
+}
+
+#[test]
 fn a_record_that_differs_from_the_wire_is_a_miss() {
     finds(Aspect::Outage, |history| history.records = record(14_100, 35_000));
     finds(Aspect::Outage, |history| history.records = record(13_000, 36_100));
@@ -169,6 +180,25 @@ fn a_record_may_end_before_the_look_only_if_it_is_within_a_second_of_the_wire() 
     };
     assert!(is_right(record(13_000, 33_800)));
     assert!(!is_right(lower_bound(13_000, 33_000)));
+}
+
+#[test]
+fn an_outage_that_began_with_some_clients_is_found_whether_it_ends_before_or_after_the_look() {
+    for (from, until, is_right) in [(10_000, 33_800, true), (10_000, 34_100, true), (11_500, 33_800, false)] {
+        let attempts = attempts(|at| (10_000..34_200).contains(&at) && (at >= 13_000 || at % 120 != 0));
+        let history = History { attempts, records: record(from, until), ..true_history() };
+        assert_eq!(judge(&last_server(), &history)[&Aspect::Outage].is_ok(), is_right, "{from} {until}");
+    }
+}
+
+#[test]
+fn a_failover_just_before_an_outage_of_distant_clients_is_not_its_start() {
+    for (first, from, is_right) in [(13_000, 13_000, true), (13_000, 14_200, false), (11_000, 13_000, false)]
+    {
+        let attempts = attempts(|at| at == 11_200 || ((first..35_000).contains(&at) && at % 80 == 0));
+        let history = History { attempts, records: record(from, 35_000), ..true_history() };
+        assert_eq!(judge(&last_server(), &history)[&Aspect::Outage].is_ok(), is_right, "{first} {from}");
+    }
 }
 
 #[test]

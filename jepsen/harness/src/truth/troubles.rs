@@ -61,6 +61,7 @@ pub const CONSEQUENCES: &[&str] = &[
     "buckets_activated",
     "buckets_moved",
     "change_open",
+    "clients_reset",
     "clients_unserved",
     "electors_changed",
     "electors_changing",
@@ -229,7 +230,7 @@ pub const OPERATOR: &[Trouble] = &[
 /// The faults of the application. A [`Start`] begins with a crash, so the crash may be named too.
 pub const APPLICATION: &[Trouble] = &[
     row("the application crashes", Minor, ANY, &[CRASHED], Call(Site::crash, Site::nothing)),
-    row("the application hangs", Minor, ANY, &[CHECK], Call(Site::hang, Site::crash)),
+    row("the application hangs", Minor, ANY, &[CHECK, &["accept_queue_full"]], Call(Site::hang, Site::crash)),
     // It needs no restart as a repair. That would be a third trouble, and blur the end of the other one.
     row(
         "the application restarts slowly",
