@@ -240,12 +240,13 @@ fn interruptions(all: &[Incident<'_>], incident: &Incident<'_>) -> Vec<Interrupt
 }
 
 /// Joins the records of each outage, because they differ: the event `service_stopped` has the time at which a silent server
-/// was given up, and a share the time at which it was last heard. `gaps` are in order.
+/// was given up, and a share the time at which it was last heard. A pause below the precision of the record does not show
+/// that any client was served. `gaps` are in order.
 fn joined(gaps: Vec<Interruption>) -> Vec<Interruption> {
     let mut joined: Vec<Interruption> = Vec::new();
     for gap in gaps {
         match joined.iter_mut().rfind(|earlier| earlier.is_alike(&gap)) {
-            Some(earlier) if earlier.to.is_none_or(|to| gap.from <= to) => {
+            Some(earlier) if earlier.to.is_none_or(|to| gap.from.0 < to.0 + PRECISION) => {
                 earlier.to = earlier.to.max(gap.to)
             }
             _ => joined.push(gap),

@@ -407,6 +407,26 @@ fn an_outage_that_continues_another_one_is_a_lower_bound() {
     assert_eq!((last.from.0 - START, last.bound), (19_900, Bound::AtLeast));
 }
 
+#[test]
+fn a_pause_that_is_shorter_than_the_precision_of_the_record_does_not_divide_an_outage() {
+    let divided = vec![(1_000, Some(5_000)), (6_500, Some(21_000))];
+    let whole = vec![(1_000, Some(21_000))];
+    for (second, expected) in [(5_050, &whole), (5_900, &whole), (6_500, &divided)] {
+        let mut journals = Journals { has_buckets: true, ..Journals::default() };
+        journals.note(950, ["node1", "process_down", "web"], "no process runs");
+        journals.log(1_000, ["service_stopped", "web", "-"], "no node serves web");
+        journals.log(5_000, ["service_resumed", "web", "-"], "web is served again");
+        journals.observe(5_000);
+        journals.open(second, ["port_blocked", "web", "node1"], "blocked on node1, node2, node3", "");
+        [second + 3_000, 21_000].into_iter().for_each(|now| journals.observe(now));
+        journals.open.clear();
+        journals.observe(21_500);
+        let gaps = journals.ask(&Question::default(), 40_000).expect("an incident").interruptions;
+        let times = gaps.iter().map(|gap| (gap.from.0 - START, gap.to.map(|to| to.0 - START)));
+        assert_eq!(&times.collect::<Vec<_>>(), expected, "blocked at {second}");
+    }
+}
+
 /// An outage that lasts until 20 s, after which one with another cause begins at `second`.
 fn followed_at(second: u64) -> Story {
     let mut journals = Journals { has_buckets: true, ..Journals::default() };
