@@ -187,7 +187,11 @@ fn choose<'i, 'r>(all: &'i [Incident<'r>], question: &Question) -> Option<&'i In
             Some(end) => {
                 let was_missing = i.cause.kind == QuorumLost && i.cause.also.contains(&last.cause.resource);
                 let is_repair = last.is_request() && at <= end.0 + TOGETHER;
-                !i.interruptions.is_empty() && (is_repair || was_missing && at <= end.0 + SETTLE)
+                let is_hidden = last.interruptions.is_empty()
+                    && i.interruptions
+                        .iter()
+                        .any(|gap| gap.from.0 <= at + TOGETHER && gap.to >= Some(last.cause.at));
+                is_hidden || !i.interruptions.is_empty() && (is_repair || was_missing && at <= end.0 + SETTLE)
             }
         }
     };

@@ -427,6 +427,24 @@ fn a_pause_that_is_shorter_than_the_precision_of_the_record_does_not_divide_an_o
     }
 }
 
+#[test]
+fn a_failover_during_an_outage_does_not_hide_it() {
+    for (cut, cause) in [(1_300, "port_blocked"), (4_000, "port_blocked"), (9_000, "node_silent")] {
+        let mut journals = Journals { has_buckets: true, ..Journals::default() };
+        journals.observe(500);
+        journals.open(1_000, ["port_blocked", "web", "node2"], "blocked on node2", "");
+        [4_500, 5_500].into_iter().for_each(|now| journals.observe(now));
+        journals.only_owner = Some(1);
+        [6_000, 11_000].into_iter().for_each(|now| journals.observe(now));
+        journals.open.clear();
+        journals.observe(11_500);
+        journals.add("silent", cut, &["node3", "by", "node1"]);
+        journals.add("taken", cut + 200, &["node3", "web"]);
+        let story = journals.ask(&Question::default(), 20_000).expect("an incident");
+        assert_eq!(story.cause.kind, cause, "cut at {cut}");
+    }
+}
+
 /// An outage that lasts until 20 s, after which one with another cause begins at `second`.
 fn followed_at(second: u64) -> Story {
     let mut journals = Journals { has_buckets: true, ..Journals::default() };
