@@ -13,6 +13,8 @@ const CODES: &str = include_str!("../../../docs/operate/codes.md");
 const CHECKS: &str = include_str!("../../../docs/operate/doctor.md");
 /// Number of similar codes that are suggested for an unknown one.
 const OFFERED: usize = 5;
+/// Wrong, missing or swapped letters with which a code still counts as similar.
+const TYPOS: usize = 2;
 
 /// Arguments of `farmctl help`.
 #[derive(Debug, Args)]
@@ -94,8 +96,11 @@ fn usage(mut command: Command, words: &[String]) -> Option<String> {
 fn unknown(words: &[String]) -> Problem {
     let asked = words.join(" ");
     let parts: Vec<&str> = asked.split(['_', ' ', '-']).filter(|part| part.len() > 2).collect();
-    let like = |entry: &Entry| parts.iter().any(|part| entry.code.contains(part));
-    let offered: Vec<String> = entries().filter(like).map(|entry| entry.code).take(OFFERED).collect();
+    let typos = |code: &String| strsim::damerau_levenshtein(code, &asked);
+    let like = |code: &String| typos(code) <= TYPOS || parts.iter().any(|part| code.contains(part));
+    let mut offered: Vec<String> = entries().map(|entry| entry.code).filter(like).collect();
+    offered.sort_by_cached_key(typos);
+    offered.truncate(OFFERED);
     let offered =
         if offered.is_empty() { String::new() } else { format!("; similar codes: {}", offered.join(", ")) };
     let fact = format!("{asked:?} is neither a code nor a command{offered}");
@@ -150,6 +155,14 @@ mod tests {
         let Err(Error::Problem(problem)) = help("node_quiet", false) else { panic!("it is known") };
         assert_eq!(problem.exit, Exit::Usage);
         assert!(problem.fact.starts_with("\"node_quiet\" is neither a code nor a command; similar codes: "));
+    }
+
+    #[test]
+    fn a_mistyped_code_is_offered_first() {
+        for (typed, meant) in [("port_bloked", "port_blocked"), ("no_listner", "no_listener")] {
+            let Err(Error::Problem(problem)) = help(typed, false) else { panic!("it is known") };
+            assert!(problem.fact.contains(&format!("similar codes: {meant}")), "{}", problem.fact);
+        }
     }
 
     #[test]
