@@ -3,9 +3,10 @@
 use farm_core::command::Command;
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName};
-use farm_core::standby::StandbyEntry;
+use farm_core::standby::{StandbyEntry, Unfit};
 use farm_core::state::ClusterState;
 use farm_proto::v1;
+use farm_wire::fact_from_wire;
 use futures::future::join_all;
 use tonic::Status;
 
@@ -13,6 +14,7 @@ use super::changes::{done, named, submit};
 use super::refuse::refused;
 use super::{dry_run, modules};
 use crate::handles::Handles;
+use crate::health::service_fault;
 
 /// Whether `module` is a standby module.
 pub(super) fn is_standby(handles: &Handles, module: &ModuleName) -> bool {
@@ -28,13 +30,13 @@ pub(super) async fn activate(
 ) -> Result<v1::PrimaryChange, Status> {
     let snapshot = handles.cluster.snapshot();
     let state = &snapshot.state;
-    let absent = absent(handles, state, state.nodes.keys().copied().collect()).await;
+    let unfit = unfit(handles, state, name).await;
     let planned = match node {
         Some(node) => {
             let id = named(handles, node)?;
-            state.make_active(name, id, &absent).map(|command| (id, command))
+            state.make_active(name, id, &unfit).map(|command| (id, command))
         }
-        None => state.swap_standby(name, &absent),
+        None => state.swap_standby(name, &unfit),
     };
     let (to, command) = planned.map_err(|problem| refused(&problem))?;
     let from = modules::module(state, name)?.incumbent().map(|id| state.name_of(id)).unwrap_or_default();
@@ -53,6 +55,18 @@ pub(super) async fn forget_absent(
         done(submit(handles, Command::any(StandbyEntry::Ready(node, false).of(name))).await?)?;
     }
     Ok(())
+}
+
+async fn unfit(handles: &Handles, state: &ClusterState, name: &ModuleName) -> Unfit {
+    let absent = absent(handles, state, state.nodes.keys().copied().collect()).await;
+    let fault = |id: NodeId| async move {
+        let look = handles.peers.look(id).await?;
+        let fault = service_fault(&look, name)?;
+        Some((id, (fact_from_wire(&fault.cause, fault.coded_cause.as_ref()), fault.next.clone())))
+    };
+    let present = state.nodes.keys().copied().filter(|id| !absent.contains(id));
+    let faults = join_all(present.map(fault)).await.into_iter().flatten().collect();
+    Unfit { absent, faults }
 }
 
 async fn absent(handles: &Handles, state: &ClusterState, nodes: Vec<NodeId>) -> Vec<NodeId> {

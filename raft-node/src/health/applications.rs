@@ -89,13 +89,16 @@ fn fails_service(condition: &v1::Condition) -> bool {
     ConditionCode::parse(&condition.code).is_some_and(|code| code.row().fails == Fails::Service)
 }
 
+/// Why the server that sent `look` does not serve the clients of a module.
+pub(crate) fn service_fault<'l>(look: &'l v1::LookResponse, name: &ModuleName) -> Option<&'l v1::Condition> {
+    let mut faults = look.services.iter().flat_map(|report| &report.faults);
+    faults.find(|fault| fault.resource == name.0 && fails_service(fault))
+}
+
 /// If several servers fail the clients of a module, a further one would probably fail them too.
 fn only_failing_server(reports: &NodeReports, name: &ModuleName) -> Option<NodeId> {
-    let fails = |look: &v1::LookResponse| {
-        let mut faults = look.services.iter().flat_map(|report| &report.faults);
-        faults.any(|fault| fault.resource == name.0 && fails_service(fault))
-    };
-    let mut failing = reports.iter().filter(|(_, look)| fails(look)).map(|(id, _)| *id);
+    let mut failing =
+        reports.iter().filter(|(_, look)| service_fault(look, name).is_some()).map(|(id, _)| *id);
     failing.next().filter(|_| failing.next().is_none())
 }
 

@@ -21,6 +21,7 @@ mod traffic;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+pub(crate) use applications::service_fault;
 use conditions::ConditionHistory;
 use farm_consensus::{Cluster, Peers};
 use farm_core::observation::EarlierOwners;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
 use farm_lab::topology::mac_text;
 use farm_lab::witness::{RunningSyns, SynStream};
-use farm_lab::{Condition, FIRST_VIP, Family, Mode, Network, Place, Status, WEB_MODULE, shell};
+use farm_lab::{BUCKETS, Condition, FIRST_VIP, Family, Mode, Network, Place, Status, WEB_MODULE, shell};
 use farm_telemetry::journal::now_ms;
 use farm_tests::farm::{Farm, LIMIT, Service, WEB};
 use farm_tests::load::Load;
@@ -155,6 +155,65 @@ fn an_outage_that_continues_behind_a_firewall_is_never_green() -> Result<()> {
     }
     await_green(&farm)?;
     clients.stop().map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_blocked_server_gets_no_clients_when_its_application_restarts_or_its_maintenance_ends() -> Result<()> {
+    let farm = Farm::up("served-back", Mode::Directed)?;
+    let app = App::nginx("shop", IpAddr::V4(Ipv4Addr::new(10, 77, 0, 110)), 8088)?;
+    app.run(&farm)?;
+    let sources = SynStream::clients(Place::Client, Family::V4, 60);
+    let clients = SynStream { from: Place::Client, sources, service: app.at, rate: 50 }.start(&farm)?;
+    shut(&farm, TWO, "inet", "input", "iifname eth0 tcp dport 8088 drop")?;
+    farm.await_status(ONE, "node2 has given up its clients", LIMIT, |s| s.buckets("shop", TWO) == 0)?;
+    let commands = [
+        "module restart shop --node node2 --wait",
+        "module restart shop --rolling",
+        "node drain node2",
+        "node maintenance off node2",
+    ];
+    for command in commands {
+        farm.farmctl(ONE, &command.split(' ').collect::<Vec<_>>())?;
+        // Longer than the grace of the finding.
+        let until = Instant::now() + Duration::from_secs(5);
+        while Instant::now() < until {
+            ensure!(farm.status(ONE)?.buckets("shop", TWO) == 0, "node2 has clients after: {command}");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+    reopen(&farm, TWO, "inet")?;
+    app.await_served_by(&farm, &[ONE, TWO, THREE])?;
+    clients.stop().map(drop)
+}
+
+/// Without clients, a blocked server that became active would stay so.
+#[test]
+#[ignore = "slow"]
+fn a_blocked_standby_is_passed_over_by_a_swap_and_by_a_failover() -> Result<()> {
+    let farm = Farm::up("served-sb", Mode::Directed)?;
+    let app = App::nginx("shop", IpAddr::V4(Ipv4Addr::new(10, 77, 0, 110)), 8088)?;
+    app.edit("module.toml", |text| {
+        text.replace("kind = \"farm\"", "kind = \"standby\"") + "\n[priorities]\nnode1 = 200\nnode2 = 150\n"
+    })?;
+    app.apply(&farm, ONE)?;
+    farm.farmctl(ONE, &["module", "start", "shop", "--wait"])?;
+    let await_active =
+        |node| farm.await_status(ONE, "the active server", LIMIT, |s| s.buckets("shop", node) == BUCKETS);
+    await_active(ONE)?;
+    shut(&farm, TWO, "inet", "input", "iifname eth0 tcp dport 8088 drop")?;
+    await_red(&farm, "port_blocked", &["node2"])?;
+
+    let refusal =
+        farm.farmctl(ONE, &["module", "prim", "shop", "node2"]).err().context("node2 was accepted")?;
+    let refusal = format!("{refusal:#}");
+    ensure!(refusal.contains("standby_not_ready") && refusal.contains("10.77.0.110:8088"), "{refusal}");
+    farm.farmctl(ONE, &["module", "swap", "shop", "--wait"])?;
+    await_active(THREE)?;
+    farm.farmctl(ONE, &["module", "prim", "shop", "node1", "--wait"])?;
+    await_active(ONE)?;
+    app.die(&farm, ONE)?;
+    await_active(THREE).map(drop)
 }
 
 #[test]

@@ -139,26 +139,32 @@ impl<'a> View<'a> {
             |n: &&Node| self.state.may_serve(n, module) && there(n.id) && !self.is_cut_off(module, n.id);
         let mut servers: BTreeMap<NodeId, Weight> =
             self.state.nodes.values().filter(may).map(|n| (n.id, module.weight(n.id))).collect();
-        if let Some(failing) = self.gives_up(module, &servers) {
+        for failing in self.passed_over(module, &servers) {
             servers.remove(&failing);
         }
         module.select(servers)
     }
 
-    /// The one of `servers` that gets no buckets because it fails its clients. It still counts as serving, so its buckets
-    /// move by a planned change. A move needs a sound peer. Afterwards a peer that does not fail is enough, because a
-    /// flood can keep a peer from being sound.
-    fn gives_up(&self, module: &Module, servers: &BTreeMap<NodeId, Weight>) -> Option<NodeId> {
+    /// Those of `servers` that get no buckets because they fail clients. They still count as serving, so their buckets move by
+    /// a planned change. A move needs a sound peer. Otherwise a peer that does not fail is enough, because a flood can keep
+    /// a peer from being sound.
+    fn passed_over(&self, module: &Module, servers: &BTreeMap<NodeId, Weight>) -> Vec<NodeId> {
         let standings = |id: NodeId| self.controller.presence.standings(id);
-        let is_owner = |id: NodeId| module.assignment.iter().any(|bucket| bucket.current == Some(id));
-        let failing = servers.keys().copied().filter(|id| standings(*id).is_failing(module.slot));
-        // One that has given up already comes first, so that no second one follows.
-        let (has_clients, node) = failing.map(|id| (is_owner(id), id)).min()?;
-        let is_better = |id: NodeId| {
-            let said = standings(id);
-            self.serves(id) && !said.is_failing(module.slot) && (said.is_sound(module.slot) || !has_clients)
+        let is_owner = |id: &NodeId| module.assignment.iter().any(|bucket| bucket.current == Some(*id));
+        let (failing, others): (Vec<NodeId>, Vec<NodeId>) =
+            servers.keys().partition(|id| standings(**id).is_failing(module.slot));
+        let mut peers = others.into_iter().filter(|id| self.serves(*id)).peekable();
+        if peers.peek().is_none() {
+            return Vec::new();
+        }
+        let (owners, mut out): (Vec<NodeId>, Vec<NodeId>) = failing.into_iter().partition(is_owner);
+        // If a second one of those that share the clients followed, a flood could drive all clients to one server.
+        let is_first = |owner: &&NodeId| {
+            module.standby.is_some() || out.iter().all(|id| module.priority(*id) != module.priority(**owner))
         };
-        servers.keys().copied().any(is_better).then_some(node)
+        let has_sound_peer = peers.any(|id| standings(id).is_sound(module.slot));
+        out.extend(owners.first().filter(is_first).filter(|_| has_sound_peer));
+        out
     }
 
     /// Whether `node` is healthy except for a tolerable lag: up to the timeout for request sockets, or for the duration

@@ -22,7 +22,7 @@ const RETRY_MAX: Span = Span::seconds(15);
 /// What a server says about its modules with each renewal. Each bit stands for the module with that slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Standings {
-    /// It fails their clients, or pauses after that.
+    /// It fails their clients, pauses after that, or would refuse them.
     pub failing: u32,
     /// It could take the clients of another server.
     pub sound: u32,
@@ -64,12 +64,23 @@ pub struct Standing {
     failures: u32,
     /// When it last had a failure.
     last: BootTime,
+    /// It has no clients, and would turn all away.
+    refuses: bool,
 }
 
 impl Standing {
     /// Takes the services of the module, and whether this server owns any of its buckets. A local obstacle outlasts the
     /// pause, because a retry could only fail more clients.
-    pub fn update(&mut self, now: BootTime, services: &BTreeMap<ServiceKey, &ServiceWatch>, owns: bool) {
+    pub fn update(
+        &mut self,
+        now: BootTime,
+        services: &BTreeMap<ServiceKey, &ServiceWatch>,
+        owns: bool,
+        has_application: bool,
+    ) {
+        let is_known =
+            |watch: &ServiceWatch| self.is_failing() || watch.fault(now, has_application).is_some();
+        self.refuses = !owns && services.values().any(|watch| watch.refuses(now) && is_known(watch));
         let mut confirmed = services.iter().filter(|(_, watch)| owns && watch.should_give_up(now));
         let found = confirmed
             .find_map(|(key, watch)| watch.fault(now, false).map(|(fault, since)| (*key, fault, since)));
@@ -93,6 +104,18 @@ impl Standing {
         if self.failure.is_some() {
             self.last = now;
         }
+    }
+
+    /// Takes that the services are not checked, because the module is closed or the server is in maintenance. A failing server
+    /// stays out until its next check, because clients would arrive before that.
+    pub fn close(&mut self) {
+        *self = Self { refuses: self.is_failing(), ..Self::default() };
+    }
+
+    /// Whether other servers should have the clients.
+    #[must_use]
+    pub fn is_failing(&self) -> bool {
+        self.failure.is_some() || self.refuses
     }
 
     /// Whether its last failure is long enough ago.

@@ -19,6 +19,7 @@ mod tenure;
 use std::collections::BTreeSet;
 
 pub use choice::Priority;
+pub use request::Unfit;
 pub use tenure::{Orders, Situation, Tenure};
 
 use crate::command::{Body, Evidence};

@@ -1,5 +1,7 @@
 //! What operators ask of a standby module, and what they are told while it changes its server.
 
+use std::collections::BTreeMap;
+
 use super::StandbyEntry;
 use crate::apply::unknown_module;
 use crate::command::Command;
@@ -10,18 +12,33 @@ use crate::state::ClusterState;
 use crate::time::BootTime;
 use crate::{Fact, Problem, fact};
 
+/// The servers that cannot take over, although the state allows it.
+#[derive(Clone, Default, Debug)]
+pub struct Unfit {
+    /// They do not respond.
+    pub absent: Vec<NodeId>,
+    /// They would not serve the clients. Each has the cause, and the command to run next.
+    pub faults: BTreeMap<NodeId, (Fact, String)>,
+}
+
+impl Unfit {
+    fn contains(&self, id: NodeId) -> bool {
+        self.absent.contains(&id) || self.faults.contains_key(&id)
+    }
+}
+
 impl ClusterState {
-    /// The server that `module swap` makes active, and the command for that. `absent` nodes do not respond.
+    /// The server that `module swap` makes active, and the command for that.
     ///
     /// # Errors
     /// `unknown_module`; `standby_not_ready` if no other server could take over.
-    pub fn swap_standby(&self, name: &ModuleName, absent: &[NodeId]) -> Result<(NodeId, Command), Problem> {
+    pub fn swap_standby(&self, name: &ModuleName, unfit: &Unfit) -> Result<(NodeId, Command), Problem> {
         let module = self.modules.get(name).ok_or_else(|| unknown_module(name))?;
         let others = self.nodes.values().filter(|node| Some(node.id) != module.incumbent());
-        let fit = others.filter(|node| self.may_take_over(node, module) && !absent.contains(&node.id));
+        let fit = others.filter(|node| self.may_take_over(node, module) && !unfit.contains(node.id));
         let to = module
             .choose(fit.map(|node| node.id))
-            .ok_or_else(|| self.not_ready((name, module), absent, |id| Some(id) != module.incumbent()))?;
+            .ok_or_else(|| self.not_ready((name, module), unfit, |id| Some(id) != module.incumbent()))?;
         Ok((to, Command::any(StandbyEntry::Request(to).of(name))))
     }
 
@@ -29,16 +46,11 @@ impl ClusterState {
     ///
     /// # Errors
     /// `unknown_module`; `standby_not_ready` if it could not take over.
-    pub fn make_active(
-        &self,
-        name: &ModuleName,
-        node: NodeId,
-        absent: &[NodeId],
-    ) -> Result<Command, Problem> {
+    pub fn make_active(&self, name: &ModuleName, node: NodeId, unfit: &Unfit) -> Result<Command, Problem> {
         let module = self.modules.get(name).ok_or_else(|| unknown_module(name))?;
         let is_fit = self.nodes.get(&node).is_some_and(|node| self.may_take_over(node, module));
-        if !is_fit || absent.contains(&node) {
-            return Err(self.not_ready((name, module), absent, |id| id == node));
+        if !is_fit || unfit.contains(node) {
+            return Err(self.not_ready((name, module), unfit, |id| id == node));
         }
         Ok(Command::any(StandbyEntry::Request(node).of(name)))
     }
@@ -46,15 +58,18 @@ impl ClusterState {
     fn not_ready(
         &self,
         (name, module): (&ModuleName, &Module),
-        absent: &[NodeId],
+        unfit: &Unfit,
         is_meant: impl Fn(NodeId) -> bool,
     ) -> Problem {
+        let fact = fact!("standby_not_ready", "no server is ready to take over {name}", name);
+        if let Some((_, (cause, next))) = unfit.faults.iter().find(|(id, _)| is_meant(**id)) {
+            return Problem::new("standby_not_ready", fact.because(cause.clone()), next.clone());
+        }
         let silent = Absence::Silent(BootTime(0));
-        let absent = absent.iter().map(|id| (*id, silent)).collect();
+        let absent = unfit.absent.iter().map(|id| (*id, silent)).collect();
         // The state does not say whether an application was stopped or has failed.
         let applications = Applications { wanted: self.nodes.keys().copied().collect(), reason: None };
         let obstacles = Obstacles::of(self, (name, module), &absent, &applications).among(is_meant);
-        let fact = fact!("standby_not_ready", "no server is ready to take over {name}", name);
         Problem::new("standby_not_ready", fact.because(obstacles.cause()), obstacles.next())
     }
 

@@ -51,7 +51,7 @@ impl Server {
         if !owns {
             self.watch.forget_attempts();
         }
-        standing.update(self.now, &BTreeMap::from([(service(80).key(), &self.watch)]), owns);
+        standing.update(self.now, &BTreeMap::from([(service(80).key(), &self.watch)]), owns, false);
         owns
     }
 }
@@ -259,6 +259,50 @@ fn a_failing_server_is_retried_after_growing_pauses_unless_the_obstacle_is_known
     assert_eq!(turns(unanswering(), 88), [6, 10, 6, 20, 6, 40]);
     assert_eq!(turns(Server { obstacle: Some(Obstacle::PortBlocked), ..unanswering() }, 88), [4, 84]);
     assert_eq!(turns(Server { full: true, ..unanswering() }, 88), [88], "overload moves nothing");
+}
+
+/// Whether `server` says that it fails after `seconds` without clients.
+fn fails_when_idle(server: &mut Server, standing: &mut Standing, seconds: u64) -> bool {
+    for _ in 0..seconds {
+        server.run(1, IDLE);
+        standing.update(server.now, &BTreeMap::from([(service(80).key(), &server.watch)]), false, true);
+    }
+    standing.is_failing()
+}
+
+#[test]
+fn a_server_without_clients_stays_out_once_it_is_known_to_refuse_all() {
+    use Obstacle::{NoListener, NoRoute, OnlyListed, PortBlocked};
+    for (obstacle, seconds, is_out) in [
+        (PortBlocked, 2, false),
+        (PortBlocked, 5, true),
+        (NoListener, 5, false),
+        (NoListener, 12, true),
+        (NoRoute, 60, false),
+        (OnlyListed, 60, false),
+    ] {
+        let mut server = Server { obstacle: Some(obstacle), ..Server::default() };
+        let mut standing = Standing::default();
+        assert_eq!(fails_when_idle(&mut server, &mut standing, seconds), is_out, "{obstacle:?}, {seconds} s");
+        server.obstacle = None;
+        assert!(!fails_when_idle(&mut server, &mut standing, 1), "{obstacle:?}");
+    }
+}
+
+#[test]
+fn a_failing_server_stays_out_over_a_restart_of_its_application_unless_the_obstacle_is_gone() {
+    for afterwards in [Some(Obstacle::PortBlocked), None] {
+        let mut server = Server { obstacle: Some(Obstacle::PortBlocked), ..Server::default() };
+        let mut standing = Standing::default();
+        assert!((0..10).any(|_| !server.stand(&mut standing, FAILING)));
+        standing.close();
+        standing.close();
+        assert!(standing.is_failing());
+        let mut server = Server { now: server.now, obstacle: afterwards, ..Server::default() };
+        for _ in 0..10 {
+            assert_eq!(fails_when_idle(&mut server, &mut standing, 1), afterwards.is_some());
+        }
+    }
 }
 
 #[test]

@@ -10,7 +10,8 @@ use farm_core::id::{FeatureLevel, NodeId};
 use farm_core::life::Duty;
 use farm_core::model::{Mode, ModuleKind, ModuleName, Outline, Priority, Readiness};
 use farm_core::planted::{Bug, plant};
-use farm_core::standby::{STOP_AFTER, Situation, StandbyEntry, StandbySettings, Tenure};
+use farm_core::service::Standings;
+use farm_core::standby::{STOP_AFTER, Situation, StandbyEntry, StandbySettings, Tenure, Unfit};
 use farm_core::time::{BootTime, Span};
 use proptest::prelude::*;
 
@@ -55,7 +56,7 @@ fn cut(world: &mut World, node: u64, cut: bool) {
 }
 
 fn swap(world: &mut World) {
-    let (_, command) = world.state().swap_standby(&web(), &[]).unwrap();
+    let (_, command) = world.state().swap_standby(&web(), &Unfit::default()).unwrap();
     world.propose(command.body);
 }
 
@@ -76,6 +77,41 @@ fn the_highest_server_is_chosen_and_the_clients_return_only_with_failback() {
         world.run(6_000);
         assert_active(&world, in_the_end);
     }
+}
+
+/// The servers in `failing` say that they fail clients or would refuse them, and the others that they are sound.
+fn fail(world: &mut World, failing: &[u64]) {
+    for (id, server) in &mut world.servers {
+        let failing = if failing.contains(&id.0) { u32::MAX } else { 0 };
+        server.standings = Standings { failing, sound: !failing };
+    }
+    world.run(3_000);
+}
+
+#[test]
+fn a_reserve_that_would_refuse_clients_is_passed_over_and_does_not_hold_back_the_others() {
+    for standby in [Some(PLAIN), Some(StandbySettings { failback: true, ..PLAIN }), None] {
+        for (reserve, successor) in [(2, 3), (3, 2)] {
+            for is_cut in [true, false] {
+                let mut world = world(standby, [200, 100, 50]);
+                fail(&mut world, &[reserve]);
+                assert_active(&world, 1);
+                cut(&mut world, 1, is_cut);
+                fail(&mut world, &[1, reserve]);
+                world.run(6_000);
+                assert_active(&world, successor);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_reserve_that_would_refuse_clients_is_better_than_none() {
+    let mut world = world(Some(PLAIN), [200, 100, 50]);
+    fail(&mut world, &[2, 3]);
+    cut(&mut world, 1, true);
+    world.run(3_000);
+    assert_active(&world, 2);
 }
 
 #[test]
@@ -126,7 +162,7 @@ fn during_a_drain_the_clients_return_at_once_and_go_to_a_third_server_afterwards
     swap(&mut world);
     world.run(500);
     assert_active(&world, 1);
-    world.propose(world.state().make_active(&web(), NodeId(3), &[]).unwrap().body);
+    world.propose(world.state().make_active(&web(), NodeId(3), &Unfit::default()).unwrap().body);
     world.run(2_000);
     assert_active(&world, 1);
     world.servers.values_mut().for_each(|server| server.busy = false);
@@ -143,7 +179,7 @@ fn maintenance_and_weight_zero_move_the_clients_and_rule_a_server_out() {
     world.weight(NodeId(2), 0);
     world.run(1_500);
     assert_active(&world, 3);
-    let refusal = world.state().swap_standby(&web(), &[]).unwrap_err();
+    let refusal = world.state().swap_standby(&web(), &Unfit::default()).unwrap_err();
     assert_eq!(refusal.cure, "farmctl node maintenance off node1");
     assert_eq!(code(refusal), "standby_not_ready");
 }

@@ -39,6 +39,8 @@ struct Gateway {
 pub(super) struct FactReader {
     alarms: mpsc::Receiver<Alarm>,
     rules: BTreeMap<ServiceKey, ServiceRules>,
+    /// The services of the latest reading, also if it failed.
+    asked: BTreeSet<ServiceKey>,
     rules_changed: bool,
     /// When the rules were read, and how long that took.
     rules_read: (Instant, Duration),
@@ -58,6 +60,7 @@ impl FactReader {
         Self {
             alarms,
             rules: BTreeMap::new(),
+            asked: BTreeSet::new(),
             rules_changed: false,
             rules_read: (Instant::now(), Duration::ZERO),
             routes: BTreeMap::new(),
@@ -118,6 +121,11 @@ impl FactReader {
     /// For each service whose rules were read, whether they may translate it.
     pub(super) fn translations(&self) -> impl Iterator<Item = (ServiceKey, bool)> {
         self.rules.iter().map(|(service, rules)| (*service, rules.translated))
+    }
+
+    /// Whether the rules for `service` are still to be read, because the previous reading was too recent.
+    pub(super) fn awaits_rules(&self, service: &ServiceKey) -> bool {
+        !self.asked.contains(service)
     }
 
     pub(super) fn rules(&self, service: &ServiceKey) -> ServiceRules {
@@ -182,6 +190,7 @@ impl FactReader {
             Vec::new()
         });
         self.rules = services.iter().copied().zip(rules).collect();
+        self.asked.clone_from(services);
         let open = self.refusing(Refused::Nothing);
         let before = self.public.iter().copied().filter(|service| state.module_of(service.0).is_some());
         self.public = before.chain(open).collect();

@@ -222,16 +222,18 @@ impl Checker {
             }
             let watches: BTreeMap<ServiceKey, &ServiceWatch> =
                 module.services.keys().filter_map(|key| Some((*key, self.services.get(key)?))).collect();
-            if watches.is_empty() {
-                continue;
-            }
             let mut standing = before.remove(name).unwrap_or_default();
-            standing.update(now, &watches, is_owner);
-            said.insert(
-                module.slot,
-                standing.failure().is_some(),
-                standing.has_recovered(now) && watches.values().all(|watch| watch.is_sound(now)),
-            );
+            if watches.is_empty() {
+                if module.exclusive().is_some() {
+                    // Its next check needs the role, which a failing server does not get.
+                    continue;
+                }
+                standing.close();
+            } else if !(standing.is_failing() && watches.keys().any(|key| self.reader.awaits_rules(key))) {
+                standing.update(now, &watches, is_owner, module.has_application());
+            }
+            let is_sound = !watches.is_empty() && watches.values().all(|watch| watch.is_sound(now));
+            said.insert(module.slot, standing.is_failing(), is_sound && standing.has_recovered(now));
             self.standings.insert(name.clone(), standing);
         }
         self.context.results.put_standings(said);
