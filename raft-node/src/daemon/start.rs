@@ -375,7 +375,7 @@ impl Member {
         self.tasks.spawn(backups.run(h.cluster.clone(), setup.store.gauge(), h.journal.clone()));
         self.tasks.spawn(h.notifier.clone().run());
         let (cluster, proposer, modules) = (h.cluster.clone(), h.proposer.clone(), h.modules.clone());
-        self.tasks.spawn(RollingRestarts { cluster, proposer, modules }.run());
+        self.tasks.spawn(RollingRestarts { cluster, peers: h.peers.clone(), proposer, modules }.run());
     }
 
     fn presence(&self) -> Presence {

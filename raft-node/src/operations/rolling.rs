@@ -5,16 +5,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use farm_consensus::{Cluster, Proposer};
+use farm_consensus::{Cluster, Peers, Proposer};
 use farm_core::id::NodeId;
 use farm_core::model::{Membership, ModuleName};
 use farm_core::rolling::{RollingEntry, Turn};
+use farm_core::service::Standings;
 use farm_core::state::ClusterState;
 use farm_core::{Fact, fact};
 use farm_proto::v1::{self, LifeStatus, Place, ResourceState};
 use farm_supervisor::Modules;
 use farm_wire::fact_from_wire;
+use futures::future::join_all;
 use tokio::time::{Instant, sleep};
+
+use crate::health::service_fault;
 
 /// Interval between two looks at the application.
 const POLL: Duration = Duration::from_millis(200);
@@ -27,6 +31,8 @@ const LOST_AFTER: Duration = Duration::from_secs(5);
 pub struct RollingRestarts {
     /// The agreed state, and the leader.
     pub cluster: Cluster,
+    /// Asks the other servers whether they could take the clients.
+    pub peers: Peers,
     /// Reports the progress.
     pub proposer: Proposer,
     /// The applications on this node.
@@ -130,11 +136,7 @@ impl RollingRestarts {
         life: &v1::ModuleLife,
         attempt: &mut Attempt,
     ) -> bool {
-        let responds = |node: NodeId| self.cluster.absence_in(state, node).is_none();
-        let is_only_server = state
-            .modules
-            .get(one.module)
-            .is_some_and(|module| state.is_only_server(module, self.cluster.me(), responds));
+        let is_only_server = self.is_only_server(state, one.module).await;
         // After an election, or a start of this daemon, the others seem to be gone for a moment.
         let stays_alone = attempt.has_lasted(is_only_server, LOST_AFTER);
         let (turn, why) = if has_code(life.coded_doing.as_ref(), "step_script") {
@@ -166,6 +168,22 @@ impl RollingRestarts {
         let Err(refusal) = self.modules.control(&request).await else { return true };
         self.report(one, Turn::Failed, not_up(one.server, &refusal.observed())).await;
         false
+    }
+
+    /// A peer that would fail the clients is no substitute. If this server fails them too, the restart may be the repair.
+    async fn is_only_server(&self, state: &ClusterState, name: &ModuleName) -> bool {
+        let Some(module) = state.modules.get(name) else { return false };
+        let responds = |node: NodeId| self.cluster.absence_in(state, node).is_none();
+        let fails = |node: NodeId| async move {
+            let look = self.peers.look(node).await?;
+            // Right after its own restart, a server knows of its obstacle before it reports that again.
+            let failing = look.reach.as_ref().map_or(0, |reach| reach.failing);
+            let is_known = Standings { failing, sound: 0 }.is_failing(module.slot);
+            (is_known || service_fault(&look, name).is_some()).then_some(node)
+        };
+        let failing = join_all(state.nodes.keys().copied().filter(|node| responds(*node)).map(fails)).await;
+        let (me, is_failing) = (self.cluster.me(), |node| failing.contains(&Some(node)));
+        state.is_only_server(module, me, |node| responds(node) && (is_failing(me) || !is_failing(node)))
     }
 
     /// A server that is lost during its own restart stops the rolling restart, because the new revision may be the cause.

@@ -187,6 +187,23 @@ fn a_blocked_server_gets_no_clients_when_its_application_restarts_or_its_mainten
     clients.stop().map(drop)
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_rolling_restart_spares_the_only_server_whose_port_is_open() -> Result<()> {
+    let farm = Farm::up("served-roll", Mode::Directed)?;
+    let app = App::nginx("shop", IpAddr::V4(Ipv4Addr::new(10, 77, 0, 110)), 8088)?;
+    app.run(&farm)?;
+    for node in [TWO, THREE] {
+        shut(&farm, node, "inet", "input", "iifname eth0 tcp dport 8088 drop")?;
+    }
+    await_red(&farm, "port_blocked", &["node2", "node3"])?;
+    // Node 1 goes last, because it is asked.
+    let processes = app.group(&farm, ONE)?.processes()?;
+    let is_stopped = farm.farmctl(ONE, &["module", "restart", "shop", "--rolling"]).is_err();
+    ensure!(is_stopped && app.group(&farm, ONE)?.processes()? == processes, "node1 was restarted");
+    Ok(())
+}
+
 /// Without clients, a blocked server that became active would stay so.
 #[test]
 #[ignore = "slow"]

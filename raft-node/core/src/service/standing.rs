@@ -64,8 +64,9 @@ pub struct Standing {
     failures: u32,
     /// When it last had a failure.
     last: BootTime,
-    /// It has no clients, and would turn all away.
+    /// It is known to turn all clients away.
     refuses: bool,
+    owns: bool,
 }
 
 impl Standing {
@@ -78,9 +79,10 @@ impl Standing {
         owns: bool,
         has_application: bool,
     ) {
-        let is_known =
-            |watch: &ServiceWatch| self.is_failing() || watch.fault(now, has_application).is_some();
-        self.refuses = !owns && services.values().any(|watch| watch.refuses(now) && is_known(watch));
+        let was_known = self.refuses || self.failure.is_some();
+        let is_known = |watch: &ServiceWatch| was_known || watch.fault(now, has_application).is_some();
+        self.refuses = services.values().any(|watch| watch.refuses(now) && is_known(watch));
+        self.owns = owns;
         let mut confirmed = services.iter().filter(|(_, watch)| owns && watch.should_give_up(now));
         let found = confirmed
             .find_map(|(key, watch)| watch.fault(now, false).map(|(fault, since)| (*key, fault, since)));
@@ -109,13 +111,13 @@ impl Standing {
     /// Takes that the services are not checked, because the module is closed or the server is in maintenance. A failing server
     /// stays out until its next check, because clients would arrive before that.
     pub fn close(&mut self) {
-        *self = Self { refuses: self.is_failing(), ..Self::default() };
+        *self = Self { refuses: self.refuses || self.failure.is_some(), ..Self::default() };
     }
 
-    /// Whether other servers should have the clients.
+    /// Whether other servers should have the clients. An owner keeps them until they are seen to fail.
     #[must_use]
     pub fn is_failing(&self) -> bool {
-        self.failure.is_some() || self.refuses
+        self.failure.is_some() || (self.refuses && !self.owns)
     }
 
     /// Whether its last failure is long enough ago.

@@ -306,6 +306,15 @@ fn a_failing_server_stays_out_over_a_restart_of_its_application_unless_the_obsta
 }
 
 #[test]
+fn a_blocked_owner_keeps_its_buckets_while_no_client_calls_but_does_not_get_them_again() {
+    let mut server = Server { obstacle: Some(Obstacle::PortBlocked), ..Server::default() };
+    let mut standing = Standing::default();
+    assert!((0..10).all(|_| server.stand(&mut standing, IDLE) && !standing.is_failing()));
+    standing.close();
+    assert!(standing.is_failing());
+}
+
+#[test]
 fn one_failing_server_gives_up_its_clients_if_a_peer_is_sound() {
     let mut world = World::new(3, 12);
     world.service_add();
