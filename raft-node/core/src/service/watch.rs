@@ -131,9 +131,11 @@ impl ServiceWatch {
     pub fn observe(&mut self, now: BootTime, counts: ServiceCounts, obstacle: Option<Obstacle>, full: bool) {
         let (first, previous) = self.sampled.unwrap_or((now, now));
         let midway = previous + Span(now.since(previous).0 / 2);
+        let completions = counts.completions.saturating_sub(core::mem::take(&mut self.resets));
+        // A socket in TIME_WAIT answers a SYN even at a closed port, and the client's reset counts as a completion.
+        let is_stray = self.refuses(now) && obstacle.is_some() && completions < counts.attempts / 2;
         // The filter counts a completion before the firewall sees its packet.
-        let has_completed =
-            counts.completions > core::mem::take(&mut self.resets) && obstacle != Some(Obstacle::OnlySyns);
+        let has_completed = completions > 0 && !is_stray && obstacle != Some(Obstacle::OnlySyns);
         let mut unanswered = 0;
         if self.obstacle.map(|(known, _)| known) == obstacle {
             self.refuted |= has_completed;

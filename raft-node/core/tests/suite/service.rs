@@ -87,6 +87,17 @@ fn a_closed_port_counts_when_clients_call_unless_they_complete() {
 }
 
 #[test]
+fn a_stray_completion_among_refused_attempts_does_not_refute_a_closed_port() {
+    let refused = ServiceCounts { attempts: 6, ..IDLE };
+    let mut server = Server { obstacle: Some(Obstacle::NoListener), ..Server::default() };
+    server.run(8, refused);
+    for counts in [ServiceCounts { attempts: 7, completions: 1, ..IDLE }, refused] {
+        assert_eq!(server.run(1, counts), Some(Fault::Obstacle(Obstacle::NoListener)));
+    }
+    assert_eq!(server.run(1, ServiceCounts { attempts: 1, completions: 1, ..IDLE }), None);
+}
+
+#[test]
 fn a_slow_application_may_open_its_port_late_unless_clients_fail() {
     let mut server = Server { obstacle: Some(Obstacle::NoListener), ..Server::default() };
     let is_starting = |server: &Server, age| server.watch.starting(server.now, Span::seconds(age)).is_some();
