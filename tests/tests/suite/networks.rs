@@ -1,13 +1,16 @@
 //! Several cluster networks, and where the daemons listen.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
 use farm_lab::topology::mac_text;
-use farm_lab::witness::BootTime;
-use farm_lab::{FIRST_VIP, Mode, Network, Place, Status, shell};
+use farm_lab::witness::{BootTime, Content, Speech};
+use farm_lab::{FIRST_VIP, FIRST_VIP6, Mode, Network, Place, Status, shell};
 use farm_tests::events::Event;
 use farm_tests::farm::{Farm, LIMIT};
 use farm_tests::load::Load;
+use nix::net::if_::if_nametoindex;
 
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 /// Nothing of the farm itself passes the first network at this node; clients do.
@@ -229,4 +232,23 @@ fn a_stranger_with_the_virtual_ip_is_named_as_long_as_it_has_it() -> Result<()> 
     farm.namespace(Place::Router).ip(&format!("addr del {address}"))?;
     farm.nodes()
         .try_for_each(|node| farm.await_status(node, "the stranger is gone", LIMIT, |s| !named(s)).map(drop))
+}
+
+/// From seed 1799066609, in which the stranger was a server that did not know of its removal yet.
+#[test]
+fn the_virtual_ip_is_defended_against_the_probe_of_a_stranger() -> Result<()> {
+    let farm = Farm::on("probed", Mode::Directed, FIRST_VIP6)?;
+    let load = Load::on(&farm, Place::Client, FIRST_VIP6)?;
+    load.await_everybody()?;
+    let mac = Place::Router.mac(Network::Lan).context("it is on the link")?;
+    farm.namespace(Place::Router).run(|| {
+        let probes =
+            farm_host::probe::holders(if_nametoindex("eth0")?, mac, FIRST_VIP6, Duration::from_secs(1));
+        Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(probes)?)
+    })?;
+    load.witness().await_sighting("the reply to the probe", LIMIT, |sighting| {
+        let Content::Neighbour(said) = sighting.frame.content else { return false };
+        said.speech == Speech::Announcement && said.about == FIRST_VIP6 && said.hardware.is_none()
+    })?;
+    load.upheld(ALL[0]).map(drop)
 }

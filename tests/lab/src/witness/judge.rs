@@ -18,6 +18,9 @@ pub const SYNS_MIN: usize = 200;
 /// keep it waiting for 3 s, and the steps around that take a second more on a busy machine.
 const CHANGE_MAX: Duration = Duration::from_secs(4);
 
+/// How long a prober waits for a reply (`RETRANS_TIMER` of RFC 4861).
+const REPLY_MAX: Duration = Duration::from_secs(1);
+
 /// More than a client sends in one connection, and less than lies between the first numbers of two of its attempts.
 const SENT_MAX: u32 = 1 << 24;
 
@@ -154,7 +157,7 @@ fn judge_cables(sightings: &[Sighting], accepted: &[Acceptance], case: &Case) ->
     );
     let entries = admitted.iter().filter(|a| a.kind.is_entry() && case.is_closed(a.node, a.at));
     found.extend(entries.map(|a| Violation::AcceptedWhileClosed(*a)));
-    found.extend(sightings.iter().filter_map(|s| wrong_naming(s, case)));
+    found.extend(sightings.iter().filter_map(|s| wrong_naming(s, sightings, case)));
     found.extend(sightings.iter().filter_map(|s| announced_by_another(s, case)));
     found
 }
@@ -357,18 +360,32 @@ fn out_of_order(accepted: &[Acceptance], criterion: Criterion, epochs: &[BootTim
 }
 
 /// ARP or neighbour discovery that left a node and names a virtual IP, though it is none of what [`is_right`] is.
-fn wrong_naming(sighting: &Sighting, case: &Case) -> Option<Violation> {
+fn wrong_naming(sighting: &Sighting, all: &[Sighting], case: &Case) -> Option<Violation> {
     let Content::Neighbour(said) = sighting.frame.content else { return None };
     let leaves_a_node = sighting.side == Side::Cable
         && sighting.heading == Heading::Leaving
         && matches!(sighting.place, Place::Node(_));
     let own = Mac(sighting.place.mac(Network::Lan)?);
-    let wrong = || sighting.frame.source != own || !is_right(&said, sighting.place, own, case);
+    let is_allowed = || is_right(&said, sighting.place, own, case) || answers_probe(sighting, &said, all);
+    let wrong = || sighting.frame.source != own || !is_allowed();
     (leaves_a_node && said.names(&case.vips) && wrong()).then_some(Violation::NamesVirtualIp(
         sighting.place,
         sighting.at,
         said,
     ))
+}
+
+/// The filter turns a probe into its reply in place, so the reply to one without options has no hardware address. It tells the
+/// prober that the address is taken (RFC 4862 §5.4.4), and moves no client (RFC 4861 §7.2.5).
+fn answers_probe(reply: &Sighting, said: &Neighbour, all: &[Sighting]) -> bool {
+    let is_its_probe = |s: &Sighting| {
+        let Content::Neighbour(asked) = s.frame.content else { return false };
+        let arrives = s.place == reply.place && s.heading == Heading::Arriving;
+        let is_probe = asked.speech == Speech::Question && asked.sender.is_unspecified();
+        arrives && is_probe && asked.about == said.about && (reply.at - REPLY_MAX..=reply.at).contains(&s.at)
+    };
+    let is_bare = said.speech == Speech::Announcement && said.sender == said.about && said.hardware.is_none();
+    is_bare && all.iter().any(is_its_probe)
 }
 
 /// An announcement to one alone, by a node that does not answer that one.
@@ -413,6 +430,7 @@ mod tests {
     const CLIENT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 77, 0, 50)), 40000);
     const CLIENT6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, 0x50));
     const SERVICE: SocketAddr = SocketAddr::new(VIP, 80);
+    const SECOND: u64 = 1_000_000_000;
     const ONE: Place = Place::Node(1);
     const TWO: Place = Place::Node(2);
     const SYN_ACK: u8 = Segment::SYN | Segment::ACK;
@@ -646,7 +664,6 @@ mod tests {
 
     #[test]
     fn a_delayed_answer_counts_from_when_its_syn_passed_the_filter() {
-        const SECOND: u64 = 1_000_000_000;
         let case = Case { epochs: Some((Criterion::SourcePort, vec![BootTime(101 * SECOND)])), ..case() };
         let run = |passed: u64| {
             vec![
@@ -815,6 +832,26 @@ mod tests {
             run[1].place = Place::Client;
             assert_eq!(verdict(run, &naming()), Verdict::Upheld, "only nodes are judged");
         }
+    }
+
+    #[test]
+    fn only_the_reply_to_a_probe_may_lack_a_hardware_address() {
+        let everybody = IpAddr::from(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1));
+        let nobody = IpAddr::from(Ipv6Addr::UNSPECIFIED);
+        let is_upheld = |asked_at, node, sender, about| {
+            let asked = Neighbour { speech: Speech::Question, sender, about, to: everybody, hardware: None };
+            let mut run = saying(Speech::Announcement, VIP6, VIP6, everybody, None);
+            run[1].at = BootTime(5 * SECOND);
+            run.insert(1, seen(asked_at, node, Heading::Arriving, Content::Neighbour(asked)));
+            verdict(run, &naming()) == Verdict::Upheld
+        };
+        let just_before = 5 * SECOND - 1;
+        assert!(is_upheld(just_before, ONE, nobody, VIP6));
+        assert!(!is_upheld(3 * SECOND, ONE, nobody, VIP6), "too long before");
+        assert!(!is_upheld(6 * SECOND, ONE, nobody, VIP6), "after the reply");
+        assert!(!is_upheld(just_before, TWO, nobody, VIP6), "at another node");
+        assert!(!is_upheld(just_before, ONE, CLIENT6, VIP6), "a client needs the address");
+        assert!(!is_upheld(just_before, ONE, nobody, CLIENT6), "for another address");
     }
 
     #[test]
