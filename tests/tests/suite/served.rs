@@ -18,6 +18,13 @@ const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
 const THREE: Place = Place::Node(3);
 
+/// Blocks the port of `shop` for clients, but not for its local check.
+const DROP_SHOP: &str = "iifname eth0 tcp dport 8088 drop";
+
+fn shop() -> Result<App> {
+    App::nginx("shop", IpAddr::V4(Ipv4Addr::new(10, 77, 0, 110)), 8088)
+}
+
 fn find<'s>(status: &'s Status, code: &str) -> Option<&'s Condition> {
     status.conditions.iter().find(|condition| condition.code == code)
 }
@@ -69,7 +76,7 @@ fn reopen(farm: &Farm, place: Place, family: &str) -> Result<()> {
 #[ignore = "slow"]
 fn an_application_that_listens_only_on_loopback_is_red_without_any_client() -> Result<()> {
     let farm = Farm::up("served-lo", Mode::Directed)?;
-    let app = App::nginx("shop", IpAddr::V4(Ipv4Addr::new(10, 77, 0, 110)), 8088)?;
+    let app = shop()?;
     app.edit("nginx.conf", |text| {
         text.replace("listen @PORT@;", "listen 127.0.0.1:@PORT@;").replace("listen [::]:@PORT@;", "")
     })?;
@@ -106,9 +113,9 @@ fn a_server_without_the_default_route_of_its_peers_is_red() -> Result<()> {
     await_green(&farm)
 }
 
-/// Clients at `from` that keep trying the web service. Their kernel resets every answer, which counts as a completion.
-fn call(farm: &Farm, from: Place, rate: u32) -> Result<RunningSyns> {
-    SynStream { from, sources: SynStream::clients(from, Family::V4, 60), service: WEB, rate }.start(farm)
+/// Clients at `from` that keep trying `service`. Their kernel resets every answer, which counts as a completion.
+fn call(farm: &Farm, from: Place, service: SocketAddr, rate: u32) -> Result<RunningSyns> {
+    SynStream { from, sources: SynStream::clients(from, Family::V4, 60), service, rate }.start(farm)
 }
 
 /// No fact on the way in explains this fault.
@@ -118,7 +125,7 @@ const DROP_ANSWERS: &str = "tcp sport 80 drop";
 #[ignore = "slow"]
 fn a_peer_confirms_that_no_connection_completes() -> Result<()> {
     let farm = Farm::up("served-peer", Mode::Directed)?;
-    let clients = call(&farm, Place::Client, 50)?;
+    let clients = call(&farm, Place::Client, WEB, 50)?;
     shut(&farm, TWO, "inet", "output", DROP_ANSWERS)?;
     await_red(&farm, "connections_failing", &["node2", "10.77.0.100:80"])?;
     farm.await_owned_by(&[ONE, THREE])?;
@@ -133,12 +140,11 @@ fn a_peer_confirms_that_no_connection_completes() -> Result<()> {
 fn an_outage_that_continues_behind_a_firewall_is_never_green() -> Result<()> {
     const OUTAGE: Duration = Duration::from_secs(6);
     let farm = Farm::up("served-again", Mode::Directed)?;
-    let app = App::nginx("shop", IpAddr::V4(Ipv4Addr::new(10, 77, 0, 110)), 8088)?;
+    let app = shop()?;
     app.apply(&farm, ONE)?;
-    let sources = SynStream::clients(Place::Client, Family::V4, 60);
-    let clients = SynStream { from: Place::Client, sources, service: app.at, rate: 50 }.start(&farm)?;
+    let clients = call(&farm, Place::Client, app.at, 50)?;
     let faults = [
-        ("input", "iifname eth0 tcp dport 8088 drop", "port_blocked"),
+        ("input", DROP_SHOP, "port_blocked"),
         ("output", "oifname eth0 tcp sport 8088 drop", "connections_failing"),
     ];
     for (hook, rule, code) in faults {
@@ -161,11 +167,10 @@ fn an_outage_that_continues_behind_a_firewall_is_never_green() -> Result<()> {
 #[ignore = "slow"]
 fn a_blocked_server_gets_no_clients_when_its_application_restarts_or_its_maintenance_ends() -> Result<()> {
     let farm = Farm::up("served-back", Mode::Directed)?;
-    let app = App::nginx("shop", IpAddr::V4(Ipv4Addr::new(10, 77, 0, 110)), 8088)?;
+    let app = shop()?;
     app.run(&farm)?;
-    let sources = SynStream::clients(Place::Client, Family::V4, 60);
-    let clients = SynStream { from: Place::Client, sources, service: app.at, rate: 50 }.start(&farm)?;
-    shut(&farm, TWO, "inet", "input", "iifname eth0 tcp dport 8088 drop")?;
+    let clients = call(&farm, Place::Client, app.at, 50)?;
+    shut(&farm, TWO, "inet", "input", DROP_SHOP)?;
     farm.await_status(ONE, "node2 has given up its clients", LIMIT, |s| s.buckets("shop", TWO) == 0)?;
     let commands = [
         "module restart shop --node node2 --wait",
@@ -191,10 +196,10 @@ fn a_blocked_server_gets_no_clients_when_its_application_restarts_or_its_mainten
 #[ignore = "slow"]
 fn a_rolling_restart_spares_the_only_server_whose_port_is_open() -> Result<()> {
     let farm = Farm::up("served-roll", Mode::Directed)?;
-    let app = App::nginx("shop", IpAddr::V4(Ipv4Addr::new(10, 77, 0, 110)), 8088)?;
+    let app = shop()?;
     app.run(&farm)?;
     for node in [TWO, THREE] {
-        shut(&farm, node, "inet", "input", "iifname eth0 tcp dport 8088 drop")?;
+        shut(&farm, node, "inet", "input", DROP_SHOP)?;
     }
     await_red(&farm, "port_blocked", &["node2", "node3"])?;
     // Node 1 goes last, because it is asked.
@@ -209,7 +214,7 @@ fn a_rolling_restart_spares_the_only_server_whose_port_is_open() -> Result<()> {
 #[ignore = "slow"]
 fn a_blocked_standby_is_passed_over_by_a_swap_and_by_a_failover() -> Result<()> {
     let farm = Farm::up("served-sb", Mode::Directed)?;
-    let app = App::nginx("shop", IpAddr::V4(Ipv4Addr::new(10, 77, 0, 110)), 8088)?;
+    let app = shop()?;
     app.edit("module.toml", |text| {
         text.replace("kind = \"farm\"", "kind = \"standby\"") + "\n[priorities]\nnode1 = 200\nnode2 = 150\n"
     })?;
@@ -218,7 +223,7 @@ fn a_blocked_standby_is_passed_over_by_a_swap_and_by_a_failover() -> Result<()> 
     let await_active =
         |node| farm.await_status(ONE, "the active server", LIMIT, |s| s.buckets("shop", node) == BUCKETS);
     await_active(ONE)?;
-    shut(&farm, TWO, "inet", "input", "iifname eth0 tcp dport 8088 drop")?;
+    shut(&farm, TWO, "inet", "input", DROP_SHOP)?;
     await_red(&farm, "port_blocked", &["node2"])?;
 
     let refusal =
@@ -254,7 +259,7 @@ fn behind_port_security(mode: Mode, rule: fn(u8) -> String, code: &str) -> Resul
     let farm = Farm::up(if mode == Mode::Flood { "served-arp" } else { "served-port" }, mode)?;
     shut(&farm, Place::Switch, "bridge", "prerouting", &[1, 2, 3].map(rule).join("\n"))?;
     farm.namespace(Place::Router).ip("neigh flush all\n")?;
-    let clients = call(&farm, Place::Remote, 50)?;
+    let clients = call(&farm, Place::Remote, WEB, 50)?;
     await_red(&farm, code, &[])?;
     reopen(&farm, Place::Switch, "bridge")?;
     await_green(&farm)?;
@@ -274,7 +279,7 @@ fn unanswered_syns_a_scan_and_a_mute_udp_service_raise_no_alarm() -> Result<()> 
     farm.add_service(mute, "source-port")?;
     let epoch = farm.await_status(ONE, "at rest", LIMIT, Status::at_rest)?.epoch;
     shut(&farm, Place::Remote, "inet", "input", "ip saddr 10.77.0.100 drop")?;
-    let (flood, talker) = (call(&farm, Place::Remote, 1_000)?, bind(Place::Client, 0)?);
+    let (flood, talker) = (call(&farm, Place::Remote, WEB, 1_000)?, bind(Place::Client, 0)?);
     let start = Instant::now();
     for port in (1_000..u16::MAX).take_while(|_| start.elapsed() < WATCHED) {
         talker.send_to(b"log", mute.at)?;
@@ -311,7 +316,7 @@ fn a_server_that_blocks_the_port_gives_up_its_clients_until_it_is_open() -> Resu
 #[ignore = "slow"]
 fn a_server_whose_firewall_fails_only_real_clients_gives_them_up() -> Result<()> {
     let farm = Farm::up("served-part", Mode::Directed)?;
-    let clients = call(&farm, Place::Client, 50)?;
+    let clients = call(&farm, Place::Client, WEB, 50)?;
     let rules = [
         ("ip saddr != 10.77.0.11-10.77.0.13 tcp dport 80 drop", "listed sources"),
         ("tcp dport 80 tcp flags & syn == 0 drop", "first packet"),
@@ -401,7 +406,7 @@ fn a_handshake_from_before_a_firewall_rule_does_not_hide_it() -> Result<()> {
     // The server repeats its answer, and the client completes the handshake.
     reopen(&farm, Place::Client, "inet")?;
     farm.await_status(ONE, "the rule seems refuted", LIMIT, |status| find(status, "port_blocked").is_none())?;
-    let clients = call(&farm, Place::Client, 50)?;
+    let clients = call(&farm, Place::Client, WEB, 50)?;
     await_red(&farm, "port_blocked", &["node2"])?;
     clients.stop().map(drop)
 }
@@ -412,7 +417,7 @@ fn servers_that_all_fail_alike_keep_their_clients() -> Result<()> {
     let farm = Farm::up("served-alike", Mode::Directed)?;
     let epoch = farm.await_shared_by(&[ONE, TWO, THREE])?.epoch;
     farm.nodes().try_for_each(|node| shut(&farm, node, "inet", "output", DROP_ANSWERS))?;
-    let clients = call(&farm, Place::Client, 50)?;
+    let clients = call(&farm, Place::Client, WEB, 50)?;
     await_red(&farm, "connections_failing", &["node1", "node2", "node3"])?;
     ensure!(farm.status(ONE)?.epoch == epoch, "something moved");
     farm.nodes().try_for_each(|node| reopen(&farm, node, "inet"))?;
@@ -430,9 +435,8 @@ fn peers_confirm_a_failure_of_a_service_that_balances_by_address() -> Result<()>
     let _listeners = farm.nodes().map(listen).collect::<Result<Vec<_>>>()?;
     farm.add_service(service, "source-address")?;
     farm.nodes().try_for_each(|node| shut(&farm, node, "inet", "output", "tcp sport 8090 drop"))?;
-    let sources = SynStream::clients(Place::Client, Family::V4, 60);
     let known = farm.events(ONE)?.len();
-    let clients = SynStream { from: Place::Client, sources, service: service.at, rate: 50 }.start(&farm)?;
+    let clients = call(&farm, Place::Client, service.at, 50)?;
     await_red(&farm, "connections_failing", &["node1", "node2", "node3"])?;
     ensure!(farm.events(ONE)?[known..].iter().all(|event| event.kind != "buckets_moved"), "all fail alike");
     // The answers reach the peers, but not the clients, like those to a flood with forged sources.
