@@ -430,6 +430,7 @@ mod tests {
     const CLIENT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 77, 0, 50)), 40000);
     const CLIENT6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, 0x50));
     const SERVICE: SocketAddr = SocketAddr::new(VIP, 80);
+    const ALL_NODES: IpAddr = IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1));
     const SECOND: u64 = 1_000_000_000;
     const ONE: Place = Place::Node(1);
     const TWO: Place = Place::Node(2);
@@ -836,45 +837,43 @@ mod tests {
 
     #[test]
     fn only_the_reply_to_a_probe_may_lack_a_hardware_address() {
-        let everybody = IpAddr::from(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1));
-        let nobody = IpAddr::from(Ipv6Addr::UNSPECIFIED);
+        let unspecified = IpAddr::from(Ipv6Addr::UNSPECIFIED);
         let is_upheld = |asked_at, node, sender, about| {
-            let asked = Neighbour { speech: Speech::Question, sender, about, to: everybody, hardware: None };
-            let mut run = saying(Speech::Announcement, VIP6, VIP6, everybody, None);
+            let asked = Neighbour { speech: Speech::Question, sender, about, to: ALL_NODES, hardware: None };
+            let mut run = saying(Speech::Announcement, VIP6, VIP6, ALL_NODES, None);
             run[1].at = BootTime(5 * SECOND);
             run.insert(1, seen(asked_at, node, Heading::Arriving, Content::Neighbour(asked)));
             verdict(run, &naming()) == Verdict::Upheld
         };
         let just_before = 5 * SECOND - 1;
-        assert!(is_upheld(just_before, ONE, nobody, VIP6));
-        assert!(!is_upheld(3 * SECOND, ONE, nobody, VIP6), "too long before");
-        assert!(!is_upheld(6 * SECOND, ONE, nobody, VIP6), "after the reply");
-        assert!(!is_upheld(just_before, TWO, nobody, VIP6), "at another node");
+        assert!(is_upheld(just_before, ONE, unspecified, VIP6));
+        assert!(!is_upheld(3 * SECOND, ONE, unspecified, VIP6), "too long before");
+        assert!(!is_upheld(6 * SECOND, ONE, unspecified, VIP6), "after the reply");
+        assert!(!is_upheld(just_before, TWO, unspecified, VIP6), "at another node");
         assert!(!is_upheld(just_before, ONE, CLIENT6, VIP6), "a client needs the address");
-        assert!(!is_upheld(just_before, ONE, nobody, CLIENT6), "for another address");
+        assert!(!is_upheld(just_before, ONE, unspecified, CLIENT6), "for another address");
     }
 
     #[test]
     fn an_advertisement_says_where_and_is_for_one_who_asked() {
         use Speech::{Announcement, Answer, Question};
         let own = Some(mac(ONE));
-        let everybody = IpAddr::from(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1));
         let link_local = |place: Place| IpAddr::from(place.link_local(Network::Lan).expect("on the link"));
         let right = [
-            saying(Announcement, VIP6, VIP6, everybody, own),
-            saying(Announcement, link_local(ONE), VIP6, everybody, own),
+            saying(Announcement, VIP6, VIP6, ALL_NODES, own),
+            saying(Announcement, link_local(ONE), VIP6, ALL_NODES, own),
             saying(Answer, link_local(ONE), VIP6, link_local(Place::Router), own),
             saying(Question, link_local(Place::Router), VIP6, VIP6, None),
-            saying(Question, Ipv6Addr::UNSPECIFIED.into(), VIP6, everybody, None),
+            saying(Question, Ipv6Addr::UNSPECIFIED.into(), VIP6, ALL_NODES, None),
         ];
         for run in right {
             assert_eq!(verdict(run, &naming()), Verdict::Upheld);
         }
         let wrong = [
-            saying(Answer, VIP6, VIP6, everybody, own),
+            saying(Answer, VIP6, VIP6, ALL_NODES, own),
             saying(Answer, VIP6, VIP6, CLIENT6, None),
-            saying(Announcement, VIP6, VIP6, everybody, None),
-            saying(Announcement, CLIENT6, VIP6, everybody, own),
+            saying(Announcement, VIP6, VIP6, ALL_NODES, None),
+            saying(Announcement, CLIENT6, VIP6, ALL_NODES, own),
             saying(Answer, link_local(TWO), VIP6, CLIENT6, own),
             saying(Question, link_local(ONE), VIP6, VIP6, None),
             saying(Question, VIP6, VIP6, VIP6, None),
