@@ -48,9 +48,11 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(100);
 const TEST_EVERY: Duration = Duration::from_hours(24);
 /// Interval between checks whether a self-test is due.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// Retry interval after a failed self-test, unless a router answers again sooner.
+/// The first retry interval, which then doubles. It is short because a fault of the moment also fails a self-test.
+const FIRST_RETRY: Duration = Duration::from_secs(2);
+/// The longest retry interval after a failed self-test.
 const AFTER_FAILURE: Duration = Duration::from_mins(1);
-/// Retry interval after a self-test that passed, but excluded some routers.
+/// The longest retry interval after a self-test that passed, but excluded some routers.
 const AFTER_UNFIT: Duration = Duration::from_mins(10);
 /// How long a new leader waits, so that the previous one has finished its current test step.
 const SETTLED: Duration = Duration::from_millis(500);
@@ -373,6 +375,7 @@ impl TieBreaker {
     pub(crate) async fn run_self_tests(self: Arc<Self>) {
         let mut states = self.cluster.states();
         let mut led: Option<(Leadership, Instant)> = None;
+        let (mut retry, mut longest) = (FIRST_RETRY, None);
         loop {
             // Poll, because no event reports that a day has passed or that all servers respond again.
             if tokio::time::timeout(CHECK_EVERY, states.changed()).await.is_ok_and(|changed| changed.is_err())
@@ -384,11 +387,18 @@ impl TieBreaker {
             let leadership = self.cluster.role().leadership.filter(|l| l.leader == self.cluster.me());
             if leadership != led.map(|(leadership, _)| leadership) {
                 led = leadership.map(|leadership| (leadership, Instant::now()));
+                retry = FIRST_RETRY;
+            }
+            // Another kind of result starts the doubling again.
+            let last = state.tie_break.as_ref().and_then(|tie_break| tie_break.rehearsed.as_ref());
+            if longest != last.and_then(longest_retry) {
+                (retry, longest) = (FIRST_RETRY, last.and_then(longest_retry));
             }
             if let Some((leadership, _)) = led.filter(|(_, since)| since.elapsed() >= SETTLED)
                 && let Some(servers) = self.present_servers(state)
-                && let Some(due) = due(state, &servers, self.routers.last_back())
+                && let Some(due) = due(state, &servers, self.routers.last_back(), retry)
             {
+                retry = retry.saturating_mul(2);
                 self.run_self_test(due.untested(), state.profile, &servers, leadership).await;
             }
         }
@@ -399,17 +409,27 @@ fn servers(state: &ClusterState) -> impl Iterator<Item = NodeId> + '_ {
     state.nodes.values().filter(|n| n.role == Role::Server && n.membership.stays()).map(|n| n.id)
 }
 
+/// `None` if every router passed `last`.
+fn longest_retry(last: &SelfTest) -> Option<Duration> {
+    match (last.failure.is_empty(), last.unfit.is_empty()) {
+        (false, _) => Some(AFTER_FAILURE),
+        (true, false) => Some(AFTER_UNFIT),
+        (true, true) => None,
+    }
+}
+
 /// The tie-break, if a self-test with `servers` is due. `back` is when a router last became reachable. This uses the
 /// wall clock: if that is set, a test runs early or late, but never in a loop.
-fn due<'a>(state: &'a ClusterState, servers: &[NodeId], back: UnixTime) -> Option<&'a TieBreak> {
+fn due<'a>(
+    state: &'a ClusterState,
+    servers: &[NodeId],
+    back: UnixTime,
+    retry: Duration,
+) -> Option<&'a TieBreak> {
     let tie_break = state.tie_break.as_ref().filter(|t| t.kind == Kind::Exclusive)?;
     let now = UnixTime(now_ms());
     let is_due = tie_break.rehearsed.as_ref().is_none_or(|last| {
-        let pause = match (last.failure.is_empty(), last.unfit.is_empty()) {
-            (false, _) => AFTER_FAILURE,
-            (true, false) => AFTER_UNFIT,
-            (true, true) => TEST_EVERY,
-        };
+        let pause = longest_retry(last).map_or(TEST_EVERY, |longest| retry.min(longest));
         let other = last.profile != state.profile || servers.iter().any(|id| !last.nodes.contains(id));
         let recovered = pause < TEST_EVERY && last.at < back && back <= now;
         other || last.again || recovered || u128::from(now.0.abs_diff(last.at.0)) > pause.as_millis()

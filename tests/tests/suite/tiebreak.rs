@@ -1,10 +1,11 @@
 //! Two servers with a router as tie-break.
 
 use std::fs::{read_to_string, write};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::witness::BootTime;
-use farm_lab::{BUCKETS, FIRST_VIP, Fault, Mode, Network, Place, Status, WEB_MODULE};
+use farm_lab::{BUCKETS, FIRST_VIP, Fault, Mode, Network, Place, Status, WEB_MODULE, shell};
 use farm_tests::events::Event;
 use farm_tests::farm::{Farm, LIMIT, Service};
 use farm_tests::fault::{survive, survive_overruled};
@@ -372,6 +373,33 @@ fn a_daemon_that_restarts_as_planned_is_not_overruled() -> Result<()> {
     ensure!(events.iter().all(|e| e.kind != "taken_over"), "nobody went on alone");
     load.await_everybody()?;
     load.upheld(ONE).map(drop)
+}
+
+/// Seed 1799077333 of the soak: a daemon stopped during a self-test, and the tie-break stayed disabled for a minute.
+#[test]
+#[ignore = "slow"]
+fn a_short_fault_during_the_self_test_disables_the_tie_break_only_briefly() -> Result<()> {
+    const SOON: Duration = Duration::from_secs(20);
+    let farm = up("tie-retry", Mode::Directed)?;
+    let leader = farm.leader()?;
+    let rehearse = ["cluster", "tie-break", "rehearse"];
+
+    let known = farm.events(leader)?.len();
+    let mut trial = farm.command(leader, "farmctl")?.args(rehearse).spawn()?;
+    farm.await_event(leader, "tie_break_set", known)?;
+    farm.farmctl(other(leader), &["node", "restart"])?;
+    trial.wait()?;
+    farm.await_status(leader, "the tie-break works after the restart", SOON, is_pair)?;
+
+    // The router still answers the servers' own addresses, so no server sees it return.
+    let nft = |rules: &str| shell::run(farm.command(Place::Router, "nft")?.arg(rules));
+    nft(&format!(
+        "table ip deaf {{ chain input {{ type filter hook input priority 0; ip saddr {LOCK} drop; }}; }}"
+    ))?;
+    let failed = farm.farmctl_output(leader, &rehearse)?;
+    ensure!(!is_pair(&farm.status(leader)?), "the tie-break is still enabled: {failed:?}");
+    nft("delete table ip deaf")?;
+    farm.await_status(leader, "the tie-break works after the repair", SOON, is_pair).map(drop)
 }
 
 #[test]
