@@ -18,6 +18,7 @@ use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
 use farm_telemetry::redact::Redact;
 use farm_wire::{Wire, problem_from_wire, problem_to_wire};
+use futures::future::join_all;
 use tokio::runtime;
 use tonic::{Code, Response, Status};
 
@@ -290,6 +291,12 @@ impl Peers {
     /// Requests the status of `node`; `None` if it does not answer promptly.
     pub async fn look(&self, node: NodeId) -> Option<v1::LookResponse> {
         self.look_within(node, Purpose::Look, STATUS_TIMEOUT).await
+    }
+
+    /// Requests the status of `nodes` concurrently, and leaves out those that do not answer promptly.
+    pub async fn looks(&self, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, v1::LookResponse> {
+        let asked = nodes.map(|node| async move { Some((node, self.look(node).await?)) });
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// Like [`Self::look`], but waits longer, because the node may be busy.

@@ -59,14 +59,12 @@ pub(super) async fn forget_absent(
 
 async fn unfit(handles: &Handles, state: &ClusterState, name: &ModuleName) -> Unfit {
     let absent = absent(handles, state, state.nodes.keys().copied().collect()).await;
-    let fault = |id: NodeId| async move {
-        let look = handles.peers.look(id).await?;
-        let fault = service_fault(&look, name)?;
-        Some((id, (fact_from_wire(&fault.cause, fault.coded_cause.as_ref()), fault.next.clone())))
-    };
-    let present = state.nodes.keys().copied().filter(|id| !absent.contains(id));
-    let faults = join_all(present.map(fault)).await.into_iter().flatten().collect();
-    Unfit { absent, faults }
+    let looks = handles.peers.looks(state.nodes.keys().copied().filter(|id| !absent.contains(id))).await;
+    let faults = looks.iter().filter_map(|(id, look)| {
+        let fault = service_fault(look, name)?;
+        Some((*id, (fact_from_wire(&fault.cause, fault.coded_cause.as_ref()), fault.next.clone())))
+    });
+    Unfit { absent, faults: faults.collect() }
 }
 
 async fn absent(handles: &Handles, state: &ClusterState, nodes: Vec<NodeId>) -> Vec<NodeId> {

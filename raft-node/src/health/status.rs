@@ -16,7 +16,6 @@ use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_traffic::no_filter;
 use farm_wire::{Wire, maintenance_to_wire};
-use futures::future::join_all;
 
 use super::reach::{self, Reached};
 use super::{Health, applications, mirrors, restarts, services, slow_paths};
@@ -27,9 +26,7 @@ pub(crate) type NodeReports = BTreeMap<NodeId, v1::LookResponse>;
 /// Queries all nodes concurrently, except those that are known to be unreachable.
 async fn fetch_reports(health: &Health, state: &ClusterState) -> NodeReports {
     let silent = |id: &NodeId| matches!(health.cluster.absence(*id), Some(Absence::Silent(_)));
-    let asked =
-        state.nodes.keys().filter(|id| !silent(id)).map(|id| async { (*id, health.peers.look(*id).await) });
-    join_all(asked).await.into_iter().filter_map(|(id, look)| Some((id, look?))).collect()
+    health.peers.looks(state.nodes.keys().copied().filter(|id| !silent(id))).await
 }
 
 /// Builds the status. The state is read before the nodes are queried, so their reports reflect every change that it shows as

@@ -15,7 +15,6 @@ use farm_core::{Fact, fact};
 use farm_proto::v1::{self, LifeStatus, Place, ResourceState};
 use farm_supervisor::Modules;
 use farm_wire::fact_from_wire;
-use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::health::service_fault;
@@ -174,15 +173,14 @@ impl RollingRestarts {
     async fn is_only_server(&self, state: &ClusterState, name: &ModuleName) -> bool {
         let Some(module) = state.modules.get(name) else { return false };
         let responds = |node: NodeId| self.cluster.absence_in(state, node).is_none();
-        let fails = |node: NodeId| async move {
-            let look = self.peers.look(node).await?;
+        let looks = self.peers.looks(state.nodes.keys().copied().filter(|node| responds(*node))).await;
+        let is_failing = |node: NodeId| {
+            let Some(look) = looks.get(&node) else { return false };
             // Right after its own restart, a server knows of its obstacle before it reports that again.
             let failing = look.reach.as_ref().map_or(0, |reach| reach.failing);
-            let is_known = Standings { failing, sound: 0 }.is_failing(module.slot);
-            (is_known || service_fault(&look, name).is_some()).then_some(node)
+            Standings { failing, sound: 0 }.is_failing(module.slot) || service_fault(look, name).is_some()
         };
-        let failing = join_all(state.nodes.keys().copied().filter(|node| responds(*node)).map(fails)).await;
-        let (me, is_failing) = (self.cluster.me(), |node| failing.contains(&Some(node)));
+        let me = self.cluster.me();
         state.is_only_server(module, me, |node| responds(node) && (is_failing(me) || !is_failing(node)))
     }
 

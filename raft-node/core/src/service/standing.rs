@@ -79,7 +79,7 @@ impl Standing {
         owns: bool,
         has_application: bool,
     ) {
-        let was_known = self.refuses || self.failure.is_some();
+        let was_known = self.has_known_fault();
         let is_known = |watch: &ServiceWatch| was_known || watch.fault(now, has_application).is_some();
         self.refuses = services.values().any(|watch| watch.refuses(now) && is_known(watch));
         self.owns = owns;
@@ -111,7 +111,11 @@ impl Standing {
     /// Takes that the services are not checked, because the module is closed or the server is in maintenance. A failing server
     /// stays out until its next check, because clients would arrive before that.
     pub fn close(&mut self) {
-        *self = Self { refuses: self.refuses || self.failure.is_some(), ..Self::default() };
+        *self = Self { refuses: self.has_known_fault(), ..Self::default() };
+    }
+
+    fn has_known_fault(&self) -> bool {
+        self.refuses || self.failure.is_some()
     }
 
     /// Whether other servers should have the clients. An owner keeps them until they are seen to fail.
