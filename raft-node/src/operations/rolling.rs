@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_consensus::{Cluster, Peers, Proposer};
+use farm_core::code::ConditionCode;
 use farm_core::id::NodeId;
 use farm_core::model::{Membership, ModuleName};
 use farm_core::rolling::{RollingEntry, Turn};
@@ -23,6 +24,8 @@ use crate::health::service_fault;
 const POLL: Duration = Duration::from_millis(200);
 /// How long an application must stay up before the next server is restarted, so that a crash right after the start counts.
 const STAYS_UP: Duration = Duration::from_secs(2);
+/// How long an application must be up before a closed port fails its turn. A finding from before the restart lasts up to 10 s.
+const OPENS_WITHIN: Duration = Duration::from_secs(15);
 /// How long a server may not respond before it counts as lost. It outlasts an election of the slowest profile.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
@@ -118,6 +121,8 @@ impl RollingRestarts {
             outcome(&life)
         };
         let has_stayed_up = attempt.has_lasted(outcome == Outcome::Up, STAYS_UP);
+        let is_late = attempt.has_lasted(outcome == Outcome::Up, OPENS_WITHIN);
+        let outcome = if has_stayed_up { self.port_outcome(one.module, is_late).await } else { outcome };
         let (turn, why) = match outcome {
             Outcome::Up if has_stayed_up => (Turn::Done, Fact::default()),
             Outcome::Stopped => (Turn::Skipped, Fact::default()),
@@ -125,6 +130,22 @@ impl RollingRestarts {
             Outcome::Up | Outcome::Pending | Outcome::Down(_) => return,
         };
         self.report(one, turn, why).await;
+    }
+
+    /// Checks can pass although nothing listens where the clients arrive.
+    async fn port_outcome(&self, name: &ModuleName, is_late: bool) -> Outcome {
+        let Some(look) = self.peers.look(self.cluster.me()).await else { return Outcome::Pending };
+        let find = |code: ConditionCode| {
+            let mut faults = look.services.iter().flat_map(|report| &report.faults);
+            faults.find(|fault| fault.resource == name.0 && ConditionCode::parse(&fault.code) == Some(code))
+        };
+        match (find(ConditionCode::NoListener), find(ConditionCode::ApplicationStarting)) {
+            (Some(fault), _) if is_late => {
+                Outcome::Down(fact_from_wire(&fault.cause, fault.coded_cause.as_ref()))
+            }
+            (None, None) => Outcome::Up,
+            _ => Outcome::Pending,
+        }
     }
 
     /// Returns whether the restart was requested. An entry comes first, because the state of this node may be outdated.

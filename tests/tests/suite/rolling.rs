@@ -119,6 +119,34 @@ fn it_stops_at_the_first_server_that_fails_and_the_next_step_rolls_back() -> Res
 
 #[test]
 #[ignore = "slow"]
+fn it_stops_at_the_first_server_whose_port_stays_closed() -> Result<()> {
+    let (farm, app) = counting("roll-port")?;
+    app.edit("nginx.conf", |text| {
+        text.replace("listen @PORT@;", "listen 127.0.0.1:@PORT@;").replace("listen [::]:@PORT@;", "")
+    })?;
+    app.apply(&farm, ONE)?;
+    let problem = farmctl_problem(&farm.farmctl_output(ONE, &[&ROLL[..], &["--json"]].concat())?)?;
+    ensure!(problem.code == "rolling_restart_failed", "{problem:?}");
+    ensure!(starts(&farm, ALL[1])? == 1 && starts(&farm, ALL[2])? == 0 && starts(&farm, ONE)? == 0);
+    paste(&farm, &problem.cure)?;
+    app.await_served_by(&farm, &ALL)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_rollback_during_a_rolling_restart_is_refused_and_changes_nothing() -> Result<()> {
+    let (farm, _app) = changed("roll-twice", "sleep 5")?;
+    let history = || farm.farmctl(ONE, &["module", "history", "shop", "--json"]);
+    let before = history()?;
+    let waited = farm.farmctl_output(ONE, &[&ROLL[..], &["--timeout", "1s", "--json"]].concat())?;
+    ensure!(farmctl_problem(&waited)?.code == "timeout");
+    farm.refuses(ONE, &["module", "rollback", "shop", "--rolling"], "rolling_restart_open")?;
+    ensure!(history()? == before, "the module has a new revision");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
 fn it_continues_after_the_loss_of_the_leader_that_was_asked() -> Result<()> {
     let (farm, _app) = counting("roll-lost")?;
     let asked = farm.leader()?;

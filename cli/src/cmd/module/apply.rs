@@ -61,6 +61,10 @@ pub(super) async fn rollback(
 ) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
     let (module, dry_run) = (request.module.clone(), request.dry_run);
+    if rolling {
+        // A refusal after the rollback would invite a second one, which restores the faulty revision.
+        super::rolling::ensure_none_runs(&daemon, &module).await?;
+    }
     let answer = daemon.call(ORDINARY, async |mut c| c.module_rollback(request).await).await?;
     if !rolling || !answer.findings.is_empty() {
         return applied(&module, &answer, dry_run, "", out);
