@@ -15,7 +15,6 @@ use farm_core::model::Role;
 use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
 use farm_wire::Wire;
-use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
@@ -209,12 +208,8 @@ async fn await_saved(
 ) -> Result<(), Status> {
     let (deadline, mut missing) = (Instant::now() + STEP_TIMEOUT, nodes.clone());
     loop {
-        let looks = join_all(missing.iter().map(|id| handles.peers.look(*id))).await;
-        let lagging = missing
-            .into_iter()
-            .zip(looks)
-            .filter(|(_, look)| look.as_ref().is_none_or(|look| look.roster_saved < index));
-        missing = lagging.map(|(id, _)| id).collect();
+        let looks = handles.peers.looks(missing.iter().copied()).await;
+        missing.retain(|id| looks.get(id).is_none_or(|look| look.roster_saved < index));
         if nodes.len() - missing.len() >= needed {
             return Ok(());
         }

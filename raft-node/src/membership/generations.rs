@@ -9,7 +9,6 @@ use farm_core::id::NodeId;
 use farm_core::state::Snapshot;
 use farm_lease::{LeaseHandle, Order};
 use farm_telemetry::journal::Journal;
-use futures::future::join_all;
 
 use crate::tiebreak::TieBreaker;
 
@@ -53,7 +52,7 @@ impl Generations {
     /// which generation is higher.
     async fn call_overruled(&self) {
         let snapshot = self.cluster.snapshot();
-        join_all(snapshot.state.awaited().map(|n| self.peers.look(n.id))).await;
+        self.peers.looks(snapshot.state.awaited().map(|n| n.id)).await;
     }
 
     /// On the leader, calls the overruled nodes periodically while there are any.
@@ -125,7 +124,7 @@ impl Generations {
         loop {
             let mut others = self.cluster.snapshot().state.electors.all();
             others.remove(&self.cluster.me());
-            join_all(others.iter().map(|id| self.peers.look(*id))).await;
+            self.peers.looks(others.iter().copied()).await;
             let verified = !others.is_disjoint(&self.raft.gate().verified_by().borrow());
             if verified && self.cluster.trouble().is_none() && self.cluster.role().leader.is_none() {
                 return;

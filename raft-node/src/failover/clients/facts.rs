@@ -15,7 +15,6 @@ use farm_host::sockets::SockDiag;
 use farm_host::{Netlink, neighbour, route};
 use farm_proto::v1;
 use farm_traffic::Alarm;
-use futures::future::join_all;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -216,8 +215,8 @@ impl FactReader {
         }
         self.ask_peers_at = Instant::now() + ASK_PEERS_EVERY;
         let others = state.nodes.values().filter(|n| n.id != me && n.role == Role::Server);
-        let looks = join_all(others.map(|node| peers.look(node.id))).await;
-        for report in looks.into_iter().filter_map(|look| look?.services) {
+        let looks = peers.looks(others.map(|node| node.id)).await;
+        for report in looks.into_values().filter_map(|look| look.services) {
             self.routable.extend(unrouted.iter().filter(|vip| report.routed.contains(&vip.to_string())));
             self.public.extend(listed.iter().filter(|service| report.public.contains(&label(**service))));
         }

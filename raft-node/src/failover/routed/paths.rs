@@ -19,7 +19,6 @@ use farm_host::sockets::SockDiag;
 use farm_host::{Netlink, neighbour, random, route};
 use farm_proto::v1;
 use farm_traffic::is_local;
-use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::RoutedContext;
@@ -156,12 +155,10 @@ impl Paths {
         let RoutedContext { cluster, peers, host, .. } = &self.context;
         let others: Vec<NodeId> =
             state.hop_nodes().map(|node| node.id).filter(|id| *id != cluster.me()).collect();
-        let present: Vec<NodeId> =
-            others.iter().copied().filter(|id| cluster.absence(*id).is_none()).collect();
-        let looks = join_all(present.into_iter().map(|id| peers.look(id))).await;
+        let looks = peers.looks(others.iter().copied().filter(|id| cluster.absence(*id).is_none())).await;
         let known: Vec<u32> = looks
-            .into_iter()
-            .filter_map(|look| Some(look?.services?.routing?.mtu))
+            .into_values()
+            .filter_map(|look| Some(look.services?.routing?.mtu))
             .filter(|mtu| *mtu > 0)
             .collect();
         // A server that does not answer may still have the smallest MTU.

@@ -14,7 +14,6 @@ use farm_core::notice::{Message, Notices, Open};
 use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::{Journal, Record};
-use futures::future::join_all;
 use tokio::sync::broadcast::error::TryRecvError;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -149,17 +148,9 @@ impl Notifier {
 
     /// What the other nodes have reported as open, as far as they respond: one of them may have been the sender before.
     async fn notified_by_peers(&self) -> Vec<Open> {
-        let nodes: Vec<_> = self
-            .cluster
-            .snapshot()
-            .state
-            .nodes
-            .keys()
-            .copied()
-            .filter(|node| *node != self.cluster.me())
-            .collect();
-        let looks = join_all(nodes.into_iter().map(|node| self.peers.look(node))).await;
-        let told = looks.into_iter().flatten().flat_map(|look| look.told);
+        let snapshot = self.cluster.snapshot();
+        let others = snapshot.state.nodes.keys().copied().filter(|node| *node != self.cluster.me());
+        let told = self.peers.looks(others).await.into_values().flat_map(|look| look.told);
         told.map(|c| Open {
             resource: c.resource,
             word: c.code,
