@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use farm_files::quoted;
 use serde::Serialize;
 use tonic::{Code, Status};
 
@@ -64,14 +65,22 @@ impl Problem {
     #[must_use]
     pub fn unwritable(path: &Path, error: &io::Error) -> Self {
         let fact = format!("cannot write {}: {error}", path.display());
-        Self::new(Exit::Local, "unwritable", fact, "df -h")
+        let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let directory = quoted(directory.unwrap_or(Path::new(".")));
+        let cure = match error.kind() {
+            io::ErrorKind::NotFound => format!("mkdir -p {directory}"),
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => format!("df -h {directory}"),
+            io::ErrorKind::ReadOnlyFilesystem => format!("findmnt --target {directory}"),
+            _ => format!("ls -ld {directory}"),
+        };
+        Self::new(Exit::Local, "unwritable", fact, cure)
     }
 
     /// A file on this machine cannot be read.
     #[must_use]
     pub fn unreadable(path: &Path, error: &io::Error) -> Self {
         let fact = format!("cannot read {}: {error}", path.display());
-        Self::new(Exit::Local, "unreadable", fact, format!("ls -l {}", path.display()))
+        Self::new(Exit::Local, "unreadable", fact, format!("ls -l {}", quoted(path)))
     }
 
     /// The refusal of a daemon.

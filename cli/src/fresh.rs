@@ -73,6 +73,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_missing_directory_is_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("old files/backup");
+        let problem = Fresh::create(&path, "farmctl backup").err().unwrap();
+        assert_eq!(problem.cure, format!("mkdir -p '{}/old files'", directory.path().display()));
+    }
+
+    #[test]
     fn a_link_in_place_of_the_partial_file_is_not_followed() {
         let directory = tempfile::tempdir().unwrap();
         let [other, backup, partial] =

@@ -183,6 +183,14 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 
+/// Quotes a path or a name for the command that fixes a problem.
+#[must_use]
+pub fn quoted(word: impl AsRef<Path>) -> String {
+    let word = word.as_ref().to_string_lossy();
+    let plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-@".contains(c));
+    if plain { word.into_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::{lchown, symlink};

@@ -10,13 +10,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use farm_core::{Fact, Problem, fact};
-use farm_files::PUBLIC_DIRECTORY;
+use farm_files::{PUBLIC_DIRECTORY, quoted};
 use nix::libc::{O_DIRECTORY, O_NOFOLLOW};
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use serde::{Deserialize, Serialize};
 
 use crate::copy::walk;
-use crate::error::{At, Result, quoted};
+use crate::error::{At, Result};
 use crate::mounts::MountTable;
 use crate::users::{self, FileId};
 use crate::volume::rename;

@@ -26,10 +26,3 @@ impl<T, E: Into<io::Error>> At<T> for std::result::Result<T, E> {
         })
     }
 }
-
-/// Quotes a path or a name for the command that fixes a problem.
-pub(crate) fn quoted(word: impl AsRef<Path>) -> String {
-    let word = word.as_ref().to_string_lossy();
-    let plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-@".contains(c));
-    if plain { word.into_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
-}

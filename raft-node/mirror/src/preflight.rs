@@ -5,11 +5,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use farm_core::{Fact, Problem, fact};
+use farm_files::quoted;
 use farm_module::EngineKind;
 use nix::unistd::{Group, User};
 
 use crate::copy::walk;
-use crate::error::{At, Result, quoted};
+use crate::error::{At, Result};
 use crate::mounts::{BLOCK_SIZE, BYTES_PER_INODE, MountTable};
 use crate::tool::{self, command, run};
 use crate::users::FileId;

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use farm_core::{Fact, fact};
+use farm_files::quoted;
 use farm_module::EngineKind;
 
-use crate::error::quoted;
 use crate::tool::{command, run};
 
 /// From this version on, NBD sends with the rights of the kernel instead of those of the process that writes.

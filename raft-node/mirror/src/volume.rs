@@ -12,12 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use farm_core::mirror::VolumeId;
 use farm_core::{Problem, fact};
-use farm_files::{PRIVATE, PRIVATE_DIRECTORY};
+use farm_files::{PRIVATE, PRIVATE_DIRECTORY, quoted};
 use rustix::fs::{FallocateFlags, fallocate, ioctl_ficlone, statvfs};
 use serde::{Deserialize, Serialize};
 
 use crate::copy::walk;
-use crate::error::{At, Result, failed, quoted};
+use crate::error::{At, Result, failed};
 use crate::lock;
 use crate::users::FileId;
 

@@ -49,8 +49,8 @@ fn windows(byte: &u8) -> char {
     special.unwrap_or(char::from(*byte))
 }
 
-/// What the TOML parser says about a word without quotation marks.
-const UNQUOTED: [&str; 2] = ["invalid float, expected `nan`", "invalid float, expected nothing"];
+/// What the TOML parser says about a word without quotation marks, whose type it guesses from the first character.
+const UNQUOTED: [&str; 3] = ["invalid float", "invalid boolean", "string values must be quoted"];
 /// Other messages of the TOML parser, and their wording for readers who are not programmers.
 const WORDS: [(&str, &str); 3] = [
     ("invalid type: map, expected a sequence", "there may be several of these: write [[…]] around its name"),
@@ -68,7 +68,9 @@ pub fn toml_fact(text: &str, error: &toml::de::Error) -> (Option<usize>, String)
 /// Like [`toml_fact`]. The parser's own messages have no code.
 pub(crate) fn coded_toml_fact(text: &str, error: &toml::de::Error) -> (Option<usize>, Fact) {
     let message = error.message().replace('\n', "; ");
-    let fact = if UNQUOTED.contains(&message.as_str()) {
+    let word = error.span().and_then(|span| text.get(span)).unwrap_or_default();
+    let is_boolean = word.eq_ignore_ascii_case("true") || word.eq_ignore_ascii_case("false");
+    let fact = if !is_boolean && UNQUOTED.iter().any(|start| message.starts_with(start)) {
         fact!("toml_unquoted", "a text needs quotation marks")
     } else {
         WORDS.iter().fold(message, |fact, (from, to)| fact.replace(from, to)).into()
@@ -157,8 +159,13 @@ mod tests {
         assert!(line == Some(3) && said.contains("typographic quotation mark (U+201C)"), "{said}");
         let (line, said) = fact("name = 1 # “so”");
         assert!(line == Some(1) && said.ends_with("expected a string"), "{said}");
-        for unquoted in ["name = node1", "name = 192.0.2.1"] {
-            assert_eq!(fact(unquoted), (Some(1), "a text needs quotation marks".into()), "{unquoted}");
+        for word in ["node1", "192.0.2.1", "farm", "tcp", "instant", "mirror", "30s", "/srv"] {
+            assert_eq!(
+                fact(&format!("name = {word}")),
+                (Some(1), "a text needs quotation marks".into()),
+                "{word}"
+            );
         }
+        assert_eq!(fact("name = True").1, "invalid boolean, expected `true`");
     }
 }

@@ -10,10 +10,11 @@ use std::io;
 use std::path::Path;
 
 use farm_core::{Problem, fact};
+use farm_files::quoted;
 use nix::errno::Errno;
 use rustix::fs::{IFlags, Mode, OFlags, ioctl_getflags, ioctl_setflags};
 
-use crate::error::{At, Result, quoted};
+use crate::error::{At, Result};
 use crate::tool::{command, run};
 
 /// Makes the loop device `backing` use the page cache, if its direct writes would ignore the attribute.
