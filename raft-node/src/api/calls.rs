@@ -218,7 +218,7 @@ calls! {
         => spawn_blocking(move || drafts::import(&r)).await.map_err(|e| Status::internal(e.to_string()))?;
     Admin module_rollback(r: ModuleRollbackRequest) -> ModuleApplyResponse,
         audit: action(Verb::RollBack, shown(&r.module)).about(&r.module).unless(r.dry_run)
-        => modules::rollback(&*api.handles()?, r).await;
+        => rolling::rollback(&*api.handles()?, r).await;
     Admin module_export(r: ModuleExportRequest) -> ModuleFiles,
         audit: action(Verb::Download, fact!("object_files", "the files of {module}", module = shown(&r.module)))
         => modules::export(&*api.handles()?, &r);

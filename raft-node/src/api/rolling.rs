@@ -1,13 +1,14 @@
-//! The call that begins or cancels a rolling restart.
+//! The calls that begin, cancel or precede a rolling restart.
 
 use farm_core::id::NodeId;
-use farm_core::model::ModuleName;
+use farm_core::model::{Module, ModuleName};
 use farm_core::rolling::{RollingEntry, RollingRestart};
 use farm_proto::v1;
 use tonic::Status;
 
-use super::changes::{done, submit};
+use super::changes::{done, submit, try_commands};
 use super::modules;
+use super::refuse::refused;
 use crate::handles::Handles;
 
 pub(super) async fn restart(
@@ -18,21 +19,40 @@ pub(super) async fn restart(
     let (servers, entry) = if request.cancel {
         (Vec::new(), RollingEntry::Cancel)
     } else {
-        let (servers, previous) = plan(handles, &name).await?;
+        let (servers, previous) = plan(handles, &name, Module::newest_revision).await?;
         (servers.clone(), RollingEntry::Begin { servers, previous })
     };
     let index = done(submit(handles, entry.of(&name)).await?)?.index;
     Ok(v1::ModuleRollingRestartResponse { servers, index })
 }
 
-/// The servers in the order of their restarts, and the revision to which a rollback would return.
-async fn plan(handles: &Handles, name: &ModuleName) -> Result<(Vec<String>, u64), Status> {
+/// Rolls back. If the rolling restart were refused only afterwards, a second try would restore the faulty revision.
+pub(super) async fn rollback(
+    handles: &Handles,
+    request: v1::ModuleRollbackRequest,
+) -> Result<v1::ModuleApplyResponse, Status> {
+    if request.if_rolling_possible {
+        let name = ModuleName(request.module.clone());
+        let (servers, previous) = plan(handles, &name, |module| module.newest_revision() + 1).await?;
+        let begin = RollingEntry::Begin { servers, previous }.of(&name);
+        try_commands(handles, &handles.cluster.snapshot().state, [begin])
+            .map_err(|problem| refused(&problem))?;
+    }
+    modules::rollback(handles, request).await
+}
+
+/// The servers in the order of their restarts with the `newest` revision, and the revision to which a rollback would return.
+async fn plan(
+    handles: &Handles,
+    name: &ModuleName,
+    newest: fn(&Module) -> u64,
+) -> Result<(Vec<String>, u64), Status> {
     // Refuses a module without scripts.
     modules::controlled_nodes(handles, name, "", v1::ModuleAction::Restart)?;
     let (status, snapshot) = (handles.health.status().await, handles.cluster.snapshot());
     let state = &snapshot.state;
     let module = modules::module(state, name)?;
-    let newest = module.newest_revision();
+    let newest = newest(module);
     let last_failed = state
         .rolling_restarts
         .get(name)

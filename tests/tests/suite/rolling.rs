@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
-use farm_lab::{Mode, Place, Status, shell};
+use farm_lab::witness::SynStream;
+use farm_lab::{Family, Mode, Place, Status, shell};
 use farm_tests::farm::{Farm, LIMIT, farmctl_problem};
 use farm_tests::web::Caller;
 use serde_json::{Value, json};
@@ -125,22 +126,28 @@ fn it_stops_at_the_first_server_whose_port_stays_closed() -> Result<()> {
         text.replace("listen @PORT@;", "listen 127.0.0.1:@PORT@;").replace("listen [::]:@PORT@;", "")
     })?;
     app.apply(&farm, ONE)?;
+    let sources = SynStream::clients(Place::Client, Family::V4, 60);
+    let clients = SynStream { from: Place::Client, sources, service: app.at, rate: 50 }.start(&farm)?;
     let problem = farmctl_problem(&farm.farmctl_output(ONE, &[&ROLL[..], &["--json"]].concat())?)?;
     ensure!(problem.code == "rolling_restart_failed", "{problem:?}");
     ensure!(starts(&farm, ALL[1])? == 1 && starts(&farm, ALL[2])? == 0 && starts(&farm, ONE)? == 0);
     paste(&farm, &problem.cure)?;
+    clients.stop()?;
     app.await_served_by(&farm, &ALL)
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_rollback_during_a_rolling_restart_is_refused_and_changes_nothing() -> Result<()> {
+fn a_rollback_that_no_rolling_restart_can_follow_is_refused_and_changes_nothing() -> Result<()> {
     let (farm, _app) = changed("roll-twice", "sleep 5")?;
     let history = || farm.farmctl(ONE, &["module", "history", "shop", "--json"]);
     let before = history()?;
     let waited = farm.farmctl_output(ONE, &[&ROLL[..], &["--timeout", "1s", "--json"]].concat())?;
     ensure!(farmctl_problem(&waited)?.code == "timeout");
     farm.refuses(ONE, &["module", "rollback", "shop", "--rolling"], "rolling_restart_open")?;
+    farm.farmctl(ONE, &[&ROLL[..], &["--cancel"]].concat())?;
+    farm.farmctl(ONE, &["module", "stop", "shop", "--wait"])?;
+    farm.refuses(ONE, &["module", "rollback", "shop", "--rolling"], "rolling_restart_impossible")?;
     ensure!(history()? == before, "the module has a new revision");
     Ok(())
 }

@@ -55,16 +55,11 @@ fn named_like(at: &Path) -> Result<String, Problem> {
 
 pub(super) async fn rollback(
     request: v1::ModuleRollbackRequest,
-    rolling: bool,
     global: &Global,
     out: &mut Output<'_>,
 ) -> Result<Exit, Error> {
     let daemon = Daemon::connect(global).await?;
-    let (module, dry_run) = (request.module.clone(), request.dry_run);
-    if rolling {
-        // A refusal after the rollback would invite a second one, which restores the faulty revision.
-        super::rolling::ensure_none_runs(&daemon, &module).await?;
-    }
+    let (module, dry_run, rolling) = (request.module.clone(), request.dry_run, request.if_rolling_possible);
     let answer = daemon.call(ORDINARY, async |mut c| c.module_rollback(request).await).await?;
     if !rolling || !answer.findings.is_empty() {
         return applied(&module, &answer, dry_run, "", out);

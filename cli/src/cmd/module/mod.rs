@@ -203,8 +203,9 @@ pub(crate) async fn run(command: Module, global: &Global, out: &mut Output<'_>) 
             apply::apply(&directory, name, dry_run, global, out).await
         }
         Module::Rollback { module, revision, dry_run, rolling } => {
-            apply::rollback(v1::ModuleRollbackRequest { module, revision, dry_run }, rolling, global, out)
-                .await
+            let request =
+                v1::ModuleRollbackRequest { module, revision, dry_run, if_rolling_possible: rolling };
+            apply::rollback(request, global, out).await
         }
         Module::New { name, template } => apply::new(name, template, global, out).await,
         Module::Export { module, directory, revision } => {

@@ -73,18 +73,6 @@ pub(super) async fn roll(
     Ok(Exit::Done)
 }
 
-/// Refuses while a rolling restart of `module` is in progress.
-pub(super) async fn ensure_none_runs(daemon: &Daemon, module: &str) -> Result<(), Error> {
-    let status = crate::cmd::status(daemon).await?;
-    let mut all = status.modules.iter().filter_map(|entry| entry.rolling_restart.as_ref());
-    if !all.any(|one| one.module == module && one.cause.is_empty() && !one.servers.iter().all(has_ended)) {
-        return Ok(());
-    }
-    let fact = format!("a rolling restart of {module} is already in progress; nothing was changed");
-    let cure = format!("farmctl module restart {module} --rolling --cancel");
-    Err(Problem::new(Exit::Refused, "rolling_restart_open", fact, cure).into())
-}
-
 fn has_ended(server: &v1::RollingServer) -> bool {
     matches!(server.state(), v1::RollingTurn::Done | v1::RollingTurn::Skipped)
 }

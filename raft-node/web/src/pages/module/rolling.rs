@@ -42,7 +42,12 @@ fn target(module: &str) -> String {
 pub(super) async fn act(client: Client, visit: Visit) -> Answer {
     let (module, wanted) = (visit.path.value("module"), visit.form.value("do"));
     if let Some(revision) = wanted.strip_prefix("rollback ").and_then(|number| number.parse().ok()) {
-        let request = v1::ModuleRollbackRequest { module: module.clone(), revision, dry_run: false };
+        let request = v1::ModuleRollbackRequest {
+            module: module.clone(),
+            revision,
+            dry_run: false,
+            if_rolling_possible: true,
+        };
         if let Some(finding) = rpc!(client, module_rollback, request)?.findings.first() {
             let error = ui::error(ui::fact(visit.language, &facts::finding(visit.language, finding)));
             return Ok(Page::failure(&visit, &error).with_status(StatusCode::CONFLICT).into());
