@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use farm_common::flow::protocol;
 use farm_common::layout::MAP_IDENTITY;
+use farm_common::memory::Stage;
 use farm_core::code::EventCode;
 use farm_core::connections::Connections;
 use farm_core::id::NodeId;
@@ -97,7 +98,8 @@ impl SocketlessServices {
         self.last_scan().trouble.clone()
     }
 
-    /// The flows that the filter remembers for them.
+    /// The flows that the filter remembers for them. It does not see that a closed port refuses a client, so a service
+    /// counts only if a rule may translate it, or if a client has got beyond its SYN.
     ///
     /// # Errors
     /// If the maps cannot be read.
@@ -105,10 +107,17 @@ impl SocketlessServices {
         if self.last_scan().services.is_empty() {
             return Ok(BTreeSet::new());
         }
-        Memory::open(&self.pins)?.flows()
+        let mut flows = Memory::open(&self.pins)?.flows()?;
+        let has_connected =
+            |flow: &&Remembered| flow.service.protocol == protocol::TCP && flow.stage != Stage::Opening;
+        let answering: BTreeSet<Service> =
+            flows.iter().filter(has_connected).map(|flow| flow.service).collect();
+        let closed = &self.translations.untranslated() - &answering;
+        flows.retain(|flow| !closed.contains(&flow.service));
+        Ok(flows)
     }
 
-    /// Like [`Self::flows`], without keeping them.
+    /// Visits all flows that the filter remembers, without keeping them.
     pub(crate) fn visit(&self, visit: impl FnMut(Remembered)) -> std::io::Result<()> {
         if self.last_scan().services.is_empty() {
             return Ok(());

@@ -40,6 +40,16 @@ impl Translations {
         self.known().by_rules.extend(read);
     }
 
+    /// The services whose rules were read, and do not translate them.
+    pub(crate) fn untranslated(&self) -> BTreeSet<Service> {
+        self.known()
+            .by_rules
+            .iter()
+            .filter(|(_, translated)| !**translated)
+            .map(|(service, _)| *service)
+            .collect()
+    }
+
     /// The translated ones of the `listening` services. Until its rules are read, a service counts as translated if it
     /// is `listed` in the filter, so that a restart of the daemon forgets no connection.
     pub(crate) async fn among(

@@ -1,10 +1,13 @@
 //! Flows without a local TCP socket stay on their node while their bucket moves.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use anyhow::{Context, Result, ensure};
-use farm_lab::{FIRST_VIP, FIRST_VIP6, Family, Mode, ModuleStatus, Place, Status, WEB_MODULE, shell};
+use farm_lab::witness::SynStream;
+use farm_lab::{
+    Condition, FIRST_VIP, FIRST_VIP6, Family, Mode, ModuleStatus, Place, Status, WEB_MODULE, shell,
+};
 use farm_tests::chat::{Chat, Switchboards};
 use farm_tests::events::Event;
 use farm_tests::farm::{Farm, LIMIT, Service};
@@ -213,6 +216,31 @@ fn connections_that_ended_unseen_do_not_delay_a_change() -> Result<()> {
     let has_moved = |m: &ModuleStatus| m.open_changes == 0 && m.shares.iter().any(|share| share.buckets == 0);
     farm.await_status(ONE, "the change is settled", LIMIT, |s| s.module(WEB_MODULE).is_some_and(has_moved))?;
     Ok(())
+}
+
+/// The filter remembers a SYN or a datagram for longer than this test waits.
+#[test]
+#[ignore = "slow"]
+fn clients_of_a_closed_port_do_not_delay_a_change() -> Result<()> {
+    let farm = Farm::up("flows-closed", Mode::Directed)?;
+    let (tcp, udp) = (Service::tcp(FIRST_VIP, PUBLISHED), Service::udp(FIRST_VIP, CHAT));
+    for service in [udp, tcp] {
+        farm.add_service(service, "source-port")?;
+        farm.await_applied()?;
+        await_sockets(&farm, service, "sockets_elsewhere")?;
+    }
+    for client in clients(FIRST_VIP) {
+        farm.namespace(Place::Client).run(|| Ok(UdpSocket::bind(client)?.send_to(b"hello", udp.at)?))?;
+    }
+    let sources = SynStream::clients(Place::Client, Family::V4, 60);
+    let syns = SynStream { from: Place::Client, sources, service: tcp.at, rate: 50 }.start(&farm)?;
+    let is_found =
+        |c: &Condition| c.code == "no_listener" && c.cause.contains("node2") && c.cause.contains("node3");
+    farm.await_status(ONE, "the rules are read", LIMIT, |s| s.conditions.iter().any(is_found))?;
+
+    farm.farmctl(ONE, &["module", "weights", WEB_MODULE, "node2=0", "node3=0"])?;
+    farm.await_shared_by(&[ONE])?;
+    syns.stop().map(drop)
 }
 
 /// Serves `service` from a namespace behind each node, as long as the result lives. The servers end first.
