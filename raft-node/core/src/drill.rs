@@ -60,10 +60,10 @@ fn without_node(node: NodeId, view: &View<'_>, found: &mut Vec<Fact>) {
     if !view.present.contains(&node) {
         found.push(fact!("node_silent", "{name} does not respond", name));
     }
-    // An unreachable router and a slow path are not green, so they already prevent the drill.
-    let (deaf, slow) = (&BTreeSet::new(), &BTreeSet::new());
+    // An unreachable router, a slow path and a failing server are not green, so they already prevent the drill.
+    let (deaf, slow, failing) = (&BTreeSet::new(), &BTreeSet::new(), &BTreeSet::new());
     let survival =
-        survival::View { state: view.state, present: view.present, voters: view.voters, deaf, slow };
+        survival::View { state: view.state, present: view.present, voters: view.voters, deaf, slow, failing };
     found.extend(survival.without(&BTreeSet::from([node]), &name.into()));
 }
 

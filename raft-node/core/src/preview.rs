@@ -9,7 +9,7 @@ use crate::id::NodeId;
 use crate::model::{Maintenance, Module, ModuleName, Readiness, Weight};
 use crate::planner::shares;
 use crate::state::ClusterState;
-use crate::survival::mirror_successor;
+use crate::survival::{FailingServers, mirror_successor};
 use crate::time::{Span, UnixTime};
 
 /// What an operator is about to do.
@@ -84,7 +84,8 @@ impl Consequences {
 }
 
 impl PlannedAction {
-    /// The consequences for each module that has clients and that the action concerns. `healthy` nodes can accept clients.
+    /// The consequences for each module that has clients and that the action concerns. `healthy` nodes can accept clients,
+    /// but `failing` ones do not serve them.
     ///
     /// # Errors
     /// The refusal that the action would get.
@@ -92,18 +93,23 @@ impl PlannedAction {
         &self,
         state: &ClusterState,
         healthy: &BTreeSet<NodeId>,
+        failing: &FailingServers,
     ) -> Result<Vec<Consequences>, Problem> {
         let mut later = state.clone();
         self.commands().into_iter().try_for_each(|body| later.suppose(&Command::any(body)))?;
         let of = |(name, module): (&ModuleName, &Module)| {
             let before = served(&state.modules[name], healthy);
-            let heirs = later
+            let fails = |id: NodeId| failing.contains(&(name.clone(), id));
+            // If all owners fail, the shares still show what happens to any clients that get through.
+            let has_sound_owner = before.keys().any(|id| !fails(*id));
+            let (failing_heirs, heirs): (BTreeMap<_, _>, BTreeMap<_, _>) = later
                 .nodes
                 .values()
                 .filter(|node| healthy.contains(&node.id) && later.may_take_over(node, module))
-                .filter(|node| !self.stops(node.id));
-            let heirs = module.select(heirs.map(|node| (node.id, module.weight(node.id))).collect());
-            let mut after = shares(&heirs, later.buckets);
+                .filter(|node| !self.stops(node.id))
+                .map(|node| (node.id, module.weight(node.id)))
+                .partition(|(id, _)| has_sound_owner && fails(*id));
+            let mut after = shares(&module.select(heirs), later.buckets);
             let drains = self.drains() && !after.is_empty() && module.exclusive().is_none();
             let drain = if drains { module.drain.unwrap_or(DRAIN) } else { Span::ZERO };
             let is_available = |id: &NodeId| healthy.contains(id) && !self.stops(*id);
@@ -111,8 +117,8 @@ impl PlannedAction {
                 mirror_successor(&later, module).filter(|id| after.is_empty() && is_available(id))
             {
                 after.insert(successor, later.buckets);
-            } else if after.is_empty() {
-                // Buckets move only if a server can take them. Otherwise their owners serve them for as long as they run.
+            } else if after.is_empty() && failing_heirs.is_empty() {
+                // Buckets move if any server can take them, even a failing one. Otherwise their owners serve them for as long as they run.
                 after.clone_from(&before);
                 after.retain(|node, _| !self.stops(*node));
             }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::NodeId;
-use crate::model::{Module, Readiness, Role};
+use crate::model::{Module, ModuleName, Readiness, Role};
 use crate::state::ClusterState;
 use crate::{Fact, fact};
 
@@ -20,7 +20,12 @@ pub struct View<'a> {
     pub deaf: &'a BTreeSet<NodeId>,
     /// The paths that are too slow for heartbeats.
     pub slow: &'a SlowPaths,
+    /// The servers that cannot take clients.
+    pub failing: &'a FailingServers,
 }
+
+/// Pairs of a module and a server that fails its clients, or would refuse them.
+pub type FailingServers = BTreeSet<(ModuleName, NodeId)>;
 
 /// Pairs of a node and a peer whose answers take too long for it.
 pub type SlowPaths = BTreeSet<(NodeId, NodeId)>;
@@ -133,19 +138,13 @@ impl View<'_> {
             ));
         }
         for (name, module) in &self.state.modules {
-            let owns =
-                module.assignment.iter().any(|bucket| bucket.current.is_some_and(|id| lost.contains(&id)));
-            let mut others = self.state.nodes.values().filter(|other| stays(&other.id));
             if self.strands_mirror(module, lost) {
                 found.push(fact!(
                     "loss_of_mirror",
                     "{name} has no up-to-date secondary that could take over",
                     name
                 ));
-            } else if owns
-                && module.mirror.is_none()
-                && !others.any(|other| self.state.may_take_over(other, module))
-            {
+            } else if self.strands_clients(name, module, lost) {
                 found.push(fact!("loss_of_module", "no other node could serve the clients of {name}", name));
             }
         }
@@ -159,6 +158,15 @@ impl View<'_> {
         let near = |leader: NodeId| left.iter().filter(|peer| !self.slow.contains(&(leader, **peer))).count();
         let servers = self.state.nodes.values().filter(|n| n.role == Role::Server && left.contains(&n.id));
         is_quorum(left.len()) && servers.map(|n| near(n.id)).max().is_some_and(|most| !is_quorum(most))
+    }
+
+    /// Whether lost servers have clients of `module`, which is no mirror, and no other server could serve them.
+    fn strands_clients(&self, name: &ModuleName, module: &Module, lost: &BTreeSet<NodeId>) -> bool {
+        let owns = module.assignment.iter().any(|bucket| bucket.current.is_some_and(|id| lost.contains(&id)));
+        let is_sound = |id: NodeId| self.present.contains(&id) && !self.failing.contains(&(name.clone(), id));
+        let mut others =
+            self.state.nodes.values().filter(|other| !lost.contains(&other.id) && is_sound(other.id));
+        owns && module.mirror.is_none() && !others.any(|other| self.state.may_take_over(other, module))
     }
 
     /// Whether `module` is a mirror that runs on a lost server, and cannot continue on the other one.
@@ -199,6 +207,17 @@ impl View<'_> {
         Loss { lost, gone, reasons, cure }
     }
 
+    /// The next step if a module lacks a successor for `lost`: a mirror's secondary is outdated, or a server fails its clients.
+    fn cure_of_module(&self, lost: &BTreeSet<NodeId>) -> Option<Fact> {
+        self.state.modules.iter().find_map(|(name, module)| {
+            if self.strands_mirror(module, lost) && mirror_successor(self.state, module).is_none() {
+                return Some(format!("farmctl module show {name}").into());
+            }
+            let peer_fails = self.failing.iter().any(|(of, id)| of == name && !lost.contains(id));
+            (peer_fails && self.strands_clients(name, module, lost)).then(|| "farmctl status".into())
+        })
+    }
+
     /// The simplest fix that would let the service survive.
     fn cure(&self, lost: &Lost, nodes: &BTreeSet<NodeId>) -> Fact {
         let stays = self.state.nodes.values().filter(|n| n.membership.stays());
@@ -230,11 +249,8 @@ impl View<'_> {
         if let Some(node) = idle {
             return format!("farmctl node maintenance off {}", node.name).into();
         }
-        let lacks_successor = |module: &Module| {
-            self.strands_mirror(module, nodes) && mirror_successor(self.state, module).is_none()
-        };
-        if let Some((name, _)) = self.state.modules.iter().find(|(_, module)| lacks_successor(module)) {
-            return format!("farmctl module show {name}").into();
+        if let Some(cure) = self.cure_of_module(nodes) {
+            return cure;
         }
         match lost {
             Lost::Node(_)

@@ -16,6 +16,7 @@ use super::changes::{named_or_own, parsed_weights};
 use super::refuse::{invalid, refused};
 use super::{keys, modules};
 use crate::handles::Handles;
+use crate::health::failing_servers;
 
 /// The open connections of each server, by module; none for a server that did not report.
 type Connections = BTreeMap<NodeId, Vec<v1::ModuleSockets>>;
@@ -27,8 +28,11 @@ pub(super) async fn preview(
     let snapshot = handles.cluster.snapshot();
     let state = &snapshot.state;
     let action = parse(handles, state, &request)?;
-    let (healthy, open) = tokio::join!(healthy(handles), connections(handles, state));
-    let all = action.consequences(state, &healthy).map_err(|problem| refused(&problem))?;
+    let ((status, reports), open) =
+        tokio::join!(handles.health.status_with_reports(), connections(handles, state));
+    let all = action
+        .consequences(state, &healthy(status), &failing_servers(state, &reports))
+        .map_err(|problem| refused(&problem))?;
     Ok(v1::Consequences { modules: all.iter().map(|module| to_wire(module, state, &open)).collect() })
 }
 
@@ -78,7 +82,7 @@ fn parse(
 }
 
 /// The nodes that can accept clients. The status has them also on a node that receives no renewals.
-async fn healthy(handles: &Handles) -> BTreeSet<NodeId> {
+fn healthy(status: v1::StatusResponse) -> BTreeSet<NodeId> {
     let accepts = |node: &v1::NodeStatus| {
         let has_lease = !node.lease_known || node.lease_left_ms > 0;
         (node.heard || node.restarting)
@@ -86,15 +90,7 @@ async fn healthy(handles: &Handles) -> BTreeSet<NodeId> {
             && node.filter_ok != Some(false)
             && node.reachability() != v1::Reachability::Unreached
     };
-    handles
-        .health
-        .status()
-        .await
-        .nodes
-        .into_iter()
-        .filter(accepts)
-        .filter_map(|status| Some(NodeId(status.node?.id)))
-        .collect()
+    status.nodes.into_iter().filter(accepts).filter_map(|status| Some(NodeId(status.node?.id))).collect()
 }
 
 async fn connections(handles: &Handles, state: &ClusterState) -> Connections {

@@ -11,10 +11,11 @@ use farm_proto::v1;
 use farm_wire::coded;
 
 use crate::handles::Handles;
+use crate::health::{failing_servers, slow_paths};
 
 pub(super) async fn check(handles: &Handles) -> v1::ClusterCheckResponse {
     // Use the status, because a node that is not an elector receives no renewals and has to query the others.
-    let (v1::StatusResponse { nodes, .. }, slow) = handles.health.status_with_slow_paths().await;
+    let (v1::StatusResponse { nodes, .. }, reports) = handles.health.status_with_reports().await;
     let (snapshot, voters) = (handles.cluster.snapshot(), handles.cluster.role().voters);
     let nodes_where = |holds: &dyn Fn(&v1::NodeStatus) -> bool| -> BTreeSet<NodeId> {
         let found = nodes.iter().filter(|node| holds(node));
@@ -24,7 +25,9 @@ pub(super) async fn check(handles: &Handles) -> v1::ClusterCheckResponse {
     let silent = |node: &v1::NodeStatus, ip: IpAddr| node.silent_routers.contains(&ip.to_string());
     let decides = |node: &v1::NodeStatus, t: &TieBreak| t.decides_where(|router| !silent(node, router));
     let deaf = nodes_where(&|node| snapshot.state.tie_break.as_ref().is_some_and(|t| !decides(node, t)));
-    let view = View { state: &snapshot.state, present: &present, voters: &voters, deaf: &deaf, slow: &slow };
+    let (slow, failing) = (&slow_paths::pairs(&reports), &failing_servers(&snapshot.state, &reports));
+    let view =
+        View { state: &snapshot.state, present: &present, voters: &voters, deaf: &deaf, slow, failing };
     let losses = losses(&view).into_iter().map(|loss| wire(loss, &view)).collect();
     let (notes, coded_notes) = sentences(notes(&view));
     v1::ClusterCheckResponse { losses, notes, coded_notes }

@@ -7,7 +7,9 @@ use farm_core::code::{ConditionCode, Fails};
 use farm_core::condition::{Absence, Applications, Condition, held_back, unserved};
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName};
+use farm_core::service::Standings;
 use farm_core::state::ClusterState;
+use farm_core::survival::FailingServers;
 use farm_core::{Fact, fact};
 use farm_proto::v1::{self, LifeStatus, Place, ResourceState};
 use farm_view::mirror::{in_transition, is_mounted_only, runs_application};
@@ -89,10 +91,31 @@ fn fails_service(condition: &v1::Condition) -> bool {
     ConditionCode::parse(&condition.code).is_some_and(|code| code.row().fails == Fails::Service)
 }
 
-/// Why the server that sent `look` does not serve the clients of a module.
+/// What the server that sent `look` reports about the services of a module.
+pub(crate) fn service_findings<'l>(
+    look: &'l v1::LookResponse,
+    name: &ModuleName,
+) -> impl Iterator<Item = &'l v1::Condition> {
+    look.services.iter().flat_map(|report| &report.faults).filter(|fault| fault.resource == name.0)
+}
+
+/// Why that server does not serve the clients of the module.
 pub(crate) fn service_fault<'l>(look: &'l v1::LookResponse, name: &ModuleName) -> Option<&'l v1::Condition> {
-    let mut faults = look.services.iter().flat_map(|report| &report.faults);
-    faults.find(|fault| fault.resource == name.0 && fails_service(fault))
+    service_findings(look, name).find(|fault| fails_service(fault))
+}
+
+/// The servers that fail the clients of a module, or would refuse them.
+pub(crate) fn failing_servers(state: &ClusterState, reports: &NodeReports) -> FailingServers {
+    let mut found = FailingServers::new();
+    for (id, look) in reports {
+        // Right after its own restart, a server knows of its obstacle before it reports that again.
+        let standings = Standings { failing: look.reach.as_ref().map_or(0, |reach| reach.failing), sound: 0 };
+        let fails = |(name, module): &(&ModuleName, &Module)| {
+            standings.is_failing(module.slot) || service_fault(look, name).is_some()
+        };
+        found.extend(state.modules.iter().filter(fails).map(|(name, _)| (name.clone(), *id)));
+    }
+    found
 }
 
 /// If several servers fail the clients of a module, a further one would probably fail them too.

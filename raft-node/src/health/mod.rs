@@ -21,11 +21,10 @@ mod traffic;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-pub(crate) use applications::service_fault;
+pub(crate) use applications::{failing_servers, service_fault, service_findings};
 use conditions::ConditionHistory;
 use farm_consensus::{Cluster, Peers};
 use farm_core::observation::EarlierOwners;
-use farm_core::survival::SlowPaths;
 use farm_lease::LeaseHandle;
 use farm_proto::v1;
 use farm_traffic::HostView;
@@ -96,10 +95,9 @@ impl Health {
         v1::StatusResponse { incident, ..status }
     }
 
-    /// The status, and the paths that are too slow for a failover.
-    pub async fn status_with_slow_paths(&self) -> (v1::StatusResponse, SlowPaths) {
-        let (status, reports) = status::of(self).await;
-        (status, slow_paths::pairs(&reports))
+    /// The status, and the reports of the nodes from which it was built.
+    pub(crate) async fn status_with_reports(&self) -> (v1::StatusResponse, status::NodeReports) {
+        status::of(self).await
     }
 
     /// Explains an incident from the records of all nodes.

@@ -85,7 +85,7 @@ fn reported(reports: &NodeReports) -> impl Iterator<Item = (NodeId, v1::SlowPath
 }
 
 /// The ends of all slow paths in `reports`.
-pub(super) fn pairs(reports: &NodeReports) -> SlowPaths {
+pub(crate) fn pairs(reports: &NodeReports) -> SlowPaths {
     reported(reports).map(|(from, path)| (from, NodeId(path.node))).collect()
 }
 

@@ -10,7 +10,7 @@ use farm_core::code::ConditionCode;
 use farm_core::id::NodeId;
 use farm_core::model::{Membership, ModuleName};
 use farm_core::rolling::{RollingEntry, Turn};
-use farm_core::service::Standings;
+use farm_core::service::FIRST_PAUSE;
 use farm_core::state::ClusterState;
 use farm_core::{Fact, fact};
 use farm_proto::v1::{self, LifeStatus, Place, ResourceState};
@@ -18,14 +18,14 @@ use farm_supervisor::Modules;
 use farm_wire::fact_from_wire;
 use tokio::time::{Instant, sleep};
 
-use crate::health::service_fault;
+use crate::health::{failing_servers, service_findings};
 
 /// Interval between two looks at the application.
 const POLL: Duration = Duration::from_millis(200);
 /// How long an application must stay up before the next server is restarted, so that a crash right after the start counts.
 const STAYS_UP: Duration = Duration::from_secs(2);
-/// How long an application must be up before a closed port fails its turn. A finding from before the restart lasts up to 10 s.
-const OPENS_WITHIN: Duration = Duration::from_secs(15);
+/// How long an application must be up before a closed port fails its turn. A finding from before the restart lasts through its pause.
+const OPENS_WITHIN: Duration = Duration::from_millis(FIRST_PAUSE.as_millis() + 5_000);
 /// How long a server may not respond before it counts as lost. It outlasts an election of the slowest profile.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
@@ -135,9 +135,8 @@ impl RollingRestarts {
     /// Checks can pass although nothing listens where the clients arrive.
     async fn port_outcome(&self, name: &ModuleName, is_late: bool) -> Outcome {
         let Some(look) = self.peers.look(self.cluster.me()).await else { return Outcome::Pending };
-        let find = |code: ConditionCode| {
-            let mut faults = look.services.iter().flat_map(|report| &report.faults);
-            faults.find(|fault| fault.resource == name.0 && ConditionCode::parse(&fault.code) == Some(code))
+        let find = |code| {
+            service_findings(&look, name).find(|found| ConditionCode::parse(&found.code) == Some(code))
         };
         match (find(ConditionCode::NoListener), find(ConditionCode::ApplicationStarting)) {
             (Some(fault), _) if is_late => {
@@ -195,12 +194,8 @@ impl RollingRestarts {
         let Some(module) = state.modules.get(name) else { return false };
         let responds = |node: NodeId| self.cluster.absence_in(state, node).is_none();
         let looks = self.peers.looks(state.nodes.keys().copied().filter(|node| responds(*node))).await;
-        let is_failing = |node: NodeId| {
-            let Some(look) = looks.get(&node) else { return false };
-            // Right after its own restart, a server knows of its obstacle before it reports that again.
-            let failing = look.reach.as_ref().map_or(0, |reach| reach.failing);
-            Standings { failing, sound: 0 }.is_failing(module.slot) || service_fault(look, name).is_some()
-        };
+        let failing = failing_servers(state, &looks);
+        let is_failing = |node: NodeId| failing.contains(&(name.clone(), node));
         let me = self.cluster.me();
         state.is_only_server(module, me, |node| responds(node) && (is_failing(me) || !is_failing(node)))
     }

@@ -209,6 +209,24 @@ fn a_rolling_restart_spares_the_only_server_whose_port_is_open() -> Result<()> {
     Ok(())
 }
 
+#[test]
+#[ignore = "slow"]
+fn predictions_do_not_count_on_servers_whose_port_is_blocked() -> Result<()> {
+    let farm = Farm::up("served-check", Mode::Directed)?;
+    let exits = || {
+        let exit = |args: &[&str]| farm.farmctl_output(ONE, args).map(|output| output.status.code());
+        let preview = |node| exit(&["preview", "maintenance", node]);
+        anyhow::Ok([exit(&["cluster", "check"])?, preview("node1")?, preview("node2")?])
+    };
+    shut(&farm, TWO, "inet", "input", "iifname eth0 tcp dport 80 drop")?;
+    await_red(&farm, "port_blocked", &["node2"])?;
+    assert_eq!(exits()?, [0, 0, 0].map(Some));
+    shut(&farm, THREE, "inet", "input", "iifname eth0 tcp dport 80 drop")?;
+    await_red(&farm, "port_blocked", &["node2", "node3"])?;
+    assert_eq!(exits()?, [8, 8, 0].map(Some));
+    Ok(())
+}
+
 /// Without clients, a blocked server that became active would stay so.
 #[test]
 #[ignore = "slow"]

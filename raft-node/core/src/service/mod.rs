@@ -13,5 +13,5 @@ pub use forwarding::{PeerWatch, is_lost};
 pub use obstacle::{Listener, LocalFacts, Obstacle, Refused, Site, label};
 pub use recheck::Recheck;
 pub use source::{ProbeSource, probe_source};
-pub use standing::{Standing, Standings};
+pub use standing::{FIRST_PAUSE, Standing, Standings};
 pub use watch::{Fault, ServiceWatch};

@@ -7,7 +7,7 @@ use crate::model::ServiceKey;
 use crate::time::{BootTime, Span};
 
 /// The first pause before a server that has given up its clients gets them again. Each further failure doubles it.
-const PAUSE: Span = Span::seconds(10);
+pub const FIRST_PAUSE: Span = Span::seconds(10);
 /// The longest pause is 2^5 = 32 times the first.
 const DOUBLINGS_MAX: u32 = 5;
 /// Failures are forgotten after this time without one.
@@ -91,7 +91,7 @@ impl Standing {
             // The server sees when an obstacle is removed, and must not go on reporting it.
             let is_blind = found.is_some_and(|(_, fault, _)| fault == Fault::Unanswered);
             let doublings = if is_blind { self.failures.min(DOUBLINGS_MAX) } else { 0 };
-            self.retry_at = now + Span(PAUSE.0 << doublings);
+            self.retry_at = now + Span(FIRST_PAUSE.0 << doublings);
             self.failures = self.failures.saturating_add(1);
         }
         let is_obstructed =

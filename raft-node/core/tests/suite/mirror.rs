@@ -533,8 +533,14 @@ fn predictions_count_on_the_secondary_only_while_it_is_fresh() {
     let mut state = running();
     let (primary, secondary, all) = (id(&state, A), id(&state, B), state.nodes.keys().copied().collect());
     for is_fresh in [true, false] {
-        let view =
-            survival::View { state: &state, present: &all, voters: &all, deaf: &[].into(), slow: &[].into() };
+        let view = survival::View {
+            state: &state,
+            present: &all,
+            voters: &all,
+            deaf: &[].into(),
+            slow: &[].into(),
+            failing: &[].into(),
+        };
         let survives = [primary, secondary].map(|lost| view.without(&[lost].into(), &"it".into()).is_empty());
         assert_eq!(survives, [is_fresh, true]);
         let view = drill::View { state: &state, present: &all, voters: &all, open: &[], loops_left: None };
@@ -544,7 +550,7 @@ fn predictions_count_on_the_secondary_only_while_it_is_fresh() {
         );
         let served_after = [vec![primary], vec![primary, secondary]].map(|nodes| {
             let stop = PlannedAction::Stop { module: web(), nodes, drain: true };
-            stop.consequences(&state, &all).unwrap()[0].after.contains_key(&secondary)
+            stop.consequences(&state, &all, &[].into()).unwrap()[0].after.contains_key(&secondary)
         });
         assert_eq!(served_after, [is_fresh, false]);
         enter(&mut state, A, alone(A)).unwrap();

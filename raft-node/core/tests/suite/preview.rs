@@ -11,7 +11,7 @@ use crate::settled::{settled, web};
 /// Three servers have four buckets each.
 fn predict(action: &PlannedAction, healthy: &[u64]) -> Consequences {
     let healthy = healthy.iter().copied().map(NodeId).collect();
-    action.consequences(&settled(3, 1, &[], 12), &healthy).expect("it is allowed").remove(0)
+    action.consequences(&settled(3, 1, &[], 12), &healthy, &[].into()).expect("it is allowed").remove(0)
 }
 
 #[test]
@@ -25,6 +25,20 @@ fn only_healthy_servers_take_over() {
 }
 
 #[test]
+fn clients_that_move_to_failing_servers_are_not_served() {
+    let after = |node: u64, failing: &[u64]| {
+        let failing = failing.iter().map(|id| (web(), NodeId(*id))).collect();
+        let action = PlannedAction::Maintenance { node: NodeId(node), drain: true };
+        let all = action.consequences(&settled(3, 0, &[], 12), &[1, 2, 3].map(NodeId).into(), &failing);
+        all.expect("it is allowed").remove(0).after
+    };
+    assert_eq!(after(1, &[2]), [(NodeId(3), 12)].into());
+    assert_eq!(after(1, &[2, 3]), [].into());
+    assert_eq!(after(2, &[2, 3]), [(NodeId(1), 12)].into());
+    assert_eq!(after(1, &[1, 2, 3]), after(1, &[]));
+}
+
+#[test]
 fn connections_count_in_proportion_to_the_lost_buckets() {
     let halved = predict(&PlannedAction::Weights(web(), [(NodeId(1), Weight(40))].into()), &[1, 2, 3]);
     assert_eq!(halved.connections(|node| (node == NodeId(1)).then_some(101)), Some(51));
@@ -33,8 +47,11 @@ fn connections_count_in_proportion_to_the_lost_buckets() {
 
 #[test]
 fn an_action_that_would_be_refused_has_no_consequences() {
-    let refused = PlannedAction::Maintenance { node: NodeId(1), drain: true }
-        .consequences(&settled(1, 0, &[], 4), &[NodeId(1)].into());
+    let refused = PlannedAction::Maintenance { node: NodeId(1), drain: true }.consequences(
+        &settled(1, 0, &[], 4),
+        &[NodeId(1)].into(),
+        &[].into(),
+    );
     assert!(refused.is_err_and(|problem| problem.fact.contains("last server")));
 }
 

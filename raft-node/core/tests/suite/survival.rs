@@ -6,12 +6,12 @@ use farm_core::electors::Electors;
 use farm_core::id::NodeId;
 use farm_core::model::Profile;
 use farm_core::state::ClusterState;
-use farm_core::survival::{Loss, Lost, SlowPaths, View, losses, notes};
+use farm_core::survival::{FailingServers, Loss, Lost, SlowPaths, View, losses, notes};
 use farm_core::tiebreak::decide::Kind;
 use farm_core::tiebreak::{SelfTest, TieBreak};
 use farm_core::time::UnixTime;
 
-use crate::settled::settled;
+use crate::settled::{settled, web};
 
 /// A farm in which all nodes vote and the last `witnesses` serve nothing. `rooms` gives the room of each node.
 struct Case {
@@ -20,13 +20,21 @@ struct Case {
     voters: BTreeSet<NodeId>,
     deaf: BTreeSet<NodeId>,
     slow: SlowPaths,
+    failing: FailingServers,
 }
 
 impl Case {
     fn of(servers: u8, witnesses: u8, rooms: &[&str]) -> Self {
         let state = settled(servers, witnesses, rooms, 4);
         let all: BTreeSet<NodeId> = state.nodes.keys().copied().collect();
-        Self { state, present: all.clone(), voters: all, deaf: BTreeSet::new(), slow: SlowPaths::new() }
+        Self {
+            state,
+            present: all.clone(),
+            voters: all,
+            deaf: BTreeSet::new(),
+            slow: SlowPaths::new(),
+            failing: FailingServers::new(),
+        }
     }
 
     fn nth(&self, n: usize) -> NodeId {
@@ -40,6 +48,7 @@ impl Case {
             voters: &self.voters,
             deaf: &self.deaf,
             slow: &self.slow,
+            failing: &self.failing,
         }
     }
 
@@ -60,6 +69,17 @@ fn three_votes_survive_the_loss_of_one_and_two_of_none() {
     let one = Case::of(1, 0, &[]).fatal();
     assert!(one[0].cure.contains("second server"), "{one:?}");
     assert!(one[0].reasons.iter().any(|r| r.contains("no other node could serve the clients of web")));
+}
+
+#[test]
+fn a_server_that_fails_its_clients_is_no_substitute() {
+    let mut case = Case::of(3, 0, &[]);
+    case.failing.insert((web(), case.nth(1)));
+    assert!(case.fatal().is_empty());
+    case.failing.insert((web(), case.nth(2)));
+    let fatal = case.fatal();
+    assert_eq!(fatal.len(), 1, "{fatal:?}");
+    assert_eq!((&fatal[0].lost, fatal[0].cure.text.as_str()), (&Lost::Node(case.nth(3)), "farmctl status"));
 }
 
 #[test]
