@@ -23,6 +23,10 @@ impl Fresh {
     /// # Errors
     /// `exists`, `unwritable`.
     pub fn create(path: &Path, command: &str) -> Result<Self, Problem> {
+        if path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/") {
+            let fact = format!("{} names a directory: name a file in it", path.display());
+            return Err(Problem::new(Exit::Local, "exists", fact, command));
+        }
         if path.symlink_metadata().is_ok() {
             let fact = format!("{} already exists", path.display());
             return Err(Problem::new(Exit::Local, "exists", fact, command));
@@ -78,6 +82,9 @@ mod tests {
         let path = directory.path().join("old files/backup");
         let problem = Fresh::create(&path, "farmctl backup").err().unwrap();
         assert_eq!(problem.cure, format!("mkdir -p '{}/old files'", directory.path().display()));
+        for path in [directory.path(), &directory.path().join("missing/")] {
+            assert!(Fresh::create(path, "farmctl backup").err().unwrap().fact.contains("names a directory"));
+        }
     }
 
     #[test]

@@ -78,8 +78,9 @@ impl<'t> Reader<'t> {
         let ends = text.match_indices('\n').map(|(at, _)| at).collect();
         let reader = Self { text, ends, macros: BTreeMap::new(), found };
         let (table, errors) = DeTable::parse_recoverable(text);
-        for error in &errors {
-            let (line, fact) = coded_toml_fact(text, error);
+        let mut mistakes: Vec<_> = errors.iter().map(|error| coded_toml_fact(text, error)).collect();
+        mistakes.dedup();
+        for (line, fact) in mistakes {
             let line = u32::try_from(line.unwrap_or(1)).unwrap_or(u32::MAX);
             reader.found.line(line, fact, fact!("see_toml", "see https://toml.io for the form"));
         }

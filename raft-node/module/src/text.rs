@@ -50,7 +50,8 @@ fn windows(byte: &u8) -> char {
 }
 
 /// What the TOML parser says about a word without quotation marks, whose type it guesses from the first character.
-const UNQUOTED: [&str; 3] = ["invalid float", "invalid boolean", "string values must be quoted"];
+const UNQUOTED: [&str; 5] =
+    ["invalid float", "invalid boolean", "invalid date", "invalid time", "string values must be quoted"];
 /// Other messages of the TOML parser, and their wording for readers who are not programmers.
 const WORDS: [(&str, &str); 3] = [
     ("invalid type: map, expected a sequence", "there may be several of these: write [[…]] around its name"),
@@ -159,7 +160,9 @@ mod tests {
         assert!(line == Some(3) && said.contains("typographic quotation mark (U+201C)"), "{said}");
         let (line, said) = fact("name = 1 # “so”");
         assert!(line == Some(1) && said.ends_with("expected a string"), "{said}");
-        for word in ["node1", "192.0.2.1", "farm", "tcp", "instant", "mirror", "30s", "/srv"] {
+        for word in
+            ["node1", "192.0.2.1", "farm", "tcp", "instant", "mirror", "30s", "/srv", "8000-8010", "10:75"]
+        {
             assert_eq!(
                 fact(&format!("name = {word}")),
                 (Some(1), "a text needs quotation marks".into()),
