@@ -3,6 +3,7 @@
 use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName};
 use farm_core::rolling::{RollingEntry, RollingRestart};
+use farm_core::{Problem, fact};
 use farm_proto::v1;
 use tonic::Status;
 
@@ -10,6 +11,7 @@ use super::changes::{done, submit, try_commands};
 use super::modules;
 use super::refuse::refused;
 use crate::handles::Handles;
+use crate::health::failing_servers;
 
 pub(super) async fn restart(
     handles: &Handles,
@@ -36,9 +38,25 @@ pub(super) async fn rollback(
         let (servers, previous) = plan(handles, &name, |module| module.newest_revision() + 1).await?;
         let begin = RollingEntry::Begin { servers, previous }.of(&name);
         try_commands(handles, &handles.cluster.snapshot().state, [begin])
-            .map_err(|problem| refused(&problem))?;
+            .map_err(|problem| refused(&not_rolled_back(problem, &request)))?;
     }
     modules::rollback(handles, request).await
+}
+
+/// The next step of `problem` itself may be a restart, which would start the faulty revision.
+fn not_rolled_back(problem: Problem, request: &v1::ModuleRollbackRequest) -> Problem {
+    let v1::ModuleRollbackRequest { module, revision, .. } = request;
+    let cure = match (problem.code.as_ref(), revision) {
+        ("rolling_restart_open", _) => format!("farmctl module restart {module} --rolling --cancel"),
+        ("rolling_restart_impossible", 0) => format!("farmctl module rollback {module}"),
+        ("rolling_restart_impossible", _) => {
+            format!("farmctl module rollback {module} --revision {revision}")
+        }
+        _ => return problem,
+    };
+    let fact =
+        fact!("not_rolled_back", "{module} was not rolled back: {why}", module, why = problem.observed());
+    Problem::new(problem.code, fact, cure)
 }
 
 /// The servers in the order of their restarts with the `newest` revision, and the revision to which a rollback would return.
@@ -49,7 +67,8 @@ async fn plan(
 ) -> Result<(Vec<String>, u64), Status> {
     // Refuses a module without scripts.
     modules::controlled_nodes(handles, name, "", v1::ModuleAction::Restart)?;
-    let (status, snapshot) = (handles.health.status().await, handles.cluster.snapshot());
+    let ((status, reports), snapshot) =
+        (handles.health.status_with_reports().await, handles.cluster.snapshot());
     let state = &snapshot.state;
     let module = modules::module(state, name)?;
     let newest = newest(module);
@@ -65,10 +84,17 @@ async fn plan(
     let all = status.modules.iter().flat_map(|entry| &entry.lives).filter(|life| life.module == name.0);
     let mut lives: Vec<&v1::ModuleLife> =
         all.filter(|life| (life.wanted && !life.failed) || is_retried(life)).collect();
+    let failing = failing_servers(state, &reports);
+    // A server that fails its clients goes early, because the turn of the only sound one would stop the rolling restart.
     // An active server goes last, so that its clients move only once. So does this one, whose loss then delays no other.
     lives.sort_by_key(|life| {
         let node = NodeId(life.node);
-        (!is_retried(life), module.incumbent() == Some(node), node == handles.cluster.me())
+        (
+            !is_retried(life),
+            !failing.contains(&(name.clone(), node)),
+            module.incumbent() == Some(node),
+            node == handles.cluster.me(),
+        )
     });
     let previous = lives
         .iter()

@@ -106,12 +106,16 @@ pub(crate) fn service_fault<'l>(look: &'l v1::LookResponse, name: &ModuleName) -
 
 /// The servers that fail the clients of a module, or would refuse them.
 pub(crate) fn failing_servers(state: &ClusterState, reports: &NodeReports) -> FailingServers {
+    // A port that is not open yet is only yellow, but it refuses clients too.
+    let is_obstacle = |found: &v1::Condition| {
+        fails_service(found) || ConditionCode::parse(&found.code) == Some(ConditionCode::ApplicationStarting)
+    };
     let mut found = FailingServers::new();
     for (id, look) in reports {
         // Right after its own restart, a server knows of its obstacle before it reports that again.
         let standings = Standings { failing: look.reach.as_ref().map_or(0, |reach| reach.failing), sound: 0 };
         let fails = |(name, module): &(&ModuleName, &Module)| {
-            standings.is_failing(module.slot) || service_fault(look, name).is_some()
+            standings.is_failing(module.slot) || service_findings(look, name).any(is_obstacle)
         };
         found.extend(state.modules.iter().filter(fails).map(|(name, _)| (name.clone(), *id)));
     }

@@ -136,6 +136,26 @@ fn it_stops_at_the_first_server_whose_port_stays_closed() -> Result<()> {
     app.await_served_by(&farm, &ALL)
 }
 
+/// No client calls, so the closed ports count as those of applications that are starting.
+#[test]
+#[ignore = "slow"]
+fn a_rollback_begins_with_the_servers_whose_port_is_closed() -> Result<()> {
+    let (farm, app) = (Farm::up("roll-order", Mode::Directed)?, App::nginx("shop", VIP, 8080)?);
+    app.run(&farm)?;
+    app.edit("nginx.conf", |text| text.replace("@PORT@;", "9999;"))?;
+    app.apply(&farm, ONE)?;
+    // Without the closed ports, node2 would go first.
+    for node in ["node1", "node3"] {
+        farm.farmctl(ONE, &["module", "restart", "shop", "--node", node, "--wait"])?;
+    }
+    shell::await_value("node2 is the only server", LIMIT, || {
+        let preview = farm.farmctl_output(ONE, &["preview", "restart", "shop", "--node", "node2"])?;
+        Ok((preview.status.code() == Some(8)).then_some(()))
+    })?;
+    farm.farmctl(ONE, &["module", "rollback", "shop", "--rolling"])?;
+    app.await_served_by(&farm, &ALL)
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_rollback_that_no_rolling_restart_can_follow_is_refused_and_changes_nothing() -> Result<()> {
@@ -144,10 +164,18 @@ fn a_rollback_that_no_rolling_restart_can_follow_is_refused_and_changes_nothing(
     let before = history()?;
     let waited = farm.farmctl_output(ONE, &[&ROLL[..], &["--timeout", "1s", "--json"]].concat())?;
     ensure!(farmctl_problem(&waited)?.code == "timeout");
-    farm.refuses(ONE, &["module", "rollback", "shop", "--rolling"], "rolling_restart_open")?;
-    farm.farmctl(ONE, &[&ROLL[..], &["--cancel"]].concat())?;
+    let refusal = || {
+        farmctl_problem(&farm.farmctl_output(ONE, &["module", "rollback", "shop", "--rolling", "--json"])?)
+    };
+    let open = refusal()?;
+    ensure!(open.code == "rolling_restart_open", "{open:?}");
+    paste(&farm, &open.cure)?;
     farm.farmctl(ONE, &["module", "stop", "shop", "--wait"])?;
-    farm.refuses(ONE, &["module", "rollback", "shop", "--rolling"], "rolling_restart_impossible")?;
+    let stopped = refusal()?;
+    ensure!(
+        stopped.code == "rolling_restart_impossible" && stopped.cure == "farmctl module rollback shop",
+        "{stopped:?}"
+    );
     ensure!(history()? == before, "the module has a new revision");
     Ok(())
 }
