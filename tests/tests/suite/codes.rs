@@ -15,7 +15,7 @@ const MAKERS: [&str; 3] = ["Problem::new(", "invalid(", "recommend("];
 /// The same within `impl Problem` of the command line.
 const OWN_MAKER: (&str, &str) = ("cli/src/error.rs", "Self::new(");
 /// First arguments of a maker that are no literal: each passes on a code that is read elsewhere.
-const PASSED_ON: [&str; 3] = ["code,", "e.code(),", "refusal.code,"];
+const PASSED_ON: [&str; 4] = ["code,", "e.code(),", "problem.code,", "refusal.code,"];
 /// Where codes are chosen by a `match`.
 const CHOICES: [&str; 3] = [
     "raft-node/core/src/apply/changes.rs",
