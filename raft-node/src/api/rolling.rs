@@ -1,7 +1,7 @@
 //! The calls that begin, cancel or precede a rolling restart.
 
 use farm_core::id::NodeId;
-use farm_core::model::{Module, ModuleName};
+use farm_core::model::ModuleName;
 use farm_core::rolling::{RollingEntry, RollingRestart};
 use farm_core::{Problem, fact};
 use farm_proto::v1;
@@ -21,7 +21,7 @@ pub(super) async fn restart(
     let (servers, entry) = if request.cancel {
         (Vec::new(), RollingEntry::Cancel)
     } else {
-        let (servers, previous) = plan(handles, &name, Module::newest_revision).await?;
+        let (servers, previous) = plan(handles, &name, 0).await?;
         (servers.clone(), RollingEntry::Begin { servers, previous })
     };
     let index = done(submit(handles, entry.of(&name)).await?)?.index;
@@ -35,7 +35,7 @@ pub(super) async fn rollback(
 ) -> Result<v1::ModuleApplyResponse, Status> {
     if request.if_rolling_possible {
         let name = ModuleName(request.module.clone());
-        let (servers, previous) = plan(handles, &name, |module| module.newest_revision() + 1).await?;
+        let (servers, previous) = plan(handles, &name, 1).await?;
         let begin = RollingEntry::Begin { servers, previous }.of(&name);
         try_commands(handles, &handles.cluster.snapshot().state, [begin])
             .map_err(|problem| refused(&not_rolled_back(problem, &request)))?;
@@ -59,11 +59,12 @@ fn not_rolled_back(problem: Problem, request: &v1::ModuleRollbackRequest) -> Pro
     Problem::new(problem.code, fact, cure)
 }
 
-/// The servers in the order of their restarts with the `newest` revision, and the revision to which a rollback would return.
+/// The servers in the order of their restarts, and the revision to which a rollback would return. The restarts will come after
+/// `new_revisions` further revisions.
 async fn plan(
     handles: &Handles,
     name: &ModuleName,
-    newest: fn(&Module) -> u64,
+    new_revisions: u64,
 ) -> Result<(Vec<String>, u64), Status> {
     // Refuses a module without scripts.
     modules::controlled_nodes(handles, name, "", v1::ModuleAction::Restart)?;
@@ -71,7 +72,7 @@ async fn plan(
         (handles.health.status_with_reports().await, handles.cluster.snapshot());
     let state = &snapshot.state;
     let module = modules::module(state, name)?;
-    let newest = newest(module);
+    let newest = module.newest_revision() + new_revisions;
     let last_failed = state
         .rolling_restarts
         .get(name)

@@ -153,11 +153,11 @@ pub(super) fn write(directory: &Path, files: &[ModuleFile]) -> Result<(), Proble
 pub(super) fn write_masked(directory: &Path, files: &[ModuleFile], mask: u32) -> Result<(), Problem> {
     let shown = directory.display();
     let failed = |error: io::Error| {
-        let cure = format!("mv {shown} {shown}.old");
         if error.kind() == io::ErrorKind::AlreadyExists {
+            let cure = format!("mv {shown} {shown}.old");
             return Problem::new(Exit::Local, "exists", format!("{shown} already exists"), cure);
         }
-        Problem::new(Exit::Local, "unwritable", format!("cannot write {shown}: {error}"), cure)
+        Problem::unwritable(directory, &error)
     };
     farm_files::create_directory(directory, farm_files::PRIVATE_DIRECTORY).map_err(failed)?;
     files.iter().try_for_each(|file| write_file(directory, file, mask)).map_err(failed)

@@ -18,7 +18,7 @@ use crate::render;
 pub struct Restart {
     #[command(flatten)]
     stopped: Stopped,
-    /// One server after the other, so that no request fails; stops at the first one that does not come up. The
+    /// One server after the other, while the others serve; stops at the first one that does not come up. The
     /// command waits, but the cluster continues without it
     #[arg(long, conflicts_with_all = ["node", "no_drain"])]
     rolling: bool,
@@ -66,15 +66,14 @@ pub(super) async fn roll(
         if !rolling.cause.is_empty() {
             return Err(stopped(rolling, status).into());
         }
+        let has_ended = |server: &v1::RollingServer| {
+            matches!(server.state(), v1::RollingTurn::Done | v1::RollingTurn::Skipped)
+        };
         Ok(rolling.servers.iter().all(has_ended).then(|| rolling.clone()))
     });
     let rolling = ended.await.map_err(|error| continues(error, module))?;
     out.show(&rolling, || format!("the rolling restart of {module} has ended\n"))?;
     Ok(Exit::Done)
-}
-
-fn has_ended(server: &v1::RollingServer) -> bool {
-    matches!(server.state(), v1::RollingTurn::Done | v1::RollingTurn::Skipped)
 }
 
 fn stopped(rolling: &v1::RollingRestart, status: &v1::StatusResponse) -> Problem {
