@@ -6,7 +6,6 @@ use farm_core::model::{Module, ModuleName};
 use farm_core::standby::{StandbyEntry, Unfit};
 use farm_core::state::ClusterState;
 use farm_proto::v1;
-use farm_wire::fact_from_wire;
 use futures::future::join_all;
 use tonic::Status;
 
@@ -14,7 +13,7 @@ use super::changes::{done, named, submit};
 use super::refuse::refused;
 use super::{dry_run, modules};
 use crate::handles::Handles;
-use crate::health::service_fault;
+use crate::health::service_obstacle;
 
 /// Whether `module` is a standby module.
 pub(super) fn is_standby(handles: &Handles, module: &ModuleName) -> bool {
@@ -61,8 +60,7 @@ async fn unfit(handles: &Handles, state: &ClusterState, name: &ModuleName) -> Un
     let absent = absent(handles, state, state.nodes.keys().copied().collect()).await;
     let looks = handles.peers.looks(state.nodes.keys().copied().filter(|id| !absent.contains(id))).await;
     let faults = looks.iter().filter_map(|(id, look)| {
-        let fault = service_fault(look, name)?;
-        Some((*id, (fact_from_wire(&fault.cause, fault.coded_cause.as_ref()), fault.next.clone())))
+        Some((*id, service_obstacle(&state.name_of(*id), look, state.modules.get_key_value(name)?)?))
     });
     Unfit { absent, faults: faults.collect() }
 }

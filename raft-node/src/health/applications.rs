@@ -100,24 +100,36 @@ pub(crate) fn service_findings<'l>(
 }
 
 /// Why that server does not serve the clients of the module.
-pub(crate) fn service_fault<'l>(look: &'l v1::LookResponse, name: &ModuleName) -> Option<&'l v1::Condition> {
+fn service_fault<'l>(look: &'l v1::LookResponse, name: &ModuleName) -> Option<&'l v1::Condition> {
     service_findings(look, name).find(|fault| fails_service(fault))
 }
 
-/// The servers that fail the clients of a module, or would refuse them.
-pub(crate) fn failing_servers(state: &ClusterState, reports: &NodeReports) -> FailingServers {
+/// Why the server `node` fails the clients of a module or would refuse them, and the command to run next.
+pub(crate) fn service_obstacle(
+    node: &str,
+    look: &v1::LookResponse,
+    (name, module): (&ModuleName, &Module),
+) -> Option<(Fact, String)> {
     // A port that is not open yet is only yellow, but it refuses clients too.
-    let is_obstacle = |found: &v1::Condition| {
-        fails_service(found) || ConditionCode::parse(&found.code) == Some(ConditionCode::ApplicationStarting)
-    };
+    let is_closed = |found: &&v1::Condition| found.code == ConditionCode::ApplicationStarting;
+    if let Some(found) = service_fault(look, name).or_else(|| service_findings(look, name).find(is_closed)) {
+        return Some((fact_from_wire(&found.cause, found.coded_cause.as_ref()), found.next.clone()));
+    }
+    // Right after its own restart, a server knows of its obstacle before it reports that again.
+    let standings = Standings { failing: look.reach.as_ref().map_or(0, |reach| reach.failing), sound: 0 };
+    standings.is_failing(module.slot).then(|| {
+        let cause = fact!("failed_clients", "{node} has recently failed the clients of {name}", node, name);
+        (cause, format!("farmctl why {node}"))
+    })
+}
+
+/// The servers with such an obstacle.
+pub(crate) fn failing_servers(state: &ClusterState, reports: &NodeReports) -> FailingServers {
     let mut found = FailingServers::new();
     for (id, look) in reports {
-        // Right after its own restart, a server knows of its obstacle before it reports that again.
-        let standings = Standings { failing: look.reach.as_ref().map_or(0, |reach| reach.failing), sound: 0 };
-        let fails = |(name, module): &(&ModuleName, &Module)| {
-            standings.is_failing(module.slot) || service_findings(look, name).any(is_obstacle)
-        };
-        found.extend(state.modules.iter().filter(fails).map(|(name, _)| (name.clone(), *id)));
+        let node = state.name_of(*id);
+        let failed = state.modules.iter().filter(|named| service_obstacle(&node, look, *named).is_some());
+        found.extend(failed.map(|(name, _)| (name.clone(), *id)));
     }
     found
 }

@@ -21,7 +21,7 @@ mod traffic;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-pub(crate) use applications::{failing_servers, service_fault, service_findings};
+pub(crate) use applications::{failing_servers, service_findings, service_obstacle};
 use conditions::ConditionHistory;
 use farm_consensus::{Cluster, Peers};
 use farm_core::observation::EarlierOwners;
