@@ -11,6 +11,7 @@
 //! does can delay a heartbeat.
 #![forbid(unsafe_code)]
 
+mod challenge;
 mod cluster;
 mod codec;
 #[cfg(test)]

@@ -108,7 +108,8 @@ pub fn surely_not_proposed(error: &CallError) -> bool {
     match error {
         CallError::NoAddress | CallError::NoKey | CallError::Refused { .. } => true,
         CallError::Status { status, .. } => status.code() == Code::FailedPrecondition,
-        CallError::Timeout { .. } | CallError::Unreachable { .. } | CallError::Answer { .. } => false,
+        CallError::Unreachable { was_connected, .. } => !was_connected,
+        CallError::Timeout { .. } | CallError::Answer { .. } => false,
     }
 }
 
@@ -128,6 +129,8 @@ enum Purpose {
     Probe,
     Service,
     Lists,
+    /// A test of whether a new connection is accepted.
+    Connect,
 }
 
 impl Purpose {
@@ -302,6 +305,13 @@ impl Peers {
     /// Like [`Self::look`], but waits longer, because the node may be busy.
     pub async fn look_patiently(&self, node: NodeId) -> Option<v1::LookResponse> {
         self.look_within(node, Purpose::Modules, CALL_TIMEOUT).await
+    }
+
+    /// Whether `node` answers on a new connection. A firewall may pass only those that are already open.
+    pub(crate) async fn accepts_connection(&self, node: NodeId) -> bool {
+        let look = self.look_within(node, Purpose::Connect, CALL_TIMEOUT).await;
+        self.links.lock().unwrap_or_else(PoisonError::into_inner).remove(&(node, Purpose::Connect));
+        look.is_some()
     }
 
     async fn look_within(

@@ -9,8 +9,9 @@ use farm_store::{DiskPressure, Gauge};
 use farm_telemetry::journal::Journal;
 use futures::future::join_all;
 
+use crate::challenge::Challenge;
 use crate::peers::{Peers, Proposed, surely_not_proposed};
-use crate::{Handle, ProposeError};
+use crate::{CallError, Handle, ProposeError};
 
 /// Delay between attempts to find a leader. It is shorter than an election of the fastest profile.
 const RETRY: Duration = Duration::from_millis(50);
@@ -47,7 +48,7 @@ impl Proposer {
     /// # Errors
     /// [`ProposeError`] if there is no leader, or the outcome is unknown.
     pub async fn propose(&self, command: Command) -> Result<Proposed, ProposeError> {
-        let mut role = self.raft.role();
+        let (mut role, mut challenge) = (self.raft.role(), Challenge::default());
         for _ in 0..TRIES {
             let leader = role.borrow_and_update().leader;
             match leader {
@@ -56,7 +57,7 @@ impl Proposer {
                     Err(ProposeError::Unknown) if command.has(Trait::Repeatable) => {}
                     done => return done,
                 },
-                Some(leader) => match self.forward(leader, &command).await {
+                Some(leader) => match self.forward(leader, &command, &mut challenge).await {
                     Err(ProposeError::NotLeader { .. }) => {}
                     done => return done,
                 },
@@ -69,24 +70,37 @@ impl Proposer {
     }
 
     /// Hands `command` to `leader`. After [`ProposeError::NotLeader`], it is safe to try again.
-    async fn forward(&self, leader: NodeId, command: &Command) -> Result<Proposed, ProposeError> {
+    async fn forward(
+        &self,
+        leader: NodeId,
+        command: &Command,
+        challenge: &mut Challenge,
+    ) -> Result<Proposed, ProposeError> {
         let is_repeatable = command.has(Trait::Repeatable);
         let replaced = async {
             tokio::time::sleep(FORWARD_MIN).await;
             drop(self.raft.role().wait_for(|role| role.leader != Some(leader)).await);
         };
-        tokio::select! {
+        let answer = tokio::select! {
             biased;
-            answer = self.peers.propose(leader, command) => match answer {
-                Ok(proposed) => return Ok(proposed),
-                Err(error) if is_repeatable || surely_not_proposed(&error) => {
-                    return Err(ProposeError::NotLeader { leader: None });
-                }
-                Err(error) => tracing::warn!(%leader, %error, "the leader did not confirm a command"),
-            },
-            () = replaced, if !is_repeatable => tracing::warn!(%leader, "the leader changed during a command"),
+            answer = self.peers.propose(leader, command) => answer,
+            () = replaced, if !is_repeatable => {
+                tracing::warn!(%leader, "the leader changed during a command");
+                return Err(ProposeError::Unknown);
+            }
+        };
+        let error = match answer {
+            Ok(proposed) => return Ok(proposed),
+            Err(error) => error,
+        };
+        if !is_repeatable && !surely_not_proposed(&error) {
+            tracing::warn!(%leader, %error, "the leader did not confirm a command");
+            return Err(ProposeError::Unknown);
         }
-        Err(ProposeError::Unknown)
+        if matches!(error, CallError::Unreachable { was_connected: false, .. }) {
+            challenge.on_connect_failure(leader, &self.raft, &self.peers).await;
+        }
+        Err(ProposeError::NotLeader { leader: None })
     }
 
     /// Like [`Proposer::propose`], but also waits until this node has applied the command. The next local query then

@@ -10,7 +10,7 @@ use farm_core::lease::Timing;
 use farm_core::model::{BucketState, Membership, Module, ModuleName, Node, Phase, Readiness, Role};
 use farm_core::reach::Reachability;
 use farm_core::state::ClusterState;
-use farm_core::time::Span;
+use farm_core::time::{BootTime, Span};
 use farm_core::{Fact, fact};
 use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
@@ -88,7 +88,12 @@ fn all_conditions(
     let from_nodes =
         reported(state, reports, reach).into_iter().chain(unanswered(health, state, reports)).collect();
     let mut conditions = merge_conditions(health.conditions(), from_nodes);
-    applications::explain(&mut conditions, state, &super::conditions::absent(health, state), reports);
+    let mut absent = super::conditions::absent(health, state);
+    // Such a node may renew its lease, but no command reaches it, and the state of its applications is unknown.
+    for id in state.nodes.keys().filter(|id| !reports.contains_key(id)) {
+        absent.entry(*id).or_insert(Absence::Silent(BootTime(0)));
+    }
+    applications::explain(&mut conditions, state, &absent, reports);
     // The other conditions of such a mirror only follow from these.
     let shared = [ConditionCode::MirrorFull, ConditionCode::MirrorFails];
     conditions.sort_by_key(|found| !ConditionCode::is_among(&found.code, &shared));

@@ -37,6 +37,7 @@ mod networks;
 mod notify;
 mod obstacles;
 mod packet;
+mod peer_port;
 mod ports;
 mod reach;
 mod recover;
