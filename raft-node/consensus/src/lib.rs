@@ -11,13 +11,13 @@
 //! does can delay a heartbeat.
 #![forbid(unsafe_code)]
 
-mod challenge;
 mod cluster;
 mod codec;
 #[cfg(test)]
 mod codec_test;
 mod denied;
 mod dial;
+mod fetch;
 mod founded;
 mod gate;
 mod heartbeats;
@@ -28,6 +28,7 @@ mod listener;
 mod machine;
 mod members;
 mod network;
+mod outbox;
 mod peers;
 mod proposer;
 mod role;
@@ -59,6 +60,7 @@ use farm_core::state::Snapshot;
 use farm_core::time::UnixTime;
 use farm_core::{Fact, fact};
 use farm_telemetry::journal::now_ms;
+pub use fetch::fetch_outboxes;
 pub use founded::found;
 pub use gate::{Caller, Gate, Stamp};
 pub use held::StoredState;

@@ -24,8 +24,8 @@ use tonic::{Request, Status};
 
 use crate::dial::{HANDSHAKE_TIMEOUT, Io};
 
-/// Connections of members, in total and from one address. A member has up to thirteen, and more while dead ones time out.
-const MEMBERS_MAX: (usize, usize) = (13 * limits::NODES, 128);
+/// Connections of members, in total and from one address. A member has up to fourteen, and more while dead ones time out.
+const MEMBERS_MAX: (usize, usize) = (14 * limits::NODES, 128);
 /// Connections that have not shown a member's key, in total and from one address.
 const UNPROVEN_MAX: (usize, usize) = (64, 32);
 /// Handshakes per second with the addresses of members, and with others: a node that joins, or one that has moved. One takes

@@ -16,6 +16,7 @@ use farm_core::model::{ModuleName, Profile};
 use farm_core::time::{BootTime, Span};
 use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
+use farm_proto::v1::fetched_outcome::Result as Fetched;
 use farm_telemetry::redact::Redact;
 use farm_wire::{Wire, problem_from_wire, problem_to_wire};
 use futures::future::join_all;
@@ -23,6 +24,7 @@ use tokio::runtime;
 use tonic::{Code, Response, Status};
 
 use crate::dial::Timeouts;
+use crate::outbox::{Delivery, Outbox};
 use crate::{
     Applied, CallError, Caller, Client, Cluster, Endpoint, Gate, Link, PeerHandler, Timing, no_leader,
     servers_only,
@@ -121,6 +123,7 @@ enum Purpose {
     ProposeOnce,
     Expiry,
     Drain,
+    Fetch,
     Look,
     Modules,
     Logs,
@@ -129,8 +132,6 @@ enum Purpose {
     Probe,
     Service,
     Lists,
-    /// A test of whether a new connection is accepted.
-    Connect,
 }
 
 impl Purpose {
@@ -165,6 +166,7 @@ pub struct Peers {
     runtime: runtime::Handle,
     /// Weak, because the handler itself holds a `Peers`.
     own: Arc<OnceLock<Weak<dyn PeerHandler>>>,
+    outbox: Outbox,
 }
 
 type Links = BTreeMap<(NodeId, Purpose), Arc<tokio::sync::Mutex<Link>>>;
@@ -191,6 +193,7 @@ impl Peers {
             links: Arc::default(),
             runtime: runtime::Handle::current(),
             own: Arc::default(),
+            outbox: Outbox::default(),
         }
     }
 
@@ -200,7 +203,7 @@ impl Peers {
     }
 
     /// The local handler and this node as its caller, if `node` is this node.
-    fn own(&self, node: NodeId) -> Option<(Arc<dyn PeerHandler>, Caller)> {
+    pub(crate) fn own(&self, node: NodeId) -> Option<(Arc<dyn PeerHandler>, Caller)> {
         let handler = self.own.get().filter(|_| node == self.cluster.me())?.upgrade()?;
         Some((handler, Caller { node: Some(node), level: LEVEL, member: true, witness: false }))
     }
@@ -262,19 +265,40 @@ impl Peers {
         })
     }
 
-    /// Hands `command` to the leader.
+    /// Hands `command` to the leader. If that accepts no connection, the command waits for its next fetch.
     ///
     /// # Errors
     /// If the node does not answer or no longer leads. The outcome of the command is then unknown.
     pub async fn propose(&self, leader: NodeId, command: &Command) -> Result<Proposed, CallError> {
-        let request = v1::ProposeRequest { command: Some(command.to_wire()) };
-        let call = |mut client: Client| async move { client.propose(request).await };
+        let request = || v1::ProposeRequest { command: Some(command.to_wire()) };
+        let call = |mut client: Client| async move { client.propose(request()).await };
         let purpose = if command.has(Trait::Repeatable) { Purpose::Propose } else { Purpose::ProposeOnce };
-        let answer: v1::ProposeResponse = self.call((leader, purpose), PROPOSE_TIMEOUT, call).await?;
-        Ok(Proposed::from_wire(answer))
+        let (address, not_sent) = match self.call((leader, purpose), PROPOSE_TIMEOUT, call).await {
+            Err(error @ CallError::Unreachable { address, was_connected: false, .. }) => (address, error),
+            answer => return answer.map(Proposed::from_wire),
+        };
+        let mut roles = self.cluster.roles();
+        let replaced = async { drop(roles.wait_for(|role| role.leader != Some(leader)).await) };
+        match self.outbox.deliver((leader, request()), replaced, PROPOSE_TIMEOUT).await {
+            Delivery::Answered(Fetched::Proposed(answer)) => Ok(Proposed::from_wire(answer)),
+            Delivery::Answered(Fetched::NotLeader(_)) | Delivery::NotFetched => Err(not_sent),
+            Delivery::Unanswered => Err(CallError::Timeout { address, after: PROPOSE_TIMEOUT }),
+        }
     }
 
-    /// Reports this node's sockets to the leader. The next survey repeats a lost report.
+    /// Fetches from the outbox of `node`; `None` if it does not answer, or runs an older version.
+    pub(crate) async fn fetch(&self, node: NodeId, request: v1::FetchRequest) -> Option<v1::FetchResponse> {
+        let call = |mut client: Client| async move { client.fetch(request).await };
+        self.call((node, Purpose::Fetch), CALL_TIMEOUT, call).await.ok()
+    }
+
+    /// Answers a fetch of `leader` from the outbox of this node.
+    #[must_use]
+    pub fn answer_fetch(&self, leader: NodeId, request: v1::FetchRequest) -> v1::FetchResponse {
+        self.outbox.fetch(leader, request)
+    }
+
+    /// Reports this node's sockets to the leader, or leaves the report for its next fetch. The next survey repeats a lost one.
     pub async fn drain(&self, module: &ModuleName, state: &DrainState) {
         let Some(leader) = self.cluster.role().leader else { return };
         let drain = v1::ModuleDrain {
@@ -286,9 +310,9 @@ impl Peers {
         };
         let report =
             v1::DrainReport { node: self.cluster.me().0, epoch: state.epoch.0, modules: vec![drain] };
-        if let Err(problem) = ask!(self, leader, drain(report), Purpose::Drain, REPORT_TIMEOUT) {
-            tracing::debug!(error = problem.fact, "drain report not delivered");
-        }
+        let sent = report.clone();
+        let failed = ask!(self, leader, drain(sent), Purpose::Drain, REPORT_TIMEOUT).is_err();
+        self.outbox.set_drain(&module.0, failed.then_some((leader, report)));
     }
 
     /// Requests the status of `node`; `None` if it does not answer promptly.
@@ -305,13 +329,6 @@ impl Peers {
     /// Like [`Self::look`], but waits longer, because the node may be busy.
     pub async fn look_patiently(&self, node: NodeId) -> Option<v1::LookResponse> {
         self.look_within(node, Purpose::Modules, CALL_TIMEOUT).await
-    }
-
-    /// Whether `node` answers on a new connection. A firewall may pass only those that are already open.
-    pub(crate) async fn accepts_connection(&self, node: NodeId) -> bool {
-        let look = self.look_within(node, Purpose::Connect, CALL_TIMEOUT).await;
-        self.links.lock().unwrap_or_else(PoisonError::into_inner).remove(&(node, Purpose::Connect));
-        look.is_some()
     }
 
     async fn look_within(

@@ -9,9 +9,8 @@ use farm_store::{DiskPressure, Gauge};
 use farm_telemetry::journal::Journal;
 use futures::future::join_all;
 
-use crate::challenge::Challenge;
 use crate::peers::{Peers, Proposed, surely_not_proposed};
-use crate::{CallError, Handle, ProposeError};
+use crate::{Handle, ProposeError};
 
 /// Delay between attempts to find a leader. It is shorter than an election of the fastest profile.
 const RETRY: Duration = Duration::from_millis(50);
@@ -48,7 +47,7 @@ impl Proposer {
     /// # Errors
     /// [`ProposeError`] if there is no leader, or the outcome is unknown.
     pub async fn propose(&self, command: Command) -> Result<Proposed, ProposeError> {
-        let (mut role, mut challenge) = (self.raft.role(), Challenge::default());
+        let mut role = self.raft.role();
         for _ in 0..TRIES {
             let leader = role.borrow_and_update().leader;
             match leader {
@@ -57,7 +56,7 @@ impl Proposer {
                     Err(ProposeError::Unknown) if command.has(Trait::Repeatable) => {}
                     done => return done,
                 },
-                Some(leader) => match self.forward(leader, &command, &mut challenge).await {
+                Some(leader) => match self.forward(leader, &command).await {
                     Err(ProposeError::NotLeader { .. }) => {}
                     done => return done,
                 },
@@ -70,37 +69,24 @@ impl Proposer {
     }
 
     /// Hands `command` to `leader`. After [`ProposeError::NotLeader`], it is safe to try again.
-    async fn forward(
-        &self,
-        leader: NodeId,
-        command: &Command,
-        challenge: &mut Challenge,
-    ) -> Result<Proposed, ProposeError> {
+    async fn forward(&self, leader: NodeId, command: &Command) -> Result<Proposed, ProposeError> {
         let is_repeatable = command.has(Trait::Repeatable);
         let replaced = async {
             tokio::time::sleep(FORWARD_MIN).await;
             drop(self.raft.role().wait_for(|role| role.leader != Some(leader)).await);
         };
-        let answer = tokio::select! {
+        tokio::select! {
             biased;
-            answer = self.peers.propose(leader, command) => answer,
-            () = replaced, if !is_repeatable => {
-                tracing::warn!(%leader, "the leader changed during a command");
-                return Err(ProposeError::Unknown);
-            }
-        };
-        let error = match answer {
-            Ok(proposed) => return Ok(proposed),
-            Err(error) => error,
-        };
-        if !is_repeatable && !surely_not_proposed(&error) {
-            tracing::warn!(%leader, %error, "the leader did not confirm a command");
-            return Err(ProposeError::Unknown);
+            answer = self.peers.propose(leader, command) => match answer {
+                Ok(proposed) => return Ok(proposed),
+                Err(error) if is_repeatable || surely_not_proposed(&error) => {
+                    return Err(ProposeError::NotLeader { leader: None });
+                }
+                Err(error) => tracing::warn!(%leader, %error, "the leader did not confirm a command"),
+            },
+            () = replaced, if !is_repeatable => tracing::warn!(%leader, "the leader changed during a command"),
         }
-        if matches!(error, CallError::Unreachable { was_connected: false, .. }) {
-            challenge.on_connect_failure(leader, &self.raft, &self.peers).await;
-        }
-        Err(ProposeError::NotLeader { leader: None })
+        Err(ProposeError::Unknown)
     }
 
     /// Like [`Proposer::propose`], but also waits until this node has applied the command. The next local query then

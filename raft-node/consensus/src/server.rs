@@ -46,6 +46,9 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// A node reports the sockets of its open changes.
     async fn drain(&self, from: Caller, request: v1::DrainReport) -> Result<v1::DrainAck, Status>;
 
+    /// The leader fetches what this node could not send to it.
+    async fn fetch(&self, from: Caller, request: v1::FetchRequest) -> Result<v1::FetchResponse, Status>;
+
     /// The part of this node's status that is not replicated.
     async fn look(&self, from: Caller) -> Result<v1::LookResponse, Status>;
 
@@ -264,6 +267,11 @@ impl v1::peer_server::Peer for PeerService {
     async fn drain(&self, request: Request<v1::DrainReport>) -> Result<Response<v1::DrainAck>, Status> {
         let from = member(&request)?;
         self.answer(self.handler.drain(from, request.into_inner()).await?)
+    }
+
+    async fn fetch(&self, request: Request<v1::FetchRequest>) -> Result<Response<v1::FetchResponse>, Status> {
+        let from = member(&request)?;
+        self.answer(self.handler.fetch(from, request.into_inner()).await?)
     }
 
     async fn look(&self, request: Request<v1::LookRequest>) -> Result<Response<v1::LookResponse>, Status> {

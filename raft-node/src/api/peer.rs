@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_auth::tls::Session;
-use farm_consensus::{Caller, Handle, PeerHandler, ProposeError, Proposed, Proposer, servers_only};
+use farm_consensus::{Caller, Handle, PeerHandler, Peers, ProposeError, Proposed, Proposer, servers_only};
 use farm_core::command::Command;
 use farm_core::controller::DrainState;
 use farm_core::id::{Epoch, FeatureLevel, Leadership, NodeId};
@@ -39,6 +39,8 @@ const FENCE_WAIT: Duration = Duration::from_millis(200);
 pub struct PeerApi {
     /// Proposes commands.
     pub proposer: Proposer,
+    /// Keeps what the leader fetches.
+    pub peers: Peers,
     /// The replicated log.
     pub raft: Handle,
     /// Passes drain reports to the failover driver.
@@ -110,6 +112,11 @@ impl PeerHandler for PeerApi {
             Expiry::NotFenced => v1::expiry_response::Result::NotFenced(true),
         };
         Ok(v1::ExpiryResponse { result: Some(result) })
+    }
+
+    async fn fetch(&self, from: Caller, request: v1::FetchRequest) -> Result<v1::FetchResponse, Status> {
+        let leader = from.node.ok_or_else(|| Status::invalid_argument("no caller"))?;
+        Ok(self.peers.answer_fetch(leader, request))
     }
 
     async fn drain(&self, from: Caller, report: v1::DrainReport) -> Result<v1::DrainAck, Status> {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use farm_auth::{Credentials, KeyFiles, Secret};
-use farm_consensus::{Cluster, Endpoint, Handle, MachineHash, PeerHandler, Peers, Proposer};
+use farm_consensus::{Cluster, Endpoint, Handle, MachineHash, PeerHandler, Peers, Proposer, fetch_outboxes};
 use farm_core::command::Command;
 use farm_core::id::{ClusterId, Generation, NodeId};
 use farm_core::model::{Node, Role};
@@ -143,6 +143,7 @@ impl Member {
             console: setup.console.clone(),
         };
         let peer_api: Arc<dyn PeerHandler> = Arc::new(PeerApi {
+            peers: h.peers.clone(),
             proposer: h.proposer.clone(),
             raft: raft.clone(),
             report,
@@ -252,6 +253,7 @@ impl Member {
         let driver = Driver::new(me, self.raft.clone(), effects, self.heard.clone());
         self.tasks.spawn_urgent(abort_on_panic("driver", driver.run(observations, inputs)));
         self.tasks.spawn_urgent(campaign_on_leader_loss(h.cluster.clone(), self.raft.clone()));
+        self.tasks.spawn(fetch_outboxes(h.cluster.clone(), h.peers.clone()));
     }
 
     fn start_prober(&self, results: Arc<ProbeResults>) {

@@ -13,8 +13,16 @@ fn close(farm: &Farm, node: Place, rule: &str) -> Result<()> {
         .map(drop)
 }
 
-fn open(farm: &Farm, node: Place) -> Result<()> {
-    shell::run(farm.command(node, "nft")?.args(["delete", "table", "inet", "closed"])).map(drop)
+/// Closes the port of `leader`, and waits until the connections of `follower` have ended. The outcome of a change on one of
+/// them would be unknown.
+fn cut_calls(farm: &Farm, (follower, leader): (Place, Place), rule: &str) -> Result<()> {
+    close(farm, leader, rule)?;
+    let port = format!("{}:7601", leader.address());
+    shell::await_value("the old connections end", LIMIT, || {
+        let open =
+            shell::run(farm.command(follower, "ss")?.args(["-Ht", "state", "established", "dst", &port]))?;
+        Ok(open.is_empty().then_some(()))
+    })
 }
 
 fn await_condition(farm: &Farm, asked: Place, code: &str) -> Result<()> {
@@ -46,46 +54,30 @@ fn the_next_step_does_not_need_the_closed_leader() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
-fn a_change_that_cannot_be_repeated_gets_through_each_kind_of_firewall() -> Result<()> {
-    for rule in [DROP, "tcp dport 7601 reject with tcp reset"] {
-        let farm = Farm::up("port-kinds", Mode::Directed)?;
+fn a_change_that_cannot_be_repeated_reaches_the_leader_of_two_and_of_three() -> Result<()> {
+    for (nodes, rule) in [(2, DROP), (3, "tcp dport 7601 reject with tcp reset")] {
+        let farm = Farm::of("port-change", nodes, |spec| spec.mode(Mode::Directed))?;
         let leader = farm.leader()?;
         let follower = farm.others(leader)[0];
-        close(&farm, leader, rule)?;
-        // The outcome of a change on an old connection would be unknown.
-        let to_leader = format!("{}:7601", leader.address());
-        shell::await_value("the old connections end", LIMIT, || {
-            let open = shell::run(farm.command(follower, "ss")?.args([
-                "-Ht",
-                "state",
-                "established",
-                "dst",
-                &to_leader,
-            ]))?;
-            Ok(open.is_empty().then_some(()))
-        })?;
+        cut_calls(&farm, (follower, leader), rule)?;
         farm.farmctl(follower, &["cluster", "rename", "renamed"]).context(rule)?;
-        farm.leader_among(&farm.others(leader))?;
-        open(&farm, leader)?;
-        farm.await_applied().context(rule)?;
+        ensure!(farm.leader()? == leader, "{rule}: the leader has changed");
     }
     Ok(())
 }
 
 #[test]
 #[ignore = "slow"]
-fn the_closed_leader_stays_if_no_other_node_could_lead() -> Result<()> {
-    let farm = Farm::up("port-stays", Mode::Directed)?;
+fn a_follower_drains_and_stops_and_the_others_keep_their_quorum() -> Result<()> {
+    let farm = Farm::up("port-stop", Mode::Directed)?;
     let leader = farm.leader()?;
     let others = farm.others(leader);
-    let term = |farm: &Farm| farm.await_status(leader, "a status", LIMIT, |_| true).map(|status| status.term);
-    let before = term(&farm)?;
-    close(&farm, leader, DROP)?;
-    close(&farm, others[1], "tcp dport 7601 tcp flags syn / syn,ack drop")?;
-
-    let weigh =
-        |asked: Place| farm.farmctl(asked, &["module", "weight", WEB_MODULE, &leader.to_string(), "0"]);
-    ensure!(weigh(others[0]).is_err(), "the command cannot reach the leader");
-    ensure!(term(&farm)? == before, "there was an election");
-    weigh(leader).map(drop)
+    farm.farmctl(leader, &["module", "set", WEB_MODULE, "--drain", "1h"])?;
+    cut_calls(&farm, (others[0], leader), DROP)?;
+    farm.terminate_farmd(others[0])?;
+    farm.await_status(leader, "the stop was planned", LIMIT, |status| {
+        status.settled(WEB_MODULE, &[leader, others[1]])
+            && status.conditions.iter().any(|c| c.code == "node_away")
+    })?;
+    farm.farmctl(others[1], &["module", "weight", WEB_MODULE, &leader.to_string(), "50"]).map(drop)
 }

@@ -84,6 +84,7 @@ async fn call(link: &mut Link, method: &str) -> (Outcome, Outcome) {
         "PreVote" => (Answered, call!(pre_vote, v1::VoteRequest::default())),
         "TransferLeader" => (Answered, call!(transfer_leader, v1::TransferRequest::default())),
         "Drain" => (Answered, call!(drain, v1::DrainReport::default())),
+        "Fetch" => (Answered, call!(fetch, v1::FetchRequest::default())),
         "Propose" => (Answered, call!(propose, v1::ProposeRequest::default())),
         "Join" => (Answered, call!(join, v1::JoinRequest::default())),
         "Expiry" => (Answered, call!(expiry, v1::ExpiryRequest::default())),

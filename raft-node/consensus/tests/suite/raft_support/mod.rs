@@ -172,6 +172,10 @@ impl PeerHandler for JoinHandler {
         Err(Status::unimplemented("share_connections"))
     }
 
+    async fn fetch(&self, _: Caller, _: v1::FetchRequest) -> Result<v1::FetchResponse, Status> {
+        Err(Status::unimplemented("fetch"))
+    }
+
     async fn history(&self, _: Caller, _: v1::PeerHistoryRequest) -> Result<v1::PeerHistoryResponse, Status> {
         Err(Status::unimplemented("history"))
     }
