@@ -62,6 +62,13 @@ fn a_change_that_cannot_be_repeated_reaches_the_leader_of_two_and_of_three() -> 
         cut_calls(&farm, (follower, leader), rule)?;
         farm.farmctl(follower, &["cluster", "rename", "renamed"]).context(rule)?;
         ensure!(farm.leader()? == leader, "{rule}: the leader has changed");
+
+        await_condition(&farm, follower, "peer_port_closed")?;
+        shell::run(farm.command(leader, "nft")?.arg("delete table inet closed"))?;
+        farm.await_status(follower, "the port is open again", LIMIT, |status| {
+            status.conditions.iter().all(|c| c.code != "peer_port_closed")
+        })?;
+        farm.farmctl(follower, &["cluster", "rename", "reopened"]).context(rule)?;
     }
     Ok(())
 }
