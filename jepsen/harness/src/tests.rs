@@ -137,6 +137,19 @@ fn a_server_is_replaced_while_the_tie_break_decides() {
 
 #[test]
 #[ignore = "slow"]
+fn a_daemon_is_paused_for_longer_than_a_page_may_take() {
+    // A page waits for the status of the paused peer. Each episode pauses the console's daemon later in that wait.
+    let (lasts, [console, peer]) = (Span::seconds(3), [0, 1].map(Target::Machine));
+    let plan = (0..3).fold(Plan::quiet(Layout::plain(Mode::Routed)), |plan, episode| {
+        plan.at(episode, 0, Fault::Real(console, RealFault::Browse(lasts)))
+            .at(episode, 1_500, Fault::Pause(peer, Threads::All, lasts))
+            .at(episode, 1_700 + 200 * episode, Fault::Pause(console, Threads::All, Span::millis(10_400)))
+    });
+    play_and_pass(&plan);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_server_reboots_while_a_user_logs_in() {
     // The time of the login depends on the machine, so each episode cuts the power later.
     let (lasts, server) = (Span::seconds(2), Target::Machine(2));

@@ -2,16 +2,19 @@
 
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use farm_lab::app::App;
 use farm_lab::topology::mac_text;
+use farm_lab::witness::BootTime;
 use farm_lab::{FIRST_VIP, Mode, Network, Place, Spec, WEB_MODULE, WEB_PORT, binaries};
 use farm_tests::farm::{Farm, Service};
 use farm_tests::talk::Servers;
 
 use super::clients::{datagrams, talker};
 use super::faults::clock;
+use super::history::Period;
 use super::layout::{Layout, Members};
 use super::plan::Plan;
 use super::standby::Standby;
@@ -34,6 +37,7 @@ pub struct Stage {
     pub standby: Option<Standby>,
     pub layout: Layout,
     machines: Vec<Mutex<()>>,
+    pauses: Mutex<Vec<(Place, Period)>>,
     pub farm: Farm,
 }
 
@@ -62,6 +66,7 @@ impl Stage {
             standby: layout.released.is_none().then(Standby::write).transpose()?,
             layout,
             machines: farm.nodes().map(|_| Mutex::default()).collect(),
+            pauses: Mutex::default(),
             farm,
         })
     }
@@ -92,6 +97,18 @@ impl Stage {
     /// Waits until no other fault works on the machine of `node`, because a daemon cannot be both dead and paused.
     pub fn claim(&self, node: Place) -> MutexGuard<'_, ()> {
         self.machines[machine(node)].lock().expect("no thread panics with the lock")
+    }
+
+    /// Records that the daemon of `node` has been paused from `from` until now.
+    pub fn record_pause(&self, node: Place, from: BootTime) {
+        self.pauses.lock().expect("no thread panics with the lock").push((node, Period::since(from)));
+    }
+
+    /// The time after `from` in which the daemon of `node` was paused.
+    pub fn paused_since(&self, node: Place, from: BootTime) -> Duration {
+        let pauses = self.pauses.lock().expect("no thread panics with the lock");
+        let later = pauses.iter().filter(|(paused, period)| *paused == node && period.until > from);
+        later.map(|(_, period)| period.until.since(period.from.max(from))).sum()
     }
 
     /// Makes the router send to `node` whatever the farm announces, so that a node without a lease still gets packets.

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use farm_core::time::Span;
+use farm_lab::witness::BootTime;
 use farm_lab::{Lab, Place};
 
 use super::{outlast_lease, wait};
@@ -15,7 +16,10 @@ const FED: Span = Span::millis(20);
 
 pub fn pause(stage: &Stage, node: Place, lasts: Span) -> Result<Impact> {
     stage.farm.freeze(node)?;
+    let frozen = BootTime::now();
     let impact = outlast_lease(stage, node, lasts)?;
+    // Before the daemon can answer again, because `browse` then looks for the record.
+    stage.record_pause(node, frozen);
     stage.farm.thaw(node)?;
     Ok(impact)
 }

@@ -1,11 +1,12 @@
 //! What operators do: commands and browsing during faults, and procedures on a healthy farm.
 
 use std::fs;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use farm_chaos::nemesis::Procedure;
 use farm_core::time::Span;
+use farm_lab::witness::BootTime;
 use farm_lab::{FIRST_VIP, Lab, Place, Status, WEB_MODULE, binaries};
 use farm_tests::farm::{Farm, LIMIT, Service, copy};
 use farm_tests::web::{self, Caller};
@@ -23,6 +24,8 @@ const SPARE_PORT: u16 = 1_000;
 const PAGES: [&str; 5] = ["", "servers", "logs", "api/v1/farm", "api/v1/events"];
 /// Requests per second while browsing.
 const RATE: u32 = 25;
+/// The console gives up on a page after 10 s. After a pause of this length, less than 2 s of them are left for the work.
+const LONG_PAUSE: Duration = Duration::from_secs(8);
 /// How old the copy of a data directory is when it is restored. Clients make several changes in this time.
 const COPY_AGE: Span = Span::seconds(2);
 /// How long a node that was shut out runs with its old keys: several leases.
@@ -46,7 +49,9 @@ pub fn browse(stage: &Stage, node: Place, lasts: Span) -> Result<Impact> {
     let user = eventually(|| Caller::new(lab, node)?.log_in(USER.0, USER.1))?;
     let visits = lasts.as_millis() * u64::from(RATE) / 1_000 / PAGES.len() as u64;
     let glob = format!("/{{{}}}", vec![PAGES.join(","); visits as usize].join(","));
+    let first_request = BootTime::now();
     let statuses = user.browse(&glob, RATE)?;
+    let paused = stage.paused_since(node, first_request);
     let jumped = clock::was_set_since(lab, node, began)?;
     let is_expected = |status: &_| match status {
         // 0 and 503 are the results of other faults.
@@ -55,9 +60,10 @@ pub fn browse(stage: &Stage, node: Place, lasts: Span) -> Result<Impact> {
         303 | 401 => jumped,
         // The loser of a tie-break is no member until it has rejoined.
         409 => stage.layout.members == Members::TwoAndRouter,
+        504 => paused >= LONG_PAUSE,
         _ => false,
     };
-    ensure!(statuses.iter().all(is_expected), "{node} answered {statuses:?}");
+    ensure!(statuses.iter().all(is_expected), "{node} was paused for {paused:?}, and answered {statuses:?}");
     Ok(Impact::default())
 }
 
