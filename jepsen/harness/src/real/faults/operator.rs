@@ -24,7 +24,7 @@ const SPARE_PORT: u16 = 1_000;
 const PAGES: [&str; 5] = ["", "servers", "logs", "api/v1/farm", "api/v1/events"];
 /// Requests per second while browsing.
 const RATE: u32 = 25;
-/// The console gives up on a page after 10 s. After a pause of this length, less than 2 s of them are left for the work.
+/// The console gives up on a page after 10 s. After a pause of this length, at most 2 s of them are left for the work.
 const LONG_PAUSE: Duration = Duration::from_secs(8);
 /// How old the copy of a data directory is when it is restored. Clients make several changes in this time.
 const COPY_AGE: Span = Span::seconds(2);
