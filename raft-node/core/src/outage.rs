@@ -213,7 +213,8 @@ impl ServiceWatch {
         let served =
             |module: &Module| module.assignment.iter().any(|b| is_served(module, b, &serves, &serves));
         let before = std::mem::take(&mut self.served);
-        self.stopped.retain(|name, _| state.modules.contains_key(name));
+        // An outage of an earlier run stays, because a node that has rejoined knows no modules at first.
+        self.stopped.retain(|name, since| since.is_none() || state.modules.contains_key(name));
         let mut changes = Vec::new();
         for (name, module) in &state.modules {
             if !module.has_clients() {
@@ -400,7 +401,13 @@ mod tests {
         let after = Some(Span::millis(970));
         assert_eq!(
             watch.look(&state, (at(990), at(20)), |_| true),
-            [Change::ServiceResumed { module: name, after }]
+            [Change::ServiceResumed { module: name.clone(), after }]
+        );
+        let mut rejoined = ServiceWatch::new([name.clone()].into());
+        assert_eq!(rejoined.look(&ClusterState::default(), (at(0), at(0)), |_| false), []);
+        assert_eq!(
+            rejoined.look(&state, (at(10), at(10)), |_| true),
+            [Change::ServiceResumed { module: name, after: None }]
         );
     }
 }

@@ -80,7 +80,9 @@ pub(super) async fn stream(
 
 fn local_stream(handles: &Handles, last: u64, follow: bool) -> Streamed<v1::Event> {
     let (tail, followed) = handles.journal.tail(usize::try_from(last).unwrap_or(usize::MAX));
-    let tail = iter(tail.into_iter().map(|r| Ok(r.into())));
+    // The events from before a rejoin have an id that has no name any more.
+    let node = handles.cluster.me().0;
+    let tail = iter(tail.into_iter().map(move |record| Ok(v1::Event { node, ..record.into() })));
     if !follow {
         return Box::pin(tail);
     }

@@ -19,14 +19,18 @@ pub struct MergedEvents {
 }
 
 impl MergedEvents {
-    /// Merges `events`, in which those of each node are in the order of its file. `me` is this node.
-    pub(super) fn of(events: &[v1::Event], me: NodeId) -> Self {
-        let noted: Vec<Noted> = events.iter().map(noted).collect();
+    /// Merges the `journals` of several nodes, each in the order of its file. `me` is this node.
+    ///
+    /// Each event gets the current id of its node, because the ids from before a rejoin have no name any more.
+    pub(super) fn of(journals: Vec<(NodeId, Vec<v1::Event>)>, me: NodeId) -> Self {
+        let with_node = |(node, events): (NodeId, Vec<_>)| events.into_iter().map(move |event| (node, event));
+        let events: Vec<(NodeId, v1::Event)> = journals.into_iter().flat_map(with_node).collect();
+        let noted: Vec<Noted> = events.iter().map(|(node, event)| noted(*node, event)).collect();
         let chronicle = chronicle(&noted);
         let ahead = |node| chronicle.ahead.get(&node).copied().unwrap_or(0);
         let event = |(i, at): &(usize, UnixTime)| {
-            let clock_ahead_ms = ahead(NodeId(events[*i].node));
-            (*at, v1::Event { clock_ahead_ms, ..events[*i].clone() })
+            let (node, event) = &events[*i];
+            (*at, v1::Event { node: node.0, clock_ahead_ms: ahead(noted[*i].node), ..event.clone() })
         };
         Self { events: chronicle.order.iter().map(event).collect(), ahead: ahead(me) }
     }
@@ -50,14 +54,16 @@ impl MergedEvents {
 
 /// Fetches and merges the `last` events of each node that responds.
 pub async fn merge_journals(health: &Health, nodes: &[NodeId], last: u64) -> MergedEvents {
-    let answers = join_all(nodes.iter().map(|node| health.peers.tail(*node, last))).await;
-    let events: Vec<v1::Event> = answers.into_iter().flatten().flatten().collect();
-    MergedEvents::of(&events, health.cluster.me())
+    let asked =
+        nodes.iter().map(|node| async { (*node, health.peers.tail(*node, last).await.unwrap_or_default()) });
+    MergedEvents::of(join_all(asked).await, health.cluster.me())
 }
 
-/// Extracts the ordering key. An event from the log has the id `log-INDEX.POSITION`.
-fn noted(event: &v1::Event) -> Noted {
+/// Extracts the ordering key of an event in the journal of `current`. An event from the log has the id `log-INDEX.POSITION`.
+fn noted(current: NodeId, event: &v1::Event) -> Noted {
+    // Each membership keeps its id here, because it has a log of its own. Between two memberships, all nodes have the id 0.
+    let node = if event.node == 0 { current } else { NodeId(event.node) };
     let place = event.id.strip_prefix("log-").and_then(|id| id.split_once('.'));
     let log = place.and_then(|(index, place)| Some((index.parse().ok()?, place.parse().ok()?)));
-    Noted { node: NodeId(event.node), at: UnixTime(event.time_unix_ms), log, late: event.late }
+    Noted { node, at: UnixTime(event.time_unix_ms), log, late: event.late }
 }

@@ -196,16 +196,16 @@ impl Records {
         let answers = join_all(asked).await;
         let snapshot = health.cluster.snapshot();
         let mut silent: BTreeSet<NodeId> = snapshot.state.nodes.keys().copied().collect();
-        let (mut entries, mut unrecorded, mut complete_since) = (Vec::new(), Vec::new(), 0);
+        let (mut journals, mut unrecorded, mut complete_since) = (Vec::new(), Vec::new(), 0);
         for (node, answer) in answers {
             let Ok(answer) = answer else { continue };
             silent.remove(&node);
             unrecorded.extend((!answer.incidents).then(|| snapshot.state.name_of(node)));
             let oldest = answer.events.first().filter(|_| answer.events.len() as u64 >= last);
             complete_since = oldest.map_or(0, |event| event.time_unix_ms).max(complete_since);
-            entries.extend(answer.events);
+            journals.push((node, answer.events));
         }
-        let merged = MergedEvents::of(&entries, health.cluster.me());
+        let merged = MergedEvents::of(journals, health.cluster.me());
         Self { merged, silent: snapshot.state.names(&silent), unrecorded, complete_since }
     }
 

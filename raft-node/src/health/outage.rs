@@ -48,7 +48,7 @@ impl Outages {
     /// Polls the lease and the modules until it is cancelled.
     pub async fn run(self) {
         // The ids of the events that recorded the loss of the lease, and each unserved module, with whether there was a lease.
-        let (lost, mut noted) = unfinished_outages(&self.journal, self.cluster.me());
+        let (lost, mut noted) = unfinished_outages(&self.journal);
         let mut leases = LeaseWatch::new(lost.is_some());
         let mut services = ServiceWatch::new(noted.keys().cloned().collect());
         let mut loss = lost.map(|event| LeaseLoss { event, at: farm_lease::now(), time_unix_ms: now_ms() });
@@ -141,20 +141,19 @@ impl Outages {
     }
 }
 
-/// The event ids of the outages that an earlier run of the daemon recorded without an end: for the lease, and per module.
-fn unfinished_outages(
-    journal: &Journal,
-    me: NodeId,
-) -> (Option<String>, BTreeMap<ModuleName, (String, bool)>) {
+/// The event ids of the outages that an earlier run or membership recorded without an end: for the lease, and per module.
+fn unfinished_outages(journal: &Journal) -> (Option<String>, BTreeMap<ModuleName, (String, bool)>) {
     let (mut lost, mut stopped) = (None, BTreeMap::new());
-    for record in journal.tail(KEPT).0.into_iter().filter(|record| record.node == me.0) {
+    for record in journal.tail(KEPT).0 {
         match EventCode::parse(&record.kind) {
             Some(EventCode::QuorumLost | EventCode::LeaseLost) => lost = Some(record.id),
             Some(EventCode::LeaseRegained) => lost = None,
             Some(EventCode::ServiceStopped) => {
                 stopped.insert(ModuleName(record.resource), (record.id, record.cause.is_empty()));
             }
-            Some(EventCode::ServiceResumed) => drop(stopped.remove(&ModuleName(record.resource))),
+            Some(EventCode::ServiceResumed | EventCode::ModuleRemoved) => {
+                stopped.remove(&ModuleName(record.resource));
+            }
             _ => {}
         }
     }

@@ -1,10 +1,11 @@
 //! `farmctl why` explains a failure from the records of all nodes, on any node.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
-use farm_lab::{Mode, Network, Place, WEB_MODULE, shell};
+use farm_lab::{Mode, Network, Place, Status, WEB_MODULE, shell};
 use farm_tests::events::json_lines;
 use farm_tests::farm::{Farm, LIMIT};
 use serde_json::Value;
@@ -178,4 +179,48 @@ fn an_outage_without_an_event_is_recorded_and_outlasts_the_daemon() -> Result<()
     farm.start_farmd(leader)?;
     farm.await_owned_by(&ALL)?;
     await_outage(&["why", "eth0"], true)
+}
+
+/// A server that rejoins gets a new id, and keeps its record.
+#[test]
+#[ignore = "slow"]
+fn a_rejoin_belongs_to_its_failover_and_not_to_a_later_outage() -> Result<()> {
+    let [one, two, _] = ALL;
+    let farm = Farm::of("why-rejoin", 2, |spec| spec.mode(Mode::Directed))?;
+    farm.set_tie_break()?;
+    farm.await_owned_by(&[one, two])?;
+    let known = farm.events(one)?.len();
+    farm.cut(one)?;
+    farm.await_event(one, "service_stopped", known)?;
+    farm.await_event(two, "taken_over", 0)?;
+    farm.heal(one)?;
+    farm.await_owned_by(&[two, one])?;
+    let is_pair = |s: &Status| s.electors.len() == 2 && s.at_rest() && s.conditions.is_empty();
+    farm.await_status(two, "both vote again", LIMIT, is_pair)?;
+    for end in ["lease_regained", "service_resumed"] {
+        farm.await_event(one, end, known)?;
+    }
+    for node in [one, two] {
+        let lines = await_story(&farm, node, "", "Now: resolved after ")?;
+        ensure!(lines[0].starts_with("Cause: node1 does not respond"), "{lines:#?}");
+        ensure_line(&lines, "Clients: ", "new connections to node1 waited up to ")?;
+        for scope in [&[][..], &["--all"]] {
+            let events = farm.farmctl(node, &[&["events", "--last", "500"], scope].concat())?;
+            ensure!(events.lines().all(|line| line.split(' ').nth(1) != Some("node")), "an id: {events}");
+        }
+    }
+
+    let (known, began) = (farm.events(one)?.len(), SystemTime::now().duration_since(UNIX_EPOCH)?);
+    let lost = [(one, two), (two, one), (Place::Router, one), (Place::Router, two)];
+    farm.block(&lost)?;
+    farm.await_event(one, "service_stopped", known)?;
+    farm.unblock(&lost)?;
+    farm.await_event(one, "service_resumed", known)?;
+    await_story(&farm, one, WEB_MODULE, "Now: resolved after ")?;
+    let told: Value = farm.farmctl_json(one, &["why", WEB_MODULE])?;
+    let gaps = told["incident"]["interruptions"].as_array().context("interruptions")?;
+    // P7: a recorded start is at most a second off.
+    let is_new = |gap: &Value| gap["began_ms"].as_u64().map(u128::from) > Some(began.as_millis() - 1_000);
+    ensure!(!gaps.is_empty() && gaps.iter().all(is_new), "it began at {began:?}: {told:#}");
+    Ok(())
 }

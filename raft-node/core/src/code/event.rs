@@ -209,12 +209,12 @@ codes! {
     NotifyFailed = "notify_failed" => PROBLEM;
     NotifySent = "notify_sent" => NORMAL;
     NotifySet = "notify_set" => NORMAL;
-    PeersAtOdds = "peers_at_odds" => PROBLEM.part(Fault(1));
+    PeersAtOdds = "peers_at_odds" => PROBLEM;
     ProcessDown = "process_down" => PROBLEM.part(Fault(1)).ended_by(&[ModuleOpened]).cuts();
     ProfileSet = "profile_set" => NORMAL.part(Changed);
     QuorumLost = "quorum_lost" => PROBLEM.part(Fault(1)).ended_by(&[LeaseRegained]).cuts();
     Recovered = "recovered" => NORMAL;
-    Rejoining = "rejoining" => PROBLEM.part(Fault(1));
+    Rejoining = "rejoining" => PROBLEM.part(Fault(1)).ended_by(&[LeaseRegained, NodeHeard]);
     RestartBegun = "restart_begun" => NORMAL.part(Asked).ended_by(&[RestartEnded]);
     RestartEnded = "restart_ended" => NORMAL.part(Ends);
     RestartFailed = "restart_failed" => PROBLEM.part(Fault(1)).notifies();

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{ALL_CLIENTS, Entry};
 use crate::code::ConditionCode::{AcceptQueueFull, ConnectionsFailing, ConnectionsRetried};
 use crate::code::EventCode::{
-    BucketsMoved, CheckDown, ClientsReset, KeeperFailed, LeaseLost, ModuleOpened, ModuleUnusable, NodeAway,
-    NodeIdle, NodeLeaving, NodeSilent, QuorumLost, ScriptFailed,
+    BucketsMoved, CheckDown, ClientsReset, ContestLost, KeeperFailed, LeaseLost, ModuleOpened,
+    ModuleUnusable, NodeAway, NodeIdle, NodeLeaving, NodeSilent, QuorumLost, Rejoining, ScriptFailed,
 };
 use crate::code::{EventCode, EventRow, Part};
 use crate::time::UnixTime;
@@ -283,6 +283,11 @@ impl<'r> Incident<'r> {
         self.faults.iter().any(|fault| fault.is_live)
     }
 
+    /// Whether clients were not served, or had to move.
+    pub(super) fn has_affected_clients(&self) -> bool {
+        !self.interruptions.is_empty() || self.events.iter().any(|event| event.kind == BucketsMoved)
+    }
+
     pub(super) fn end(&self) -> Option<UnixTime> {
         self.faults.iter().filter_map(|fault| Some(fault.end?.at)).max().filter(|_| !self.is_open())
     }
@@ -295,10 +300,14 @@ impl<'r> Incident<'r> {
     fn admits(&self, entry: &Entry) -> bool {
         let (at, is_event) = (entry.at.0, entry.observation.is_none());
         let (is_recent, is_together) = (at <= self.last + QUIET, at <= self.last + TOGETHER);
+        let has = |name: &str| self.resources.contains(name);
+        // A rejoin ends the absence of its node, however long that was.
+        if entry.kind == Rejoining && has(&entry.resource) && at <= self.until.saturating_add(TOGETHER) {
+            return true;
+        }
         if is_event && !is_recent {
             return self.is_repeated_by(entry);
         }
-        let has = |name: &str| self.resources.contains(name);
         let (is_about, is_symptom) = (entry.subjects().any(has), entry.is_symptom());
         // A new leader records again what the previous one has recorded.
         let continues = |fault: &Period<'_>| {
@@ -390,7 +399,9 @@ impl<'r> Incident<'r> {
             counts && fault.entry.at.0.abs_diff(first.at.0) <= TOGETHER
         });
         // A node that was cut off blames the others.
-        let is_view = |fault: &Period<'r>| fault.entry.kind == QuorumLost && self.has_replaced(fault, losses);
+        let is_view = |fault: &Period<'r>| {
+            fault.entry.is(&[QuorumLost, ContestLost]) && self.has_replaced(fault, losses)
+        };
         let best = near.min_by_key(|fault| (is_view(fault), fault.entry.part(), !fault.is_live));
         best.map_or(self.cause, |fault| fault.entry)
     }

@@ -191,7 +191,16 @@ fn choose<'i, 'r>(all: &'i [Incident<'r>], question: &Question) -> Option<&'i In
                     && i.interruptions
                         .iter()
                         .any(|gap| gap.from.0 <= at + TOGETHER && gap.to >= Some(last.cause.at));
-                is_hidden || !i.interruptions.is_empty() && (is_repair || was_missing && at <= end.0 + SETTLE)
+                // An example is the self-test of the tie-break after a rejoin.
+                let is_aftermath = last.end().is_some()
+                    && !last.is_request()
+                    && !last.has_affected_clients()
+                    && !i.is_request()
+                    && i.has_affected_clients()
+                    && at <= end.0 + TOGETHER;
+                is_hidden
+                    || is_aftermath
+                    || !i.interruptions.is_empty() && (is_repair || was_missing && at <= end.0 + SETTLE)
             }
         }
     };
@@ -362,7 +371,10 @@ fn failover(incident: &Incident<'_>) -> Option<Fact> {
     let Some(active) = incident.events.iter().find(|e| e.kind == BucketsActivated && e.at >= moved.at) else {
         return Some(fact!("clients_waiting", "those of {nodes} are not served yet", nodes));
     };
-    let length = elapsed(active.at.0.saturating_sub(incident.cause.at.min(moved.at).0));
+    // The event has the time at which a silent server was given up, and the condition the time at which it was last heard.
+    let signs = incident.faults.iter().map(|fault| fault.entry.at);
+    let began = signs.filter(|at| at.0 + TOGETHER >= incident.cause.at.0).fold(moved.at, UnixTime::min);
+    let length = elapsed(active.at.0.saturating_sub(began.0));
     let waited = fact!("clients_waited", "new connections to {nodes} waited up to {length}", nodes, length);
     let cut = fact!("clients_cut", "connections that were open there were cut");
     // A server that returns within the hold time keeps its connections.
