@@ -131,8 +131,7 @@ async fn propose_files(
     };
     definition.traffic.place(&snapshot.state, &mut outline.services).map_err(refused)?;
     let before = current_definition(handles, &snapshot.state, &name)?;
-    let mut changes: Vec<v1::ModuleChange> =
-        diff(before.as_ref(), &definition).into_iter().map(change).collect();
+    let mut changes = changes(&snapshot.state, before.as_ref(), &definition);
     // Evaluated again after the probes below, because the cluster may get its first data key in the meantime.
     let command = || {
         let packed = definition.files.pack();
@@ -284,6 +283,21 @@ pub(super) fn findings(found: Vec<Finding>) -> v1::ModuleApplyResponse {
     };
     let findings = found.into_iter().map(finding).collect();
     v1::ModuleApplyResponse { findings, ..v1::ModuleApplyResponse::default() }
+}
+
+/// What `new` changes. A new revision also replaces the values of `module set` and `module weight`, so those count as the
+/// previous values. The same files make no revision, and leave them.
+fn changes(state: &ClusterState, before: Option<&Definition>, new: &Definition) -> Vec<v1::ModuleChange> {
+    let mut changes = diff(before, new);
+    if let Some((before, module)) = before.zip(state.modules.get(&new.name)).filter(|_| !changes.is_empty()) {
+        let mut in_use = Definition { drain: module.drain, hold: module.hold, ..before.clone() };
+        for (node, weight) in module.weights.iter().filter(|(node, _)| state.nodes.contains_key(node)) {
+            let written = before.weights.keys().find(|name| state.node_named(name) == Some(*node));
+            in_use.weights.insert(written.cloned().unwrap_or_else(|| state.name_of(*node)), *weight);
+        }
+        changes = diff(Some(&in_use), new);
+    }
+    changes.into_iter().map(change).collect()
 }
 
 fn change(change: farm_module::Change) -> v1::ModuleChange {

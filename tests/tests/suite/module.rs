@@ -452,6 +452,22 @@ fn what_has_failed_alike_everywhere_comes_back_by_itself() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn a_dry_run_lists_the_values_of_commands_that_a_revision_replaces() -> Result<()> {
+    let (farm, app) = running("module-set", Mode::Directed)?;
+    farm.farmctl(ONE, &["module", "set", "shop", "--drain", "30m"])?;
+    farm.farmctl(ONE, &["module", "weight", "shop", "node2", "35"])?;
+    let directory = app.directory();
+    let dry_run = || farm.farmctl(ONE, &["module", "apply", &directory.to_string_lossy(), "--dry-run"]);
+    let same = dry_run()?;
+    ensure!(!same.contains('→'), "the same files change nothing: {same}");
+    app.edit("bin/start_both", |text| format!("{text}# edited\n"))?;
+    let edited = dry_run()?;
+    ensure!(edited.contains("drain: 30m → ") && edited.contains("weight of node2: 35 → "), "{edited}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
 fn what_is_applied_during_a_failover_is_in_force_everywhere_afterwards() -> Result<()> {
     let (farm, app) = running("module-push", Mode::Directed)?;
     let leader = farm.leader()?;
