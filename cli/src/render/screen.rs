@@ -17,7 +17,7 @@ const LINES: usize = 24;
 const FIXED: usize = 7;
 /// Lines that are reserved for what is not green, because that matters most.
 const PROBLEMS: usize = 6;
-/// Most lines for recommendations: one for each step that secures an upgraded farm.
+/// Most lines for recommendations: those that come first.
 const RECOMMENDATIONS: usize = 2;
 
 /// A line of a table, and its level.

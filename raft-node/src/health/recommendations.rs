@@ -1,4 +1,4 @@
-//! The steps that make an upgraded farm as safe as a new one. They are not conditions, because the farm works as before.
+//! The steps that finish an upgrade, or make a farm safer. They are not conditions, because the farm works as before.
 
 use farm_core::id::{FeatureLevel, NodeId};
 use farm_core::keyring::SecretUse;
@@ -31,6 +31,26 @@ pub(super) fn of(state: &ClusterState, me: NodeId, configured_open: Option<bool>
             "everyone on the network can read the state and the events of the farm without a login"
         );
         all.push(recommend("access_open", text, "farmctl access close"));
+    }
+    all
+}
+
+/// The steps that follow from the number and the versions of the `nodes`. They come before the others.
+pub(super) fn of_members(state: &ClusterState, nodes: &[v1::NodeStatus]) -> Vec<v1::Recommendation> {
+    let mut all = Vec::new();
+    if nodes.iter().map(|node| node.feature_level).min() > Some(state.level.0) {
+        let text = fact!(
+            "upgrade_unfinished",
+            "all nodes are upgraded; finishing the upgrade enables the new features, and cannot be undone"
+        );
+        all.push(recommend("upgrade_unfinished", text, "farmctl cluster finalize"));
+    }
+    if state.tie_break.is_none() && state.nodes.len() == 2 && state.tied().is_some() {
+        let text = fact!(
+            "no_third_vote",
+            "without a witness or a tie-break, the failure of one server can stop both"
+        );
+        all.push(recommend("no_third_vote", text, "farmctl cluster check"));
     }
     all
 }

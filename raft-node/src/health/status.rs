@@ -18,7 +18,7 @@ use farm_traffic::no_filter;
 use farm_wire::{Wire, maintenance_to_wire};
 
 use super::reach::{self, Reached};
-use super::{Health, applications, mirrors, restarts, services, slow_paths};
+use super::{Health, applications, mirrors, recommendations, restarts, services, slow_paths};
 
 /// Each node's response to the peer call `Look`.
 pub(crate) type NodeReports = BTreeMap<NodeId, v1::LookResponse>;
@@ -65,6 +65,7 @@ pub(super) async fn of(health: &Health) -> (v1::StatusResponse, NodeReports) {
         colour: v1::Colour::Unspecified.into(),
         incident: None,
     };
+    status.recommendations.splice(..0, recommendations::of_members(state, &status.nodes));
     // A recheck is pending during the outage too, where it would only distract from the cause.
     if farm_view::Open::all(&status).is_empty() {
         status.conditions.extend(services::recheck(state, &reports));

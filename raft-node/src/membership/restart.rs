@@ -88,7 +88,11 @@ impl Restarts {
         self.presence.wait_for_other_leader().await;
         self.presence.journal.note(
             EventCode::Restarting,
-            fact!("daemon_replaced", "becomes {program}", program = self.program.path().display()),
+            fact!(
+                "daemon_replaced",
+                "farmd restarts with the program {program}",
+                program = self.program.path().display()
+            ),
         );
         let (failed, told) = oneshot::channel();
         self.main.send(failed).await.map_err(|_| fact!("daemon_stopping", "the daemon is stopping"))?;

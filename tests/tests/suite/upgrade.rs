@@ -7,7 +7,7 @@ use farm_core::id::FeatureLevel;
 use farm_lab::witness::Verdict;
 use farm_lab::{FIRST_VIP, Mode, Place, Spec, Status, binaries, shell};
 use farm_tests::builds::{AttachedFilter, Build};
-use farm_tests::farm::{Farm, LIMIT, Service};
+use farm_tests::farm::{Farm, LIMIT, Service, farmctl_problem};
 use farm_tests::load::{Load, Seen};
 use farm_tests::planted;
 use farm_tests::talk::{Servers, Talk, Talking};
@@ -82,7 +82,9 @@ fn members_of_an_earlier_release_are_upgraded_one_after_the_other_and_back_until
     if old < RENAME_LEVEL {
         farm.refuses(ALL[1], &["cluster", "rename", "airport"], "level_not_final")?;
     }
-    farm.refuses(ALL[1], &["cluster", "finalize"], "bad_level")?;
+    let refused = farmctl_problem(&farm.farmctl_output(ALL[1], &["cluster", "finalize", "--json"])?)?;
+    let names_the_old = old == LEVEL || refused.fact.ends_with("on node1 and node3");
+    ensure!(refused.code == "bad_level" && names_the_old, "{refused:?}");
     replace(&farm, ALL[1], &present, &released)?;
     farm.await_status(ONE, "and back", LIMIT, |s| levels(s) == [old; 3])?;
 
@@ -114,8 +116,15 @@ fn replace_all(farm: &Farm, from: &Build, to: &Build) -> Result<()> {
 }
 
 fn finalizing_ends_the_way_back(farm: &Farm, released: &Build) -> Result<()> {
+    let recommends = |node| {
+        Ok::<_, anyhow::Error>(
+            farm.farmctl(node, &["status"])?.contains("recommended: farmctl cluster finalize"),
+        )
+    };
+    shell::await_value("the status recommends the next step", LIMIT, || Ok(recommends(ONE)?.then_some(())))?;
     farm.farmctl(ONE, &["cluster", "finalize"])?;
     farm.await_status(ALL[2], "it uses the new level", LIMIT, |s| s.feature_level == LEVEL)?;
+    ensure!(!recommends(ALL[2])?, "the upgrade is finished");
     let before = AttachedFilter::on(farm, ALL[2])?;
     farm.install_farmd(ALL[2], &released.farmd)?;
     farm.refuses(ALL[2], &["node", "restart"], "restart_failed")?;
