@@ -16,7 +16,7 @@ use farm_core::model::{ModuleName, Profile};
 use farm_core::time::{BootTime, Span};
 use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
-use farm_proto::v1::fetched_outcome::Result as Fetched;
+use farm_proto::v1::fetched_outcome::Result as Outcome;
 use farm_telemetry::redact::Redact;
 use farm_wire::{Wire, problem_from_wire, problem_to_wire};
 use futures::future::join_all;
@@ -280,8 +280,8 @@ impl Peers {
         let mut roles = self.cluster.roles();
         let replaced = async { drop(roles.wait_for(|role| role.leader != Some(leader)).await) };
         match self.outbox.deliver((leader, request()), replaced, PROPOSE_TIMEOUT).await {
-            Delivery::Answered(Fetched::Proposed(answer)) => Ok(Proposed::from_wire(answer)),
-            Delivery::Answered(Fetched::NotLeader(_)) | Delivery::NotFetched => Err(not_sent),
+            Delivery::Answered(Outcome::Proposed(answer)) => Ok(Proposed::from_wire(answer)),
+            Delivery::Answered(Outcome::NotLeader(_)) | Delivery::NotFetched => Err(not_sent),
             Delivery::Unanswered => Err(CallError::Timeout { address, after: PROPOSE_TIMEOUT }),
         }
     }
