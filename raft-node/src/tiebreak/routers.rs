@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,22 +10,27 @@ use farm_core::code::EventCode;
 use farm_core::model::Role;
 use farm_core::resource::{Damping, Health, Resource, Verdict};
 use farm_core::state::ClusterState;
+use farm_core::tiebreak::{Mac, TieBreak};
 use farm_core::time::UnixTime;
 use farm_core::{Fact, fact};
-use farm_host::check;
+use farm_host::{Netlink, check, neighbour};
 use farm_proto::v1;
 use farm_supervisor::verdict;
 use farm_telemetry::journal::now_ms;
 use futures::future::join_all;
 
 use super::TieBreaker;
+use super::decide::link_to;
 
 /// One packet may be lost.
 const DAMPING: Damping = Damping { rise: 1, fall: 2 };
 
 /// The health of each router.
 #[derive(Debug, Default)]
-pub struct Routers(Mutex<BTreeMap<IpAddr, Resource>>);
+pub struct Routers {
+    health: Mutex<BTreeMap<IpAddr, Resource>>,
+    is_one_replaced: AtomicBool,
+}
 
 impl Routers {
     /// The routers that do not answer.
@@ -44,6 +50,12 @@ impl Routers {
         let all = self.lock();
         let back = all.values().filter(|found| found.health() == Health::Up).map(Resource::since);
         back.max().unwrap_or_default()
+    }
+
+    /// Whether a router in use had another MAC address than the pinned one at its last ping. It answers pings, but no claims.
+    #[must_use]
+    pub fn is_one_replaced(&self) -> bool {
+        self.is_one_replaced.load(Ordering::Relaxed)
     }
 
     /// Forgets all but `routers`.
@@ -68,7 +80,7 @@ impl Routers {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, Resource>> {
         // Every change is one step, so a panic cannot leave the map inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -76,6 +88,12 @@ impl Routers {
 const PING_EVERY: Duration = Duration::from_secs(5);
 /// A router on the link answers at once.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+/// Whether the kernel has learned another MAC address for `router`. The pings keep its entry current.
+async fn is_replaced((router, pinned): (IpAddr, Mac)) -> bool {
+    let (Ok(netlink), Ok((ifindex, _))) = (Netlink::open(), link_to(router).await) else { return false };
+    matches!(neighbour::lookup(&netlink, ifindex, router).await, Ok(Some(found)) if found.mac != pinned)
+}
 
 impl TieBreaker {
     /// Pings the routers periodically, while they would decide between this node and another one. Ends with Raft.
@@ -95,6 +113,9 @@ impl TieBreaker {
                 state.state.tie_break.iter().flat_map(|t| t.routers.keys().copied()).collect();
             self.routers.keep(&routers);
             join_all(routers.into_iter().map(|router| self.ping_router(router))).await;
+            let pinned = state.state.tie_break.iter().flat_map(TieBreak::fit);
+            let replaced = join_all(Vec::from_iter(pinned).into_iter().map(is_replaced)).await;
+            self.routers.is_one_replaced.store(replaced.contains(&true), Ordering::Relaxed);
             tokio::time::sleep(PING_EVERY).await;
         }
     }

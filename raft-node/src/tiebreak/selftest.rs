@@ -28,6 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::TieBreaker;
 use super::decide::{link_to, place};
+use super::routers::Routers;
 use super::watch::{Router, TieBreakWatch};
 
 /// Timeout for resolving an address. A router on the link answers at once.
@@ -44,7 +45,7 @@ const PINGS: u64 = 4;
 const PING_EVERY: Duration = Duration::from_millis(20);
 /// How long to wait for an answer after the last ping.
 const ANSWER_WITHIN: Duration = Duration::from_millis(100);
-/// How often the self-test runs: routers are replaced without notice.
+/// How often the self-test runs: routers are reconfigured without notice.
 const TEST_EVERY: Duration = Duration::from_hours(24);
 /// Interval between checks whether a self-test is due.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -396,7 +397,7 @@ impl TieBreaker {
             }
             if let Some((leadership, _)) = led.filter(|(_, since)| since.elapsed() >= SETTLED)
                 && let Some(servers) = self.present_servers(state)
-                && let Some(due) = due(state, &servers, self.routers.last_back(), retry)
+                && let Some(due) = due(state, &servers, &self.routers, retry)
             {
                 retry = retry.saturating_mul(2);
                 self.run_self_test(due.untested(), state.profile, &servers, leadership).await;
@@ -418,18 +419,19 @@ fn longest_retry(last: &SelfTest) -> Option<Duration> {
     }
 }
 
-/// The tie-break, if a self-test with `servers` is due. `back` is when a router last became reachable. This uses the
-/// wall clock: if that is set, a test runs early or late, but never in a loop.
+/// The tie-break, if a self-test with `servers` is due. This uses the wall clock:
+/// if that is set, a test runs early or late, but never in a loop.
 fn due<'a>(
     state: &'a ClusterState,
     servers: &[NodeId],
-    back: UnixTime,
+    routers: &Routers,
     retry: Duration,
 ) -> Option<&'a TieBreak> {
     let tie_break = state.tie_break.as_ref().filter(|t| t.kind == Kind::Exclusive)?;
-    let now = UnixTime(now_ms());
+    let (now, back) = (UnixTime(now_ms()), routers.last_back());
     let is_due = tie_break.rehearsed.as_ref().is_none_or(|last| {
-        let pause = longest_retry(last).map_or(TEST_EVERY, |longest| retry.min(longest));
+        let longest = longest_retry(last).or_else(|| routers.is_one_replaced().then_some(AFTER_UNFIT));
+        let pause = longest.map_or(TEST_EVERY, |longest| retry.min(longest));
         let other = last.profile != state.profile || servers.iter().any(|id| !last.nodes.contains(id));
         let recovered = pause < TEST_EVERY && last.at < back && back <= now;
         other || last.again || recovered || u128::from(now.0.abs_diff(last.at.0)) > pause.as_millis()

@@ -141,6 +141,32 @@ fn a_router_that_is_silent_is_told_before_it_is_needed() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn a_router_that_was_replaced_is_told_before_it_is_needed() -> Result<()> {
+    let farm = up("tie-new", Mode::Directed)?;
+    await_pair(&farm)?;
+    let link = Network::Lan.interface();
+    farm.namespace(Place::Router).ip(&format!("link set {link} address 02:00:00:00:77:01\n"))?;
+    let is_told = |s: &Status| s.conditions.iter().any(|c| c.cause.contains("02:00:00:00:77:01 answers for"));
+    // The kernel trusts the previous address for up to 45 s.
+    farm.await_status(ONE, "it names the new router", LIMIT + Duration::from_secs(60), is_told)?;
+    farm.set_tie_break()?;
+    await_pair(&farm).map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
+fn two_servers_without_a_third_vote_are_told_to_add_one() -> Result<()> {
+    let farm = Farm::of("tie-advice", 2, |spec| spec)?;
+    let screen = farm.farmctl(ONE, &["status"])?;
+    ensure!(screen.contains("recommended: farmctl cluster check (without a witness"), "{screen}");
+    farm.set_tie_break()?;
+    let screen = farm.farmctl(ONE, &["status"])?;
+    ensure!(!screen.contains("without a witness"), "{screen}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
 fn over_a_plain_tie_break_a_survivor_goes_on_and_of_two_survivors_one_joins_anew() -> Result<()> {
     let farm = Farm::of("tie-plain", 2, |spec| spec.mode(Mode::Flood))?;
     farm.farmctl(ONE, &["cluster", "tie-break", "plain", ROUTER])?;
