@@ -136,7 +136,10 @@ impl EffectContext {
         let snapshot = self.raft.state().borrow().clone();
         let (state, node) = (&snapshot.state, notice.node());
         let name = state.name_of(node);
-        self.journal.note_about(notice.code(), &name, notice.text(&name), "");
+        // A leader misses its own renewals while it has no lease, which has events of its own.
+        if node != self.me || !matches!(notice, Notice::NodeSilent { .. } | Notice::NodeHeard { .. }) {
+            self.journal.note_about(notice.code(), &name, notice.text(&name), "");
+        }
         // No Move is announced for a server without buckets, or for one that still has its lease. But hosts may have sent
         // their packets through it.
         let is_unannounced =

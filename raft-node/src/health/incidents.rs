@@ -1,6 +1,7 @@
 //! Writes this node's record of incidents, and reads those of all nodes for `farmctl why` and the status.
 
 mod list;
+mod overruled;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -205,6 +206,7 @@ impl Records {
             complete_since = oldest.map_or(0, |event| event.time_unix_ms).max(complete_since);
             journals.push((node, answer.events));
         }
+        overruled::remove_lost_histories(&mut journals, &snapshot.state);
         let merged = MergedEvents::of(journals, health.cluster.me());
         Self { merged, silent: snapshot.state.names(&silent), unrecorded, complete_since }
     }

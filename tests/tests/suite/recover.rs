@@ -75,6 +75,11 @@ fn one_of_three_goes_on_alone_and_the_others_join_anew() -> Result<()> {
     let shares = farm.status(THREE)?;
     let (half, whole) = (shares.buckets("web", TWO), shares.buckets("web", THREE));
     ensure!(half * 2 <= whole + 2 && whole <= half * 2 + 2, "node2 has its weight again: {half} and {whole}");
+    // The two were a majority of the previous generation, in which node1 seemed to have failed.
+    for about in ["", "node1"] {
+        let told = farm.farmctl(TWO, &["why", about])?;
+        ensure!(!told.contains("node1 does not respond") && !told.contains("to node1 waited"), "{told}");
+    }
     load.upheld(ONE).map(drop)
 }
 
