@@ -279,7 +279,7 @@ fn bars(
     (entry, module): &(&v1::ModuleStatus, &v1::Module),
     width: usize,
 ) -> Vec<Span<'static>> {
-    if module.services.is_empty() {
+    if module.services.is_empty() || screen::has_no_quorum(cluster) {
         return vec![Span::raw("-")];
     }
     let names = Names::of(cluster);

@@ -143,7 +143,13 @@ pub(super) fn open_shares<'a>(
     // The last server is still up while its stop script runs.
     let name = status.module.as_ref().map(|module| &module.name);
     let is_served = !cluster.conditions.iter().any(|c| c.code == "not_served" && Some(&c.resource) == name);
+    let is_served = is_served && !has_no_quorum(cluster);
     status.shares.iter().filter(move |share| is_served && !closed(share.node) && !is_down(share.node))
+}
+
+/// Whether the node that has answered has neither a leader nor a lease.
+pub(super) fn has_no_quorum(cluster: &v1::StatusResponse) -> bool {
+    ["no_leader", "no_lease"].iter().all(|code| cluster.conditions.iter().any(|c| c.code == *code))
 }
 
 /// The state of a module, and its level.
@@ -160,6 +166,8 @@ pub(super) fn module_state(
     let worst = status.lives.iter().map(life_level).max().unwrap_or(Level::Green);
     let has_fault = cluster.conditions.iter().any(|found| found.resource == module.name && !found.passing);
     match (application, served) {
+        // Other nodes may have a quorum, so it is unknown whether the module is served.
+        _ if !module.services.is_empty() && has_no_quorum(cluster) => (Level::Red, "no quorum".into()),
         (_, false) if owned > 0 => (Level::Red, format!("{} not served", percent(BUCKETS - owned))),
         (true, _) if up == 0 && status.lives.iter().all(|l| l.place() == Place::Stop && !l.failed) => {
             (Level::Yellow, "stopped".into())

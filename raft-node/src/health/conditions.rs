@@ -181,14 +181,21 @@ fn lost_address(health: &Health, state: &ClusterState) -> Option<v1::Condition> 
     Some(condition(ConditionCode::AddressMissing, &health.name, cause, "ip -brief address"))
 }
 
+/// The leader, unless this node has lost its quorum. Raft remembers the last leader while no other one can be elected.
+pub(super) fn leader(health: &Health) -> Option<NodeId> {
+    let role = health.cluster.role();
+    let is_lost = role.voters.contains(&health.cluster.me())
+        && !health.lease.is_valid()
+        && !missing_voters(health).is_empty();
+    role.leader.filter(|_| !is_lost)
+}
+
 /// The `no_leader` condition. It names the missing voters if they are known; otherwise an election is running.
 fn leaderless(health: &Health) -> Option<v1::Condition> {
-    let (role, missing) = (health.cluster.role(), missing_voters(health));
-    // Raft remembers the last leader while no other one can be elected.
-    let lost = role.voters.contains(&health.cluster.me()) && !missing.is_empty() && !health.lease.is_valid();
-    if role.leader.is_some() && !lost {
+    if leader(health).is_some() {
         return None;
     }
+    let (role, missing) = (health.cluster.role(), missing_voters(health));
     let (cause, next) = if missing.is_empty() {
         (no_leader().observed(), "farmctl node list".into())
     } else {

@@ -24,6 +24,7 @@ use std::time::Duration;
 pub(crate) use applications::{failing_servers, service_findings, service_obstacle};
 use conditions::ConditionHistory;
 use farm_consensus::{Cluster, Peers};
+use farm_core::id::NodeId;
 use farm_core::observation::EarlierOwners;
 use farm_lease::LeaseHandle;
 use farm_proto::v1;
@@ -75,6 +76,12 @@ impl Health {
     #[must_use]
     pub fn conditions(&self) -> Vec<v1::Condition> {
         conditions::conditions(self)
+    }
+
+    /// The leader that is shown; `None` during the condition `no_leader`.
+    #[must_use]
+    pub fn leader(&self) -> Option<NodeId> {
+        conditions::leader(self)
     }
 
     /// What would make the farm safer.

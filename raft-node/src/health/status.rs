@@ -46,7 +46,7 @@ pub(super) async fn of(health: &Health) -> (v1::StatusResponse, NodeReports) {
         profile: state.profile.to_wire(),
         feature_level: state.level.0,
         term: role.term,
-        leader: role.leader.map_or(0, |l| l.0),
+        leader: health.leader().map_or(0, |l| l.0),
         answered_by: health.cluster.me().0,
         commit_index: snapshot.last_applied.index,
         nodes: state

@@ -162,7 +162,7 @@ impl MemberSample {
             raft: Raft {
                 term: role.term,
                 applied: snapshot.last_applied.index,
-                leader: role.leader.map_or(0, |leader| leader.0),
+                leader: handles.health.leader().map_or(0, |leader| leader.0),
                 leads: role.leader == Some(handles.cluster.me()),
                 votes: role.voters.contains(&handles.cluster.me()),
             },

@@ -158,6 +158,23 @@ fn the_death_of_the_node_that_speaks_is_told_by_the_next() -> Result<()> {
 
 #[test]
 #[ignore = "slow"]
+fn a_follower_that_is_left_alone_tells_of_the_outage() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let (farm, mail) = telling("notify-alone", directory.path(), &[OPS])?;
+    mail.begin(&farm)?;
+    let led = farm.leader()?;
+    let [left, other] = farm.others(led)[..] else { anyhow::bail!("three nodes") };
+    // The leader goes last, so that there is no election.
+    [other, led].into_iter().try_for_each(|node| farm.kill_farmd(node))?;
+    let is_told = || Ok(mail.taken().iter().any(|mail| mail.contains("no_leader")).then_some(()));
+    shell::await_value("a mail says that there is no leader", LIMIT, is_told)?;
+    let screen = farm.farmctl(left, &["status"])?;
+    ensure!(screen.contains("leader none") && screen.contains("  no quorum  "), "{screen}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
 fn what_could_not_be_delivered_comes_when_the_server_is_back() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let (farm, mail) = telling("notify-again", directory.path(), &[PAGER, OPS])?;

@@ -104,7 +104,7 @@ impl Notifier {
             if config.channels.is_empty() {
                 continue;
             }
-            let is_sender = self.cluster.role().leader.is_none_or(|leader| leader == self.cluster.me());
+            let is_sender = self.is_sender().await;
             let open = self.open(is_sender, config.yellow).await;
             if is_sender {
                 if !was_sender {
@@ -127,6 +127,14 @@ impl Notifier {
             }
             self.told.set_open(notices.told().cloned().collect());
         }
+    }
+
+    /// Whether this node leads, or no leader can send for it. Raft remembers the last leader while no other one can be elected.
+    async fn is_sender(&self) -> bool {
+        let Some(leader) = self.cluster.role().leader.filter(|leader| *leader != self.cluster.me()) else {
+            return true;
+        };
+        !self.health.lease.is_valid() && self.peers.look(leader).await.is_none()
     }
 
     /// The cluster's open conditions. A node that is not the sender needs them only to clear those that it reported earlier.
