@@ -7,7 +7,7 @@ use farm_core::code::EventCode;
 use farm_core::command::{Body, Command};
 use farm_core::id::NodeId;
 use farm_core::mirror::Pair;
-use farm_core::model::{Module, ModuleName, Outline, Readiness, Revision, Role, VirtualIp};
+use farm_core::model::{Module, ModuleName, Node, Outline, Readiness, Revision, Role, VirtualIp};
 use farm_core::state::ClusterState;
 use farm_core::{Problem, fact};
 use farm_host::syntax::{is_python, mistake};
@@ -528,8 +528,9 @@ pub(super) fn controlled_nodes(
         }
         mirror.pair.require(name, node).map_err(|p| refuse::refused(&p))?;
     } else if node.is_empty() {
-        // A witness runs no application.
-        nodes.retain(|id| snapshot.state.nodes.get(id).is_some_and(|node| node.role == Role::Server));
+        // A witness runs no application. A node without an address is only a name from a restored backup.
+        let can_run = |node: &Node| node.role == Role::Server && !node.addresses.is_empty();
+        nodes.retain(|id| snapshot.state.nodes.get(id).is_some_and(can_run));
     }
     Ok(nodes)
 }

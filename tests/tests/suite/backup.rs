@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use farm_lab::app::App;
 use farm_lab::{Mode, Place, Status, WEB_MODULE, shell};
 use farm_tests::farm::{Farm, LIMIT, Service, farmctl_problem};
 use farm_tests::load::Load;
@@ -82,6 +83,9 @@ fn fresh_machines_with_other_addresses_serve_what_the_old_ones_served() -> Resul
         farm.start_farmd(node)?;
     }
     farm.await_owned_by(&[ONE])?;
+    // The servers that are awaited are not asked.
+    App::light("job")?.apply(&farm, ONE)?;
+    farm.farmctl(ONE, &["module", "start", "job", "--wait"])?;
     for node in [TWO, THREE] {
         farm.join_with(node, &farm.invite(ONE, false)?)?;
         planted::await_readable(&farm, node, PASSWORD)?;
