@@ -42,7 +42,7 @@ pub enum Token {
     List,
     /// Revoke a token
     Revoke {
-        /// The name of the token
+        /// The name or the value of the token
         name: String,
     },
 }
@@ -68,7 +68,9 @@ pub(crate) async fn run(command: Token, global: &Global, out: &mut Output<'_>) -
         Token::Revoke { name } => {
             let request = v1::TokenRevokeRequest { name: name.clone() };
             let answer = daemon.call(ORDINARY, async |mut c| c.token_revoke(request).await).await?;
-            done(out, &answer, &format!("the token {name} was revoked"))
+            // A value is secret.
+            let token = if name.contains("farm_") { "the token".into() } else { format!("the token {name}") };
+            done(out, &answer, &format!("{token} was revoked"))
         }
     }
 }

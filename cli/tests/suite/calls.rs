@@ -554,6 +554,7 @@ async fn commands_about_access_send_what_was_typed() {
         ("user role ann Administrator", "ann now has the role admin", "role: Admin, password: None"),
         ("user remove ann", "ann was removed", "UserRemoveRequest { name: \"ann\" }"),
         ("token create ci --role control --expires 2D", "\n", "role: Control, valid_ms: 172800000"),
+        ("token revoke farm_a2", "the token was revoked", "TokenRevokeRequest { name: \"farm_a2\" }"),
         ("token revoke ci", "ci was revoked", "TokenRevokeRequest { name: \"ci\" }"),
         ("access open", "the farm is open", "open: true"),
         ("access close", "the farm is closed", "open: false"),

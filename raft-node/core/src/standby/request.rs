@@ -36,9 +36,10 @@ impl ClusterState {
         let module = self.modules.get(name).ok_or_else(|| unknown_module(name))?;
         let others = self.nodes.values().filter(|node| Some(node.id) != module.incumbent());
         let fit = others.filter(|node| self.may_take_over(node, module) && !unfit.contains(node.id));
-        let to = module
-            .choose(fit.map(|node| node.id))
-            .ok_or_else(|| self.not_ready((name, module), unfit, |id| Some(id) != module.incumbent()))?;
+        let to = module.choose(fit.map(|node| node.id)).ok_or_else(|| {
+            let fact = fact!("standby_not_ready", "no server is ready to take over {name}", name);
+            self.not_ready(fact, (name, module), unfit, |id| Some(id) != module.incumbent())
+        })?;
         Ok((to, Command::any(StandbyEntry::Request(to).of(name))))
     }
 
@@ -50,18 +51,24 @@ impl ClusterState {
         let module = self.modules.get(name).ok_or_else(|| unknown_module(name))?;
         let is_fit = self.nodes.get(&node).is_some_and(|node| self.may_take_over(node, module));
         if !is_fit || unfit.contains(node) {
-            return Err(self.not_ready((name, module), unfit, |id| id == node));
+            let fact = fact!(
+                "standby_node_not_ready",
+                "{node} is not ready to take over {name}",
+                node = self.name_of(node),
+                name
+            );
+            return Err(self.not_ready(fact, (name, module), unfit, |id| id == node));
         }
         Ok(Command::any(StandbyEntry::Request(node).of(name)))
     }
 
     fn not_ready(
         &self,
+        fact: Fact,
         (name, module): (&ModuleName, &Module),
         unfit: &Unfit,
         is_meant: impl Fn(NodeId) -> bool,
     ) -> Problem {
-        let fact = fact!("standby_not_ready", "no server is ready to take over {name}", name);
         if let Some((_, (cause, next))) = unfit.faults.iter().find(|(id, _)| is_meant(**id)) {
             return Problem::new("standby_not_ready", fact.because(cause.clone()), next.clone());
         }
