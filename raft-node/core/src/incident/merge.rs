@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{ALL_CLIENTS, Entry};
 use crate::code::ConditionCode::{AcceptQueueFull, ConnectionsFailing, ConnectionsRetried};
 use crate::code::EventCode::{
-    BucketsMoved, CheckDown, ClientsReset, ContestLost, KeeperFailed, LeaseLost, ModuleOpened,
-    ModuleUnusable, NodeAway, NodeIdle, NodeLeaving, NodeSilent, QuorumLost, Rejoining, ScriptFailed,
+    BucketsActivated, BucketsMoved, CheckDown, ClientsReset, ContestLost, KeeperFailed, LeaseLost,
+    ModuleOpened, ModuleUnusable, NodeAway, NodeIdle, NodeLeaving, NodeSilent, QuorumLost, Rejoining,
+    ScriptFailed, TakenOver,
 };
 use crate::code::{EventCode, EventRow, Part};
 use crate::time::UnixTime;
@@ -18,6 +19,8 @@ pub(super) const QUIET: u64 = 30_000;
 pub(super) const TOGETHER: u64 = 2_000;
 /// P7: the largest error in ms of the recorded start or end of an outage.
 pub(super) const PRECISION: u64 = 1_000;
+/// By this many ms the corrected times of two nodes may differ.
+const CLOCK_ERROR: u64 = 200;
 /// An hour: the longest time from a fault to its condition, for example after four starts that hang.
 pub(super) const REACH: u64 = 3_600_000;
 /// A request or a change is shown with a fault that follows within this many ms.
@@ -149,7 +152,13 @@ pub(super) fn merge<'r>(record: &'r [Entry], live: &'r [Entry]) -> Vec<Incident<
         if let Some(home) = home {
             incidents[home].add(*period);
         } else if is_fault || is_request {
-            incidents.push(Incident { lead: lead(&periods[..position], entry), ..Incident::new(*period) });
+            let mut incident = Incident { lead: lead(&periods[..position], entry), ..Incident::new(*period) };
+            if entry.is(&[QuorumLost, LeaseLost]) {
+                let failover = early_failover(&periods, position);
+                incident.modules.extend(failover.iter().flat_map(|event| &event.also).map(String::as_str));
+                incident.events.splice(..0, failover);
+            }
+            incidents.push(incident);
         }
     }
     let with_quorum: Vec<&Period<'_>> =
@@ -203,9 +212,9 @@ fn periods<'r>(record: &'r [Entry], live: &'r [Entry]) -> Vec<Period<'r>> {
 
 /// A leader that is cut off reports its peers as unreachable, and never reports their return. These reports are wrong if a
 /// node that has kept its quorum reports that leader, or if the log then takes its buckets. Every node has the log,
-/// whereas the reporting node may be down.
+/// whereas the reporting node may be down. Its other reports end when it has a lease again, unless it has continued alone.
 fn without_refuted(mut periods: Vec<Period<'_>>) -> Vec<Period<'_>> {
-    let mut refuted = BTreeSet::new();
+    let (mut refuted, mut ends) = (BTreeSet::new(), BTreeMap::new());
     for lost in periods.iter().filter(|period| period.entry.kind == QuorumLost) {
         let (node, at) = (&lost.entry.node, lost.entry.at.0);
         let until = lost.end.map_or(u64::MAX, |end| end.at.0).min(at + QUIET);
@@ -224,10 +233,35 @@ fn without_refuted(mut periods: Vec<Period<'_>>) -> Vec<Period<'_>> {
         });
         if is_reported || is_replaced {
             refuted.extend(own().map(|report| &report.id));
+        } else if let Some(end) = lost.end.filter(|_| events(TakenOver).next().is_none()) {
+            ends.extend(own().map(|report| (&report.id, end)));
         }
+    }
+    for period in &mut periods {
+        let regained = ends.get(&period.entry.id).copied();
+        period.end = period.end.into_iter().chain(regained).min_by_key(|end| end.at);
     }
     periods.retain(|period| !refuted.contains(&period.entry.id));
     periods
+}
+
+/// The events before `position` of the failover from the node that lost its lease there. The leader moves the buckets before
+/// that lease ends, and its own report of the failure is gone if it was replaced later. A planned move is complete before.
+fn early_failover<'r>(periods: &[Period<'r>], position: usize) -> Vec<&'r Entry> {
+    let lost = periods[position].entry;
+    let is_near = |entry: &&Entry| entry.at.0.abs_diff(lost.at.0) <= TOGETHER;
+    let before = || periods[..position].iter().rev().map(|period| period.entry).take_while(is_near);
+    let after = || periods[position..].iter().map(|period| period.entry).take_while(is_near);
+    let is_move =
+        |entry: &&Entry| entry.kind == BucketsMoved && entry.subjects().any(|name| name == lost.resource);
+    let Some(moved) = before().find(is_move) else { return Vec::new() };
+    let is_activation = |entry: &&Entry| {
+        entry.kind == BucketsActivated && entry.cause == moved.id && entry.at.0 + CLOCK_ERROR >= lost.at.0
+    };
+    match before().find(is_activation) {
+        Some(activated) => vec![moved, activated],
+        None => Vec::from_iter(after().find(is_activation).map(|_| moved)),
+    }
 }
 
 fn lead<'r>(before: &[Period<'r>], first: &Entry) -> Option<&'r Entry> {

@@ -561,6 +561,35 @@ fn the_cause_of_a_cut_is_what_the_quorum_saw() {
 }
 
 #[test]
+fn a_failover_is_no_outage_without_the_record_of_its_leader() {
+    // The activation follows the move after 100 ms. The last move is a planned one.
+    for (moved, is_outage) in [(19_977, false), (19_800, false), (19_000, true)] {
+        let mut journals = Journals::default();
+        journals.add("node1-loses-quorum", 20_000, &[]);
+        journals.add("taken", moved, &["node1", "shop"]);
+        journals.note(29_000, ["node1", "lease_regained", "node1"], "it has a lease again");
+        journals.note(29_000, ["node1", "service_resumed", "shop"], "shop is served again");
+        let answer = journals.answer(&["why", "shop"]);
+        assert_eq!(answer.contains("not served for 9.000 s"), is_outage, "{moved}: {answer}");
+        assert_eq!(answer.contains("waited up to 0.100 s"), !is_outage, "{moved}: {answer}");
+    }
+}
+
+#[test]
+fn the_report_of_a_leader_without_a_quorum_ends_with_that_outage() {
+    let mut journals = Journals::default();
+    journals.add("silent", 980, &["node2", "by", "node1"]);
+    journals.add("node1-loses-quorum", 1_000, &[]);
+    journals.note(11_000, ["node1", "lease_regained", "node1"], "it has a lease again");
+    journals.note(11_000, ["node1", "service_resumed", "shop"], "shop is served again");
+    journals.add("silent", 25_000, &["node2", "by", "node1"]);
+    journals.add("taken", 25_010, &["node2", "shop"]);
+    journals.note(35_000, ["node1", "node_heard", "node2"], "node2 responds again");
+    let answer = journals.answer(&["why", "node2"]);
+    assert!(answer.contains("35s ago") && !answer.contains("not served"), "{answer}");
+}
+
+#[test]
 fn a_move_does_not_hide_an_outage_in_which_no_node_had_a_lease() {
     for moved in [20_400, 40_000] {
         // A further node without a lease, and the time of that. The last one is no elector.
