@@ -8,7 +8,7 @@ use farm_core::id::NodeId;
 use farm_core::model::{Module, ModuleName, Readiness};
 use farm_core::state::{ClusterState, Snapshot};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::Context;
 use crate::keeper::standby::has_successor;
@@ -88,6 +88,7 @@ impl Gate {
                 () = self.until(limit, |s, m| !is_party(m, self.context.cluster.me()) || self.is_last(s, m)) => {}
                 // An overruled node receives no client traffic, so there is nothing to drain.
                 _ = self.context.cluster.overruled() => {}
+                () = self.stays_without_lease() => {}
                 _ = hurry.wait_for(|hurried| *hurried) => {}
             }
         }
@@ -97,6 +98,17 @@ impl Gate {
             m.readiness(me) == Readiness::Closed && (!owns(m, me) || self.is_last(s, m))
         };
         self.until(PUBLISH_TIMEOUT, closed).await;
+    }
+
+    /// Returns when this node has had no lease for [`PUBLISH_TIMEOUT`]. It has no clients then, and may never learn of a move.
+    async fn stays_without_lease(&self) {
+        let mut leased = Instant::now();
+        while leased.elapsed() < PUBLISH_TIMEOUT {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            if self.context.network.has_lease() {
+                leased = Instant::now();
+            }
+        }
     }
 
     /// Stops accepting clients, without waiting for the change to take effect.

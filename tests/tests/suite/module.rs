@@ -435,6 +435,20 @@ fn a_machine_that_goes_down_stops_it_in_order_and_starts_it_with_the_next_boot()
 
 #[test]
 #[ignore = "slow"]
+fn a_server_that_is_cut_off_stops_it_without_waiting_for_a_drain() -> Result<()> {
+    let (farm, app) = running("module-cut", Mode::Directed)?;
+    // At once, while its peers still count as reachable.
+    farm.cut(TWO)?;
+    farm.farmctl(TWO, &["module", "stop", "shop", "--node", "node2"])?;
+    shell::await_value(
+        "it has stopped",
+        LIMIT,
+        || Ok((!app.group(&farm, TWO)?.is_populated()?).then_some(())),
+    )
+}
+
+#[test]
+#[ignore = "slow"]
 fn what_has_failed_alike_everywhere_comes_back_by_itself() -> Result<()> {
     let (farm, app) = running("module-all", Mode::Directed)?;
     app.edit("bin/start_both", |text| text.replace("set -eu", "set -eu\nexit 1"))?;
