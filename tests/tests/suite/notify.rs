@@ -170,7 +170,8 @@ fn a_follower_that_is_left_alone_tells_of_the_outage() -> Result<()> {
     shell::await_value("a mail says that there is no leader", LIMIT, is_told)?;
     let screen = farm.farmctl(left, &["status"])?;
     ensure!(screen.contains("leader none") && screen.contains("  no quorum  "), "{screen}");
-    Ok(())
+    [other, led].into_iter().try_for_each(|node| farm.start_farmd(node).map(drop))?;
+    mail.await_mail("GREEN again").map(drop)
 }
 
 #[test]

@@ -134,6 +134,13 @@ impl Notifier {
         let Some(leader) = self.cluster.role().leader.filter(|leader| *leader != self.cluster.me()) else {
             return true;
         };
+        // No other node observes these conditions, so none would report their end.
+        let is_own = |open: &Open| {
+            ConditionCode::is_among(&open.word, &[ConditionCode::NoLeader, ConditionCode::NoLease])
+        };
+        if self.told.open().iter().any(is_own) {
+            return true;
+        }
         !self.health.lease.is_valid() && self.peers.look(leader).await.is_none()
     }
 
@@ -172,7 +179,9 @@ impl Notifier {
     async fn send(&self, notices: &mut Notices, message: &Message, retries: &mut Vec<MailRetry>) {
         let cluster = self.cluster.snapshot().state.name.clone();
         let about = message.new.first().or(message.over.first()).or(message.passed.first());
-        let about = about.map(|open| open.resource.clone()).unwrap_or_default();
+        // The incident of a quorum loss is about nodes and modules.
+        let about =
+            about.map(|open| open.resource.clone()).filter(|name| name != "cluster").unwrap_or_default();
         let story = self.health.why(v1::WhyRequest { about, at_ms: 0 }).await.lines;
         let subject = message.subject(&cluster);
         let body = message.body(&self.name, &story) + &self.console_links().await;
