@@ -65,12 +65,15 @@ fn answer(farm: &Farm, node: Place, args: &[&str]) -> Result<Value> {
     serde_json::from_slice(&output.stdout).with_context(|| format!("{args:?}: {output:?}"))
 }
 
-/// Waits until `farmctl` says what the release said.
-fn says_the_same(farm: &Farm, release: &Path, file: &str, args: &[&str]) -> Result<()> {
-    let before: Value = serde_json::from_str(&read_to_string(release.join(file))?)?;
+fn said(release: &Path, file: &str) -> Result<Value> {
+    Ok(serde_json::from_str(&read_to_string(release.join(file))?)?)
+}
+
+/// Waits until `farmctl` says what the release said `before`.
+fn says_the_same(farm: &Farm, before: &Value, args: &[&str]) -> Result<()> {
     let mut differs = None;
-    let same = shell::await_value(file, LIMIT, || {
-        differs = difference(&before, &answer(farm, ONE, args)?);
+    let same = shell::await_value("the answer of the release", LIMIT, || {
+        differs = difference(before, &answer(farm, ONE, args)?);
         Ok(differs.is_none().then_some(()))
     });
     same.with_context(|| format!("{args:?}{}", differs.unwrap_or_default()))
@@ -115,12 +118,18 @@ fn servers_go_on_with_what_a_release_stored() -> Result<()> {
             farm.spawn_farmd(node)?;
         }
         ALL.iter().try_for_each(|node| farm.await_farmd(*node))?;
-        says_the_same(&farm, &release, "status.json", &["cluster", "status", "--json"])?;
-        says_the_same(&farm, &release, "nodes.json", &["node", "list", "--json"])?;
-        says_the_same(&farm, &release, "services.json", &["service", "list", "--json"])?;
-        says_the_same(&farm, &release, "module-shop.json", &["module", "show", "shop", "--json"])?;
-        let status: Value = serde_json::from_str(&read_to_string(release.join("status.json"))?)?;
+        let mut status = said(&release, "status.json")?;
         let level = status["feature_level"].as_u64().context("the status has no feature level")?;
+        // With the data of an earlier level, these servers are a farm whose upgrade is not finished.
+        if level < LEVEL.into()
+            && let Some(Value::Array(advice)) = status.get_mut("recommendations")
+        {
+            advice.insert(0, serde_json::json!({"code": "upgrade_unfinished"}));
+        }
+        says_the_same(&farm, &status, &["cluster", "status", "--json"])?;
+        says_the_same(&farm, &said(&release, "nodes.json")?, &["node", "list", "--json"])?;
+        says_the_same(&farm, &said(&release, "services.json")?, &["service", "list", "--json"])?;
+        says_the_same(&farm, &said(&release, "module-shop.json")?, &["module", "show", "shop", "--json"])?;
         ensure!(u64::from(farm.status(ONE)?.feature_level) == level, "the level rose by itself");
         if level < LEVEL.into() {
             finalizes(&farm, level)?;
@@ -184,8 +193,8 @@ fn a_fresh_server_restores_the_backup_of_a_release() -> Result<()> {
         ensure!(restored.status.success(), "{restored:?}");
         farm.start_nginx(ONE)?;
         farm.start_farmd(ONE)?;
-        says_the_same(&farm, &release, "services.json", &["service", "list", "--json"])?;
-        let before: Value = serde_json::from_str(&read_to_string(release.join("module-shop.json"))?)?;
+        says_the_same(&farm, &said(&release, "services.json")?, &["service", "list", "--json"])?;
+        let before = said(&release, "module-shop.json")?;
         let now = answer(&farm, ONE, &["module", "show", "shop", "--json"])?;
         for setting in ["vips", "services", "drain_ms", "kind"] {
             let differs = difference(&before["module"][setting], &now["module"][setting]);
