@@ -33,7 +33,6 @@ use crate::exit::Exit;
 use crate::output::Output;
 
 /// The program.
-#[must_use]
 pub fn main() -> ExitCode {
     let args: Vec<OsString> = std::env::args_os().collect();
     let cli = match args::parse(args.clone()) {

@@ -117,7 +117,6 @@ struct Applog {
 }
 
 /// Reads the arguments and runs the daemon.
-#[must_use]
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
     // Manual pages are for every user, and a package manager would inherit the umask.

@@ -180,7 +180,7 @@ impl Node {
     }
 
     fn run(&mut self) {
-        self.renewal = Some(self.clock).filter(|_| !self.alone);
+        self.renewal = (!self.alone).then_some(self.clock);
         let acts = self.decider.tick(self.clock, true);
         self.carry_out(&acts);
     }

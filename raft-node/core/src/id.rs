@@ -20,23 +20,28 @@ macro_rules! number {
 
 number!(
     /// A member of the cluster: its Raft id, the log index of the entry that admitted it, never reused.
-    NodeId(u64), "n"
+    NodeId(u64),
+    "n"
 );
 number!(
     /// Number of one committed assignment of the whole cluster; only grows.
-    Epoch(u64), "e"
+    Epoch(u64),
+    "e"
 );
 number!(
     /// Hash class of clients, `0..BUCKETS`.
-    Bucket(u16), "b"
+    Bucket(u16),
+    "b"
 );
 number!(
     /// Counter of renewals within one incarnation of a daemon.
-    Seq(u64), "s"
+    Seq(u64),
+    "s"
 );
 number!(
     /// Version of the rules that the members share.
-    FeatureLevel(u32), "f"
+    FeatureLevel(u32),
+    "f"
 );
 
 impl FeatureLevel {

@@ -238,7 +238,7 @@ fn read_end(file: &Path, most: u64) -> io::Result<End> {
     let mut file = File::open(file)?;
     let metadata = file.metadata()?;
     let skipped = metadata.len().saturating_sub(most);
-    let mut before = [b'\n'];
+    let mut before = *b"\n";
     if let Some(at) = skipped.checked_sub(1) {
         file.seek(SeekFrom::Start(at))?;
         file.read_exact(&mut before)?;

@@ -160,7 +160,7 @@ fn damage(directory: &Path) -> Result<usize> {
         let mut bytes = std::fs::read(&path)?;
         if bytes.len() > 1 << 20 {
             // Room that the store keeps for a full disk, without content.
-            bytes.truncate(0);
+            bytes.clear();
         }
         let flips = bytes.iter_mut().skip(EVERY / 2).step_by(EVERY).filter(|byte| **byte != 0);
         let before = flipped;

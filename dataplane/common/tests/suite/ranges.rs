@@ -26,7 +26,7 @@ proptest! {
     ) {
         let bounds: Vec<u16> = bounds.into_iter().collect();
         let ranges: Vec<_> =
-            bounds.chunks_exact(2).enumerate().map(|(i, pair)| (i % 2, [6u8, 17][i / 2 % 2], pair[0], pair[1])).collect();
+            bounds.as_chunks::<2>().0.iter().enumerate().map(|(i, pair)| (i % 2, [6u8, 17][i / 2 % 2], pair[0], pair[1])).collect();
         let mut builder = SlotBuilder::new(1, 1, 1, [0; 2]).unwrap();
         let ids = [0, 1].map(|vip| builder.vip(address(vip), 0, 0, Mode::Directed, [0; 6]).unwrap());
         for (vip, protocol, first, last) in &ranges {

@@ -133,7 +133,7 @@ fn wins_by_late_answers() -> bool {
         if matches!(decider.phase(), Phase::Spent { .. }) {
             return false;
         }
-        under_way.extend(Some(now).filter(|_| !acts.is_empty() && now < begin + 150));
+        under_way.extend((!acts.is_empty() && now < begin + 150).then_some(now));
     }
     unreachable!("a contest ends")
 }

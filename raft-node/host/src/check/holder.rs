@@ -121,7 +121,7 @@ fn address(text: &str) -> Option<IpAddr> {
         return Some(word(0)?.into());
     }
     let mut bytes = [0; 16];
-    for (at, part) in bytes.chunks_exact_mut(4).enumerate() {
+    for (at, part) in bytes.as_chunks_mut::<4>().0.iter_mut().enumerate() {
         part.copy_from_slice(&word(at * 8)?);
     }
     Some(bytes.into())

@@ -50,7 +50,7 @@ fn option<'l>(word: &Word<'l>, options: &[&str]) -> Option<&'l str> {
         None if !is_grouped => return None,
         _ => word.next_arguments().unwrap_or(word.after.trim_start_matches('=')),
     };
-    Some(word.argument(rest)).filter(|_| !rest.starts_with('-'))
+    (!rest.starts_with('-')).then(|| word.argument(rest))
 }
 
 /// PEM (RFC 7468), also with escaped line ends in a JSON string.

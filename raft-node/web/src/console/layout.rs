@@ -179,7 +179,7 @@ pub(super) fn login_again(visit: &Visit, problem: &Problem) -> Page {
     let kept = visit.form.pairs().filter(|(name, _)| !name.starts_with(LOGIN_PREFIX) && !is_password(name));
     let form = html! {
         p { (t.input_kept()) }
-        (ui::problem(visit.language, Some(problem).filter(|_| !user.is_empty())))
+        (ui::problem(visit.language, (!user.is_empty()).then_some(problem)))
         form.stack method="post" action=(visit.here()) {
             @for (name, value) in kept { (ui::hidden(name, value)) }
             (login_fields(visit.language, LOGIN_PREFIX, &user))

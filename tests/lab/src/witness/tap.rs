@@ -202,7 +202,7 @@ fn taps(lab: &Lab, vips: &[IpAddr]) -> Result<Vec<Tap>> {
 fn open(lab: &Lab, inside: Place, names: Vec<(String, Place)>, side: Side, vips: &[IpAddr]) -> Result<Tap> {
     let is_routed = lab.spec().mode == Mode::Routed;
     let filter = filter(vips, is_routed && side == Side::Cable);
-    let routed = Some(inside).filter(|_| is_routed && side == Side::Machine);
+    let routed = (is_routed && side == Side::Machine).then_some(inside);
     lab.namespace(inside).run(|| {
         let index =
             |name: &str| nix::net::if_::if_nametoindex(name).with_context(|| format!("{name} of {inside}"));
