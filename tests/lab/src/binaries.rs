@@ -1,7 +1,7 @@
 //! Locates Farm's binaries.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, bail};
@@ -9,14 +9,16 @@ use anyhow::{Result, bail};
 /// The environment variable that names the directory of the programs.
 pub const BIN_DIR: &str = "FARM_BIN_DIR";
 
-/// Directories that are searched, best first: the named one, the one of this program (of a test: above it),
+/// Directories that are searched, best first: the named one, the one of this program (of a test: that of its profile),
 /// the build directory of the current tree.
 fn directories() -> Vec<PathBuf> {
     if let Some(named) = std::env::var_os(BIN_DIR) {
         return vec![named.into()];
     }
     let own = std::env::current_exe().unwrap_or_default();
-    let mut found: Vec<PathBuf> = own.ancestors().skip(1).take(2).map(PathBuf::from).collect();
+    // Cargo puts a test in PROFILE/build/PACKAGE/HASH/out.
+    let profile = own.ancestors().nth(4).filter(|dir| dir.ends_with("build")).and_then(Path::parent);
+    let mut found: Vec<PathBuf> = own.parent().into_iter().chain(profile).map(PathBuf::from).collect();
     found.extend(["target/debug", "target/release"].map(PathBuf::from));
     found
 }
