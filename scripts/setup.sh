@@ -25,7 +25,7 @@ BENCH=("${DEMO[@]}" ethtool bpftool iptables keepalived haproxy wrk bird2)
 # A Rust compiler whose `core` can be built for BPF, and the LLVM that bpf-linker links.
 FILTER=("${BUILD[@]}" rustc-web rust-web-src cargo-web llvm-22 llvm-22-dev libllvm22)
 BPF_LINKER_VERSION=0.13.0
-CARGO_DENY_VERSION=0.22.2
+CARGO_DENY_VERSION=0.22.3
 CARGO_DEB_VERSION=3.8.0
 CARGO_GENERATE_RPM_VERSION=0.21.1
 CARGO_CYCLONEDX_VERSION=0.5.10
@@ -42,7 +42,7 @@ need_root() {
 
 need_rust() {
     export PATH="$PATH:$HOME/.cargo/bin"
-    command -v cargo >/dev/null || die "cargo is missing. Install Rust 1.95 or newer from https://rustup.rs, then run this again."
+    command -v cargo >/dev/null || die "cargo is missing. Install Rust 1.100 or newer from https://rustup.rs, then run this again."
 }
 
 # Prints the packages of "$@" that are not installed.

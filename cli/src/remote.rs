@@ -84,6 +84,7 @@ impl Tls {
             (None, Some(_)) => roots(rustls_native_certs::load_native_certs().certs),
             (None, None) => return Ok(None),
         };
+        #[expect(deprecated, reason = "it chooses ring, as the daemon does")]
         let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Some(Self { server, connector: Arc::new(config).into(), bearer }))

@@ -89,7 +89,7 @@ impl Probe {
             let ifindex = if config.ifindex == ifindex { arrival } else { 0 };
             let (mac, vlan) = (config.mac, config.vlan.number());
             let cell = layout::Port { mac, proof: *proof, ifindex, vlan, ..layout::Port::default() };
-            cells.set(u32::from(config.link), Raw(cell), 0).map_err(io::Error::other)
+            cells.set(u32::from(config.link), &Raw(cell), 0).map_err(io::Error::other)
         })
     }
 
@@ -116,8 +116,8 @@ fn context(ifindex: u32, length: usize) -> io::Result<[u8; 24]> {
     let end = u32::try_from(length).map_err(io::Error::other)?;
     let mut context = [0; 24];
     let fields = [0, end, 0, ifindex, 0, 0];
-    for (cell, field) in context.chunks_exact_mut(4).zip(fields) {
-        cell.copy_from_slice(&u32::to_ne_bytes(field));
+    for (cell, field) in context.as_chunks_mut().0.iter_mut().zip(fields) {
+        *cell = u32::to_ne_bytes(field);
     }
     Ok(context)
 }

@@ -4,10 +4,12 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
+use netlink_packet_core::{
+    Emitable, NLM_F_ACK, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload,
+};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage, LinkXdp};
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
+use netlink_sys::{Socket, SocketAddr};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 
 /// The index of `lo` in every network namespace.
@@ -42,7 +44,7 @@ pub(crate) struct Netlink(Socket);
 
 impl Netlink {
     pub(crate) fn open() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_ROUTE)?;
+        let socket = Socket::new(libc::NETLINK_ROUTE)?;
         socket.bind_auto()?;
         socket.connect(&SocketAddr::new(0, 0))?;
         Ok(Self(socket))
@@ -65,7 +67,7 @@ impl Netlink {
         request.header.index = ifindex;
         (request.header.flags, request.header.change_mask) = (LinkFlags::Up, LinkFlags::Up);
         match self.exchange(RouteNetlinkMessage::SetLink(request), NLM_F_ACK)? {
-            NetlinkPayload::Error(error) if error.code.is_some() => Err(error.to_io()),
+            NetlinkPayload::Error(error) if !error.is_ack() => Err(error.to_io()),
             _ => Ok(()),
         }
     }
@@ -76,7 +78,7 @@ impl Netlink {
         request: RouteNetlinkMessage,
         flags: u16,
     ) -> io::Result<NetlinkPayload<RouteNetlinkMessage>> {
-        self.0.send(&encode(request, flags), 0)?;
+        self.0.send(&encode(request, flags)?, 0)?;
         let (answer, _) = self.0.recv_from_full()?;
         Ok(NetlinkMessage::deserialize(&answer).map_err(io::Error::other)?.payload)
     }
@@ -94,14 +96,13 @@ fn absent(error: io::Error) -> io::Result<Option<Interface>> {
     if error.raw_os_error() == Some(libc::ENODEV) { Ok(None) } else { Err(error) }
 }
 
-fn encode(request: RouteNetlinkMessage, flags: u16) -> Vec<u8> {
+fn encode(request: RouteNetlinkMessage, flags: u16) -> io::Result<Vec<u8>> {
     let payload = NetlinkPayload::from(request);
     let mut message = NetlinkMessage::new(NetlinkHeader::default(), payload);
     message.header.flags = NLM_F_REQUEST | flags;
-    message.finalize();
-    let mut bytes = vec![0; message.buffer_len()];
-    message.serialize(&mut bytes);
-    bytes
+    let mut bytes = Vec::new();
+    message.emit(&mut bytes).map_err(io::Error::other)?;
+    Ok(bytes)
 }
 
 fn parse(link: LinkMessage) -> Interface {

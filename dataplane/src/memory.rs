@@ -90,7 +90,7 @@ impl Memory {
             let _ = self.flows.remove(&flow);
         }
         for key in &added {
-            self.elsewhere.insert(Raw(*key), 1, 0).map_err(io::Error::other)?;
+            self.elsewhere.insert(&Raw(*key), &1, 0).map_err(io::Error::other)?;
         }
         for key in listed.difference(&wanted) {
             self.elsewhere.remove(&Raw(*key)).map_err(io::Error::other)?;
@@ -117,7 +117,7 @@ impl Memory {
             let old = self.ports.get(&link, 0).map_err(io::Error::other)?.0;
             let new = Port { remembers: remembers.into(), ..old };
             if old.ifindex != 0 && new != old {
-                self.ports.set(link, Raw(new), 0).map_err(io::Error::other)?;
+                self.ports.set(link, &Raw(new), 0).map_err(io::Error::other)?;
             }
         }
         Ok(())

@@ -45,11 +45,3 @@ fn large_blocks_leave_locked_memory_when_freed() {
     let kept = kept_by(|| (0..2).for_each(|_| drop(black_box(vec![1_u8; 24 * MIB]))));
     assert!(kept < 10, "{kept} MiB");
 }
-
-/// Cargo only warns when an update of openraft leaves the patch unused.
-#[test]
-fn openraft_is_built_without_histogram_tables() {
-    let mut packages = include_str!("../../Cargo.lock").split("\n\n");
-    let original = packages.find(|p| p.contains("name = \"base2histogram\"") && p.contains("source = "));
-    assert_eq!(original, None, "see raft-node/no-histogram");
-}

@@ -128,7 +128,7 @@ fn attach_in(
     let mut modes = modes.iter();
     loop {
         let (kernel_mode, word) = *modes.next().expect("the last mode returns");
-        let attached = program.attach_to_if_index(interface.ifindex, kernel_mode);
+        let attached = program.attach(interface.ifindex, kernel_mode);
         match attached.and_then(|id| program.take_link(id)).map_err(|error| failed(interface, word, error)) {
             Err(error) if modes.len() > 0 => tracing::warn!(%error, "trying the next mode"),
             attached => return attached.map(|link| (link, word)),

@@ -55,7 +55,7 @@ pub(super) fn close_old_table(pins: &PinDir) -> Result<bool, AttachError> {
 pub(super) fn write_identity(object: &mut Object, identity: &Identity) -> Result<(), AttachError> {
     let wrong = |error| AttachError::Map { map: MAP_IDENTITY, error };
     let mut array = Array::<_, Raw<Identity>>::try_from(object.map_mut(MAP_IDENTITY)?).map_err(wrong)?;
-    array.set(0, Raw(*identity), 0).map_err(wrong)
+    array.set(0, &Raw(*identity), 0).map_err(wrong)
 }
 
 /// Describes the links to the program, and returns them with their proofs.
@@ -81,7 +81,7 @@ fn write_port(
     let cell = new.unwrap_or_default();
     // The program may be reading the cell: one that says the same already is left alone.
     if cell != old {
-        cells.set(u32::from(link), Raw(cell), 0)?;
+        cells.set(u32::from(link), &Raw(cell), 0)?;
     }
     Ok(config.map(|config| Port { config: config.clone(), proof: cell.proof }))
 }

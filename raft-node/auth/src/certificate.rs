@@ -10,11 +10,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use farm_core::{Problem, fact};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, SanType};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
+
+use crate::tls::PROVIDER;
 
 pub use self::authority::{Signer, next_authority};
 pub use self::names::ServerNames;
@@ -29,7 +30,7 @@ const SELF_SIGNED_LIFETIME: Duration = DAY.saturating_mul(820);
 /// The settings of a TLS server for the protocols `alpn`. It resumes no session, so it remembers nothing about clients.
 #[must_use]
 pub fn server_config(certificates: Arc<dyn ResolvesServerCert>, alpn: &[&str]) -> ServerConfig {
-    let mut config = ServerConfig::builder_with_provider(default_provider().into())
+    let mut config = ServerConfig::builder_with_provider(PROVIDER.clone())
         .with_safe_default_protocol_versions()
         .expect("ring supports them")
         .with_no_client_auth()
@@ -86,7 +87,7 @@ fn common_name(kind: &str, key: &KeyPair) -> String {
 }
 
 fn certified(certificate: rcgen::Certificate, key: KeyPair) -> Result<CertifiedKey, Problem> {
-    CertifiedKey::from_der(vec![certificate.into()], key.into(), &default_provider()).map_err(failed)
+    CertifiedKey::from_der(vec![certificate.into()], key.into(), &PROVIDER).map_err(failed)
 }
 
 /// Checks `shown` for all `names`, as a client that trusts `trusted` does.
@@ -100,7 +101,7 @@ fn verify(
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted.iter().cloned());
     let now = UnixTime::since_unix_epoch(since_1970(now));
-    let algorithms = default_provider().signature_verification_algorithms.all;
+    let algorithms = PROVIDER.signature_verification_algorithms.all;
     verify_server_cert_signed_by_trust_anchor(&certificate, &roots, &[], now, algorithms)?;
     let dns = names.dns.iter().flat_map(|name| ServerName::try_from(name.as_str()));
     let addresses = names.addresses.iter().map(|ip| ServerName::from(*ip));

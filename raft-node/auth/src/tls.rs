@@ -32,7 +32,9 @@ pub const FIRST_BYTE: u8 = 0x16;
 const PUBLIC_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
 const PRIVATE_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
-static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(ring::default_provider()));
+/// The algorithms of all TLS in the daemon.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, which docs/operate/security.md states")]
+pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(ring::default_provider()));
 
 /// An encrypted connection.
 pub type Stream = TlsStream<TcpStream>;

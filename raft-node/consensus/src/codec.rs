@@ -8,7 +8,7 @@ use farm_core::time::UnixTime;
 use farm_proto::v1;
 use farm_wire::{Wire, WireError};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message;
@@ -162,51 +162,54 @@ impl RaftWire for AppendEntriesRequest<Types> {
     }
 }
 
-impl RaftWire for AppendEntriesResponse<Types> {
-    type Proto = v1::AppendResponse;
+/// Encodes the response to an append. A node accepts all entries or none, and the leader has their ids in its request.
+pub(crate) fn appended_to_wire(answer: &AppendResult<Types>) -> v1::AppendResponse {
+    use v1::append_response::Result as Proto;
+    let result = match answer {
+        Ok(_) => Proto::Success(true),
+        Err(AppendError::Conflict { .. }) => Proto::Conflict(true),
+        Err(AppendError::HigherVote(vote)) => Proto::HigherVote(vote.to_wire()),
+    };
+    v1::AppendResponse { result: Some(result) }
+}
 
-    fn to_wire(&self) -> v1::AppendResponse {
-        use v1::append_response::Result as Proto;
-        let result = match self {
-            Self::Success => Proto::Success(true),
-            Self::PartialSuccess(matched) => {
-                Proto::Partial(v1::PartialSuccess { matched: maybe_to_wire(matched) })
-            }
-            Self::Conflict => Proto::Conflict(true),
-            Self::HigherVote(vote) => Proto::HigherVote(vote.to_wire()),
-        };
-        v1::AppendResponse { result: Some(result) }
-    }
+/// Parses the answer to `asked`.
+pub(crate) fn appended_from_wire(
+    p: v1::AppendResponse,
+    asked: &AppendEntriesRequest<Types>,
+) -> Result<AppendResult<Types>, WireError> {
+    use v1::append_response::Result as Proto;
+    Ok(match p.result.ok_or(WireError::Missing { field: "AppendResponse.result" })? {
+        Proto::Success(_) => Ok(last_of(asked)),
+        Proto::Partial(p) => Ok(maybe(p.matched)?),
+        Proto::Conflict(_) => {
+            let log_id = asked.prev_log_id.ok_or(WireError::Missing { field: "AppendRequest.prev" })?;
+            Err(AppendError::Conflict { log_id, hint: None })
+        }
+        Proto::HigherVote(vote) => Err(AppendError::HigherVote(Vote::from_wire(vote)?)),
+    })
+}
 
-    fn from_wire(p: v1::AppendResponse) -> Result<Self, WireError> {
-        use v1::append_response::Result as Proto;
-        Ok(match p.result.ok_or(WireError::Missing { field: "AppendResponse.result" })? {
-            Proto::Success(_) => Self::Success,
-            Proto::Partial(p) => Self::PartialSuccess(maybe(p.matched)?),
-            Proto::Conflict(_) => Self::Conflict,
-            Proto::HigherVote(vote) => Self::HigherVote(Vote::from_wire(vote)?),
-        })
+/// The last entry that a node has after it accepts `request`.
+pub(crate) fn last_of(request: &AppendEntriesRequest<Types>) -> Option<LogId> {
+    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
+}
+
+/// Encodes a request for a vote or a pre-vote.
+pub(crate) fn candidacy_to_wire(request: &VoteRequest<Types>) -> v1::VoteRequest {
+    v1::VoteRequest {
+        vote: Some(request.vote.to_wire()),
+        last: maybe_to_wire(&request.last_log_id),
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-impl RaftWire for VoteRequest<Types> {
-    type Proto = v1::VoteRequest;
-
-    fn to_wire(&self) -> v1::VoteRequest {
-        v1::VoteRequest {
-            vote: Some(self.vote.to_wire()),
-            last: maybe_to_wire(&self.last_log_id),
-            leadership_transfer: self.leadership_transfer,
-        }
-    }
-
-    fn from_wire(p: v1::VoteRequest) -> Result<Self, WireError> {
-        Ok(Self {
-            vote: required("VoteRequest.vote", p.vote)?,
-            last_log_id: maybe(p.last)?,
-            leadership_transfer: p.leadership_transfer,
-        })
-    }
+/// Parses such a request on a node whose vote is `own`. The message does not name the leader that has authorized a transfer,
+/// but its target campaigns in the next term. So a delayed transfer does not override the lease of a later leader.
+pub(crate) fn candidacy_from_wire(p: v1::VoteRequest, own: Vote) -> Result<VoteRequest<Types>, WireError> {
+    let vote: Vote = required("VoteRequest.vote", p.vote)?;
+    let authorized = p.leadership_transfer && vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
+    Ok(VoteRequest { vote, last_log_id: maybe(p.last)?, leadership_transfer_from: authorized.then_some(own) })
 }
 
 impl RaftWire for VoteResponse<Types> {

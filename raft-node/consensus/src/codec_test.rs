@@ -8,11 +8,14 @@ use farm_core::model::Profile;
 use farm_core::time::UnixTime;
 use farm_wire::WireError;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    VoteRequest, VoteResponse,
 };
 
-use crate::codec::{RaftWire, transfer_from_wire, transfer_to_wire};
+use crate::codec::{
+    RaftWire, appended_from_wire, appended_to_wire, candidacy_from_wire, candidacy_to_wire,
+    transfer_from_wire, transfer_to_wire,
+};
 use crate::types::{
     Endpoint, Entry, LeaderId, LogId, Members, Payload, Proposal, SnapshotMeta, StoredMembers, Types, Vote,
 };
@@ -63,18 +66,45 @@ fn votes_members_and_entries_survive() {
 
 #[test]
 fn requests_and_answers_survive() {
-    assert_round_trip(AppendEntriesResponse::<Types>::Success);
-    assert_round_trip(AppendEntriesResponse::<Types>::Conflict);
-    assert_round_trip(AppendEntriesResponse::<Types>::PartialSuccess(None));
-    assert_round_trip(AppendEntriesResponse::<Types>::PartialSuccess(Some(log_id(1))));
-    assert_round_trip(AppendEntriesResponse::<Types>::HigherVote(vote(true)));
     assert_round_trip(SnapshotResponse::<Types>::new(vote(true)));
-    for leadership_transfer in [false, true] {
-        assert_round_trip(VoteRequest::<Types> { vote: vote(false), last_log_id: None, leadership_transfer });
-    }
     for granted in [false, true] {
         assert_round_trip(VoteResponse::<Types>::new(vote(false), Some(log_id(2)), granted));
     }
+}
+
+#[test]
+fn a_transfer_overrides_only_the_lease_of_the_term_before_it() {
+    let leader = |term| Vote { leader_id: LeaderId { term, node_id: 2 }, committed: true };
+    let request = |from| VoteRequest::<Types> {
+        vote: vote(false),
+        last_log_id: Some(log_id(2)),
+        leadership_transfer_from: from,
+    };
+    let received = |from, own| candidacy_from_wire(candidacy_to_wire(&request(from)), own);
+    assert_eq!(received(Some(leader(3)), leader(3)), Ok(request(Some(leader(3)))));
+    assert_eq!(received(Some(leader(3)), leader(4)), Ok(request(None)));
+    assert_eq!(received(None, leader(3)), Ok(request(None)));
+}
+
+#[test]
+fn the_answers_to_an_append_survive() {
+    let asked = |prev_log_id, entries| AppendEntriesRequest::<Types> {
+        vote: vote(true),
+        prev_log_id,
+        entries,
+        leader_commit: None,
+    };
+    let (prev, conflict) = (Some(log_id(0)), Err(AppendError::Conflict { log_id: log_id(0), hint: None }));
+    for (asked, answer) in [
+        (asked(prev, entries()), Ok(Some(log_id(3)))),
+        (asked(prev, Vec::new()), Ok(prev)),
+        (asked(None, Vec::new()), Ok(None)),
+        (asked(prev, entries()), conflict.clone()),
+        (asked(prev, entries()), Err(AppendError::HigherVote(vote(true)))),
+    ] {
+        assert_eq!(appended_from_wire(appended_to_wire(&answer), &asked), Ok(answer));
+    }
+    assert!(appended_from_wire(appended_to_wire(&conflict), &asked(None, entries())).is_err());
 }
 
 /// openraft's own type cannot be compared, so its parts are.

@@ -1,8 +1,9 @@
 //! Lets late answers to heartbeats count.
 //!
-//! openraft gives up a heartbeat when the next one is due, and a leader without answers refuses all commands. A peer that
-//! always answers a little later would therefore count as dead. With a late answer, openraft overestimates the leader's
-//! lease. That affects only when the leader refuses commands and votes, because Farm reads nothing under that lease.
+//! A heartbeat times out when the next one is due, so that the link leaves a dead network before an election starts. A leader
+//! without answers refuses all commands, so a peer that always answers a little later would count as dead. With a late answer,
+//! openraft overestimates the leader's lease. That affects only when the leader refuses commands and votes, because Farm reads
+//! nothing under that lease.
 
 use std::future::pending;
 use std::time::Duration;

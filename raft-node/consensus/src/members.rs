@@ -141,7 +141,7 @@ impl Handle {
     ///
     /// # Errors
     /// [`MembersError`]. `NotLeader` also if this node leads in another term. `Timeout` if the target did not take
-    /// over: this node then steps down, because it accepts no more writes in its term.
+    /// over: this node then campaigns again, because it accepts no more writes in its term.
     pub async fn transfer(&self, only: Leadership, to: NodeId) -> Result<(), MembersError> {
         if to == self.me() {
             return Ok(());
@@ -158,14 +158,7 @@ impl Handle {
         match seen {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(MembersError::Stopped("it was shut down".to_owned())),
-            Err(_) => {
-                // Do not step down if this node has been re-elected in the meantime.
-                let still = self.role().borrow().leadership == Some(only);
-                if still {
-                    self.step_down(to).await.map_err(stopped)?;
-                }
-                Err(MembersError::Timeout)
-            }
+            Err(_) => Err(MembersError::Timeout),
         }
     }
 

@@ -14,11 +14,11 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
-use crate::codec::{RaftWire, transfer_from_wire};
+use crate::codec::{RaftWire, appended_from_wire, candidacy_to_wire, last_of, transfer_from_wire};
 use crate::dial::Timeouts;
 use crate::gate::Gate;
 use crate::heartbeats::Heartbeats;
@@ -124,10 +124,10 @@ pub(crate) struct PeerNetwork {
     election_links: ElectionLinks,
     durable_index: DurableIndex,
     /// Only on the connection for heartbeats. Elsewhere an answer reports progress, and must belong to its request.
-    heartbeats: Option<Arc<tokio::sync::Mutex<Heartbeats<AppendResult>>>>,
+    heartbeats: Option<Arc<tokio::sync::Mutex<Heartbeats<AppendAnswer>>>>,
 }
 
-type AppendResult = Result<tonic::Response<v1::AppendResponse>, tonic::Status>;
+type AppendAnswer = Result<tonic::Response<v1::AppendResponse>, tonic::Status>;
 
 impl PeerNetwork {
     /// Calls the peer at its current address.
@@ -163,7 +163,7 @@ impl PeerNetwork {
     }
 }
 
-/// Ends a call just before openraft cancels it, so that the link counts the timeout. `soft_ttl` is too short for a distant peer.
+/// Ends a call just before openraft's deadline, so that the link counts the timeout. `soft_ttl` is too short for a distant peer.
 fn timeout_of(option: &RPCOption) -> Duration {
     option.hard_ttl() * 15 / 16
 }
@@ -198,9 +198,8 @@ impl PeerNetwork {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let (vote, from) = (request.vote, request.prev_log_id.map(|id| id.index));
-        let last = request.entries.last().map(|entry| entry.log_id.index).or(from);
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let vote = request.vote;
         let answer = self.call_append(request.to_wire(), &option).await;
         let answer = answer.map_err(|e| self.failed(RPCTypes::AppendEntries, &e))?;
         self.link.gate().note_contact();
@@ -210,19 +209,18 @@ impl PeerNetwork {
             let error = io::Error::other("this node is deciding whether to continue alone");
             return Err(RPCError::Unreachable(Unreachable::new(&error)));
         }
-        let answer = AppendEntriesResponse::from_wire(answer).map_err(malformed)?;
+        let answer = appended_from_wire(answer, &request).map_err(malformed)?;
         let reached = match &answer {
-            AppendEntriesResponse::Success => last,
-            AppendEntriesResponse::PartialSuccess(matching) => matching.map(|id| id.index),
-            AppendEntriesResponse::Conflict => {
-                if from.is_some_and(|index| self.matched.has_reached(self.target, &vote, index)) {
+            Ok(matching) => matching.map(|id| id.index),
+            Err(AppendError::Conflict { log_id, .. }) => {
+                if self.matched.has_reached(self.target, &vote, log_id.index) {
                     self.link.gate().reject_run(NodeId(self.target));
                     let error = io::Error::other("its log lost entries that it had acknowledged");
                     return Err(RPCError::Unreachable(Unreachable::new(&error)));
                 }
                 None
             }
-            AppendEntriesResponse::HigherVote(_) => None,
+            Err(AppendError::HigherVote(_)) => None,
         };
         if let Some(index) = reached {
             self.matched.reached(self.target, &vote, index);
@@ -237,7 +235,7 @@ impl PeerNetwork {
         option: RPCOption,
         pre_vote: bool,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let message = request.to_wire();
+        let message = candidacy_to_wire(&request);
         let call = |mut c: Client| async move {
             if pre_vote { c.pre_vote(message).await } else { c.vote(message).await }
         };
@@ -290,15 +288,15 @@ impl RaftNetworkV2<Types> for PeerNetwork {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let (overruled, target, durable_index) =
             (self.overruled.clone(), NodeId(self.target), self.durable_index.clone());
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let last = last_of(&request);
         let own = async {
             // Wait for the local disk. Otherwise two overruled voters of three would commit an entry that is on no
             // disk.
             durable_index.wait_for(last.map_or(0, |id| id.index)).await;
-            Ok(AppendEntriesResponse::Success)
+            Ok(Ok(last))
         };
         overruled.answer_for(target, own, self.send_append(request, option)).await
     }

@@ -55,7 +55,7 @@ impl Role {
             leadership: granted.filter(|l| leader == Some(l.leader.0)),
             term: metrics.current_term,
             voters: members.voter_ids().map(NodeId).collect(),
-            learners: members.learner_ids().map(NodeId).collect(),
+            learners: members.non_write_voter_ids().map(NodeId).collect(),
             caught_up: caught_up(metrics),
         }
     }

@@ -11,10 +11,10 @@ use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::RaftOf;
-use crate::codec::{RaftWire, required, transfer_to_wire};
+use crate::codec::{RaftWire, appended_to_wire, candidacy_from_wire, required, transfer_to_wire};
 use crate::gate::{Caller, Gate};
 use crate::listener::Origin;
-use crate::types::{RaftSnapshot, SnapshotMeta, Vote};
+use crate::types::{RaftSnapshot, SnapshotMeta, Types, Vote};
 
 /// Largest snapshot that is taken. A state of 32 nodes and 100 modules, every bucket in a state of its own, has 24 MiB.
 const SNAPSHOT_MAX: usize = 64 << 20;
@@ -126,6 +126,11 @@ pub(crate) struct PeerService {
 }
 
 impl PeerService {
+    async fn candidacy(&self, request: v1::VoteRequest) -> Result<VoteRequest<Types>, Status> {
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+        candidacy_from_wire(request, own).map_err(malformed)
+    }
+
     /// Builds a response that the peer relies on, such as a vote or an acknowledgement. Fails while the gate is muted.
     fn answer_unless_muted<T>(&self, message: T) -> Result<Response<T>, Status> {
         if self.gate.is_muted() {
@@ -203,12 +208,12 @@ impl v1::peer_server::Peer for PeerService {
         {
             self.gate.catch_up_to(last.log_id.index.min(commit.index));
         }
-        self.answer_unless_muted(self.raft.append_entries(request).await.map_err(stopped)?.to_wire())
+        self.answer_unless_muted(appended_to_wire(&self.raft.append_entries(request).await.map_err(stopped)?))
     }
 
     async fn vote(&self, request: Request<v1::VoteRequest>) -> Result<Response<v1::VoteResponse>, Status> {
         member(&request)?;
-        let request = VoteRequest::from_wire(request.into_inner()).map_err(malformed)?;
+        let request = self.candidacy(request.into_inner()).await?;
         self.answer_unless_muted(self.raft.vote(request).await.map_err(stopped)?.to_wire())
     }
 
@@ -217,7 +222,7 @@ impl v1::peer_server::Peer for PeerService {
         request: Request<v1::VoteRequest>,
     ) -> Result<Response<v1::VoteResponse>, Status> {
         member(&request)?;
-        let request = VoteRequest::from_wire(request.into_inner()).map_err(malformed)?;
+        let request = self.candidacy(request.into_inner()).await?;
         self.answer_unless_muted(self.raft.pre_vote(request).await.map_err(stopped)?.to_wire())
     }
 

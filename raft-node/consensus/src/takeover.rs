@@ -206,9 +206,7 @@ impl Handle {
     /// A leader that has lost its quorum neither sends nor writes until its next probe, which may be hundreds of
     /// milliseconds away. After a takeover it casts the votes of `rival`, so as a follower it wins the following term
     /// at once.
-    ///
-    /// Also used after a failed leadership transfer, because that leader accepts no more writes.
-    pub(crate) async fn step_down(&self, rival: NodeId) -> Result<(), RaftError<Types>> {
+    async fn step_down(&self, rival: NodeId) -> Result<(), RaftError<Types>> {
         let seen =
             self.raft().with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied())).await;
         let (vote, last) = seen.map_err(RaftError::Fatal)?;
@@ -216,7 +214,7 @@ impl Handle {
             return Ok(());
         }
         let next = Vote::new(vote.leader_id().term + 1, rival.0);
-        let request = VoteRequest { vote: next, last_log_id: last, leadership_transfer: true };
+        let request = VoteRequest { vote: next, last_log_id: last, leadership_transfer_from: Some(vote) };
         self.raft().vote(request).await.map(drop)
     }
 

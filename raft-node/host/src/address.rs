@@ -11,10 +11,10 @@ use farm_core::fact;
 use futures::StreamExt;
 use ipnet::IpNet;
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo};
+use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteType};
 use nix::errno::Errno;
-use rtnetlink::MulticastGroup;
+use rtnetlink::{AddressMessageBuilder, MulticastGroup};
 
 use crate::links::{self, LinkInfo};
 use crate::watch::{Notice, Watch};
@@ -60,12 +60,23 @@ fn peer(ip: IpAddr) -> IpAddr {
     }
 }
 
-fn set_peer(message: &mut AddressMessage, peer: IpAddr) {
+/// Names `ip` as a host prefix of the link `ifindex`.
+pub(crate) fn host(ifindex: u32, ip: IpAddr) -> AddressMessageBuilder<IpAddr> {
+    AddressMessageBuilder::<IpAddr>::new().ifindex(ifindex).address(ip, host_prefix(ip).prefix_len())
+}
+
+/// The same for an address that lasts `seconds`, is usable at once, and is never chosen as a source.
+pub(crate) fn unpreferred(ifindex: u32, ip: IpAddr, seconds: u32) -> AddressMessage {
+    host(ifindex, ip).flags(AddressFlags::NoDad).lifetimes(0, seconds).build()
+}
+
+fn with_peer(mut message: AddressMessage, peer: IpAddr) -> AddressMessage {
     for attribute in &mut message.attributes {
         if let AddressAttribute::Address(address) = attribute {
             *address = peer;
         }
     }
+    message
 }
 
 async fn add(netlink: &Netlink, ip: IpAddr, peer: IpAddr) -> Result<(), Error> {
@@ -81,15 +92,10 @@ async fn add(netlink: &Netlink, ip: IpAddr, peer: IpAddr) -> Result<(), Error> {
 
 async fn put_on_loopback(netlink: &Netlink, ip: IpAddr, peer: IpAddr) -> Result<(), Error> {
     let action = || fact!("host_add_address", "add virtual address {ip} to lo", ip);
-    let addresses = netlink.handle(action)?.address();
-    let mut request = addresses.add(LOOPBACK_IFINDEX, ip, host_prefix(ip).prefix_len()).replace();
-    let message = request.message_mut();
-    set_peer(message, peer);
-    message.header.flags = AddressHeaderFlags::Nodad;
-    let mut lifetime = CacheInfo::default();
-    lifetime.ifa_preferred = 0;
-    lifetime.ifa_valid = FOREVER;
-    message.attributes.push(AddressAttribute::CacheInfo(lifetime));
+    let request = netlink
+        .handle(action)?
+        .address()
+        .replace(with_peer(unpreferred(LOOPBACK_IFINDEX, ip, FOREVER), peer));
     match request.execute().await.map_err(|e| Error::rtnetlink(action(), e)) {
         // A missing capability gives EPERM instead.
         Err(e) if ip.is_ipv6() && e.errno() == Some(Errno::EACCES) => {
@@ -129,11 +135,9 @@ fn is_local_route(message: &RouteNetlinkMessage, ip: IpAddr) -> bool {
 pub async fn remove_virtual(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
     let action = || fact!("host_remove_address", "remove virtual address {ip} from lo", ip);
     let addresses = netlink.handle(action)?.address();
-    // The same message that adds it names it.
-    let mut message = addresses.add(LOOPBACK_IFINDEX, ip, host_prefix(ip).prefix_len()).message_mut().clone();
     for other_end in [ip, peer(ip)] {
-        set_peer(&mut message, other_end);
-        match addresses.del(message.clone()).execute().await.map_err(|e| Error::rtnetlink(action(), e)) {
+        let message = with_peer(host(LOOPBACK_IFINDEX, ip).build(), other_end);
+        match addresses.del(message).execute().await.map_err(|e| Error::rtnetlink(action(), e)) {
             Err(e) if e.errno() == Some(Errno::EADDRNOTAVAIL) => {}
             result => result?,
         }

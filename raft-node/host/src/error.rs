@@ -4,6 +4,7 @@ use std::io;
 
 use farm_core::{Fact, fact};
 use nix::errno::Errno;
+use rtnetlink::proto::NetlinkProtoError;
 
 /// The host refused, or does not have, what was asked for.
 #[derive(Debug, thiserror::Error)]
@@ -102,7 +103,15 @@ impl Error {
         let action = action.into();
         match error {
             rtnetlink::Error::NetlinkError(message) => Error::System { action, source: message.to_io() },
-            rtnetlink::Error::RequestFailed => Error::Closed { action },
+            rtnetlink::Error::NetlinkProtoError(error) => Self::netlink(action, error),
+            other => Error::Malformed { action, detail: Fact::foreign(other).into() },
+        }
+    }
+
+    pub(crate) fn netlink(action: Fact, error: NetlinkProtoError) -> Self {
+        match error {
+            NetlinkProtoError::SocketIo(source) => Error::System { action, source },
+            NetlinkProtoError::ConnectionClosed => Error::Closed { action },
             other => Error::Malformed { action, detail: Fact::foreign(other).into() },
         }
     }

@@ -4,13 +4,11 @@
 use std::net::IpAddr;
 
 use farm_core::fact;
-use ipnet::IpNet;
-use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, CacheInfo};
 use nix::errno::Errno;
 use nix::net::if_::if_nametoindex;
 use rtnetlink::{LinkUnspec, LinkVeth};
 
-use crate::{Error, Netlink, links};
+use crate::{Error, Netlink, address, links};
 
 /// The name of the device. It is a veth, because some kernels have no dummy devices.
 pub const DEVICE: &str = "farm-announce";
@@ -33,7 +31,7 @@ pub async fn open(netlink: &Netlink) -> Result<u32, Error> {
     }
     let index = |name: &str| if_nametoindex(name).map_err(|_| Error::NoSuchInterface(name.into()));
     for name in [OTHER_END, DEVICE] {
-        let request = LinkUnspec::new_with_index(index(name)?).up().build();
+        let request = LinkUnspec::new_with_ifindex(index(name)?).up().build();
         handle.link().set(request).execute().await.map_err(failed)?;
     }
     index(DEVICE)
@@ -53,14 +51,7 @@ pub async fn close(netlink: &Netlink) -> Result<(), Error> {
 /// [`Error::System`], for example if the device is gone.
 pub async fn announce(netlink: &Netlink, ifindex: u32, ip: IpAddr, seconds: u32) -> Result<(), Error> {
     let action = || fact!("host_export_address", "put {ip} on {name}", ip, name = DEVICE);
-    let addresses = netlink.handle(action)?.address();
-    let mut request = addresses.add(ifindex, ip, IpNet::from(ip).prefix_len()).replace();
-    let mut lifetime = CacheInfo::default();
-    lifetime.ifa_preferred = 0;
-    lifetime.ifa_valid = seconds;
-    let message = request.message_mut();
-    message.header.flags = AddressHeaderFlags::Nodad;
-    message.attributes.push(AddressAttribute::CacheInfo(lifetime));
+    let request = netlink.handle(action)?.address().replace(address::unpreferred(ifindex, ip, seconds));
     request.execute().await.map_err(|e| Error::rtnetlink(action(), e))
 }
 
@@ -71,9 +62,8 @@ pub async fn announce(netlink: &Netlink, ifindex: u32, ip: IpAddr, seconds: u32)
 pub async fn withdraw(netlink: &Netlink, ip: IpAddr) -> Result<(), Error> {
     let Ok(ifindex) = if_nametoindex(DEVICE) else { return Ok(()) };
     let action = || fact!("host_withdraw_address", "remove {ip} from {name}", ip, name = DEVICE);
-    let addresses = netlink.handle(action)?.address();
-    let message = addresses.add(ifindex, ip, IpNet::from(ip).prefix_len()).message_mut().clone();
-    match addresses.del(message).execute().await.map_err(|e| Error::rtnetlink(action(), e)) {
+    let request = netlink.handle(action)?.address().del(address::host(ifindex, ip).build());
+    match request.execute().await.map_err(|e| Error::rtnetlink(action(), e)) {
         Err(e) if matches!(e.errno(), Some(Errno::EADDRNOTAVAIL | Errno::ENODEV)) => Ok(()),
         result => result,
     }

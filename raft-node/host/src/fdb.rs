@@ -4,11 +4,9 @@
 
 use farm_core::fact;
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::neighbour::{
-    NeighbourAttribute, NeighbourFlags, NeighbourHeader, NeighbourMessage, NeighbourState,
-};
+use netlink_packet_route::neighbour::NeighbourFlags;
 use nix::errno::Errno;
-use rtnetlink::LinkUnspec;
+use rtnetlink::{LinkUnspec, NeighbourMessageBuilder};
 
 use crate::{Error, Mac, Netlink, links};
 
@@ -20,8 +18,7 @@ pub async fn add_unicast(netlink: &Netlink, ifname: &str, mac: Mac) -> Result<()
     let action = || fact!("host_add_unicast", "add a unicast filter entry to {ifname}", ifname);
     let link = links::by_name(netlink, ifname).await?;
     // Without EXCL (`replace`) the kernel takes an entry that exists as success.
-    let request = netlink.handle(action)?.neighbours().add_bridge(link.ifindex, &mac).replace();
-    let added = request.flags(NeighbourFlags::Own).execute().await;
+    let added = netlink.handle(action)?.neighbour().replace(entry(link.ifindex, mac).build()).execute().await;
     match added.map_err(|e| Error::rtnetlink(action(), e)) {
         // Permission and presence say nothing about the card.
         Err(e) if !matches!(e.errno(), None | Some(Errno::EPERM | Errno::ENODEV)) => {
@@ -38,7 +35,7 @@ pub async fn add_unicast(netlink: &Netlink, ifname: &str, mac: Mac) -> Result<()
 pub async fn del_unicast(netlink: &Netlink, ifname: &str, mac: Mac) -> Result<(), Error> {
     let action = || fact!("host_remove_unicast", "remove a unicast filter entry from {ifname}", ifname);
     let link = links::by_name(netlink, ifname).await?;
-    let deleted = netlink.handle(action)?.neighbours().del(entry(link.ifindex, mac)).execute().await;
+    let deleted = netlink.handle(action)?.neighbour().del(entry(link.ifindex, mac).build()).execute().await;
     match deleted.map_err(|e| Error::rtnetlink(action(), e)) {
         // The card had refused the entry, or it was already removed.
         Err(e) if matches!(e.errno(), Some(Errno::ENOENT | Errno::EOPNOTSUPP)) => {
@@ -57,19 +54,12 @@ async fn receive_all(netlink: &Netlink, ifname: &str, ifindex: u32, all: bool) -
             state = if all { "on" } else { "off" }
         )
     };
-    let request = LinkUnspec::new_with_index(ifindex).promiscuous(all).build();
+    let request = LinkUnspec::new_with_ifindex(ifindex).promiscuous(all).build();
     netlink.handle(action)?.link().set(request).execute().await.map_err(|e| Error::rtnetlink(action(), e))
 }
 
-pub(crate) fn entry(ifindex: u32, mac: Mac) -> NeighbourMessage {
-    let mut message = NeighbourMessage::default();
-    message.header = NeighbourHeader {
-        family: AddressFamily::Bridge,
-        ifindex,
-        state: NeighbourState::Permanent,
-        flags: NeighbourFlags::Own,
-        ..NeighbourHeader::default()
-    };
-    message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
-    message
+/// A permanent entry in the device's own table.
+pub(crate) fn entry(ifindex: u32, mac: Mac) -> NeighbourMessageBuilder {
+    let entry = NeighbourMessageBuilder::new().family(AddressFamily::Bridge).ifindex(ifindex);
+    entry.flags(NeighbourFlags::Own).link_layer_address(&mac)
 }

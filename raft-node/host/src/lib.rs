@@ -9,6 +9,7 @@
 #![deny(unsafe_code)]
 
 mod arp;
+mod diag_message;
 mod error;
 mod ethtool;
 mod event;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use farm_core::{Fact, fact};
+use farm_core::fact;
 use futures::{Stream, StreamExt};
 use ipnet::IpNet;
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
@@ -125,7 +125,7 @@ pub enum LinkEvent {
 /// [`Error::System`] when a netlink dump is refused.
 pub async fn list(netlink: &Netlink) -> Result<Vec<LinkInfo>, Error> {
     let mut addresses = addresses_by_link(netlink).await?;
-    let messages = netlink.dump(list_action, |handle| handle.link().get().execute()).await?;
+    let messages = link_messages(netlink).await?;
     let mut links = messages
         .iter()
         .map(|m| link_info(m, addresses.remove(&m.header.index).unwrap_or_default()))
@@ -139,11 +139,11 @@ pub async fn list(netlink: &Netlink) -> Result<Vec<LinkInfo>, Error> {
 /// # Errors
 /// [`Error::System`] when a netlink dump is refused.
 pub async fn addresses(netlink: &Netlink) -> Result<Vec<Configured>, Error> {
-    let messages = netlink.dump(addresses_action, |handle| handle.address().get().execute()).await?;
+    let messages = address_messages(netlink).await?;
     let configured = |message: &AddressMessage| {
         let (ip, flags) = (address(message)?.addr(), message.header.flags);
         let usability = match () {
-            () if flags.contains(AddressHeaderFlags::Dadfailed) => Usability::Duplicate,
+            () if flags.contains(AddressHeaderFlags::DadFailed) => Usability::Duplicate,
             // An optimistic one is used meanwhile (RFC 4429).
             () if flags.contains(AddressHeaderFlags::Optimistic) => Usability::Ready,
             () if flags.contains(AddressHeaderFlags::Tentative) => Usability::Tentative,
@@ -170,7 +170,7 @@ pub async fn by_name(netlink: &Netlink, name: &str) -> Result<LinkInfo, Error> {
 pub async fn delete(netlink: &Netlink, name: &str) -> Result<(), Error> {
     let action = || fact!("host_delete_link", "delete the interface {name}", name);
     let Some(link) = list(netlink).await?.into_iter().find(|link| link.name == name) else { return Ok(()) };
-    let deleted = netlink.handle(action)?.link().del(link.ifindex).execute().await;
+    let deleted = netlink.handle(action)?.link().del_ifindex(link.ifindex).execute().await;
     match deleted.map_err(|e| Error::rtnetlink(action(), e)) {
         Err(e) if e.errno() == Some(Errno::ENODEV) => Ok(()),
         result => result,
@@ -353,7 +353,7 @@ fn kind(message: &LinkMessage) -> Option<String> {
 
 async fn addresses_by_link(netlink: &Netlink) -> Result<BTreeMap<u32, Vec<IpNet>>, Error> {
     let mut by_link: BTreeMap<u32, Vec<IpNet>> = BTreeMap::new();
-    for message in netlink.dump(addresses_action, |handle| handle.address().get().execute()).await? {
+    for message in address_messages(netlink).await? {
         by_link.entry(message.header.index).or_default().extend(address(&message));
     }
     Ok(by_link)
@@ -382,10 +382,15 @@ fn address(message: &AddressMessage) -> Option<IpNet> {
     IpNet::new(local.or(address)?, message.header.prefix_len).ok()
 }
 
-pub(crate) fn list_action() -> Fact {
-    fact!("host_list_interfaces", "list the interfaces")
+pub(crate) async fn link_messages(netlink: &Netlink) -> Result<Vec<LinkMessage>, Error> {
+    let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
+    let pick = |entry| if let RouteNetlinkMessage::NewLink(link) = entry { Some(link) } else { None };
+    netlink.dump(|| fact!("host_list_interfaces", "list the interfaces"), request, pick).await
 }
 
-fn addresses_action() -> Fact {
-    fact!("host_list_addresses", "list the addresses")
+async fn address_messages(netlink: &Netlink) -> Result<Vec<AddressMessage>, Error> {
+    let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
+    let pick =
+        |entry| if let RouteNetlinkMessage::NewAddress(address) = entry { Some(address) } else { None };
+    netlink.dump(|| fact!("host_list_addresses", "list the addresses"), request, pick).await
 }

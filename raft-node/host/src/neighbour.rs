@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use farm_core::fact;
 use futures::StreamExt;
+use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
-use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use rtnetlink::{Handle, MulticastGroup};
+use rtnetlink::{MulticastGroup, NeighbourMessageBuilder};
 
 use crate::watch::{Notice, Watch};
 use crate::{Error, Mac, Netlink};
@@ -68,8 +68,11 @@ pub async fn answers(netlink: &Netlink, ifindex: u32, ip: IpAddr) -> Result<Opti
 
 /// All entries with the family of `ip`.
 async fn table(netlink: &Netlink, ip: IpAddr) -> Result<Vec<NeighbourMessage>, Error> {
-    let entries = move |handle: &Handle| handle.neighbours().get().set_address_family(family(ip)).execute();
-    netlink.dump(|| fact!("host_list_neighbours", "list the neighbours"), entries).await
+    let mut request = NeighbourMessage::default();
+    request.header.family = ip.into();
+    let pick = |entry| if let RouteNetlinkMessage::NewNeighbour(entry) = entry { Some(entry) } else { None };
+    let action = || fact!("host_list_neighbours", "list the neighbours");
+    netlink.dump(action, RouteNetlinkMessage::GetNeighbour(request), pick).await
 }
 
 /// The entry for `ip` on link `ifindex`. If there is none, makes the kernel resolve it and waits. `None` without an
@@ -104,8 +107,14 @@ async fn request(
     flags: NeighbourFlags,
 ) -> Result<(), Error> {
     let action = || fact!("host_resolve_neighbour", "ask for the neighbour {ip}", ip);
-    let request = netlink.handle(action)?.neighbours().add(ifindex, ip).replace();
-    request.state(state).flags(flags).execute().await.map_err(|e| Error::rtnetlink(action(), e))
+    let entry = NeighbourMessageBuilder::new().ifindex(ifindex).destination(ip).state(state).flags(flags);
+    netlink
+        .handle(action)?
+        .neighbour()
+        .replace(entry.build())
+        .execute()
+        .await
+        .map_err(|e| Error::rtnetlink(action(), e))
 }
 
 async fn outcome(watch: &mut Watch, ifindex: u32, ip: IpAddr) -> Result<Option<Neighbour>, Error> {
@@ -140,11 +149,4 @@ fn reachable(entry: &NeighbourMessage, ifindex: u32, ip: IpAddr) -> Option<Neigh
 fn names(entry: &NeighbourMessage, ifindex: u32, ip: IpAddr) -> bool {
     let wanted = NeighbourAttribute::Destination(NeighbourAddress::from(ip));
     entry.header.ifindex == ifindex && entry.attributes.contains(&wanted)
-}
-
-fn family(ip: IpAddr) -> AddressFamily {
-    match ip {
-        IpAddr::V4(_) => AddressFamily::Inet,
-        IpAddr::V6(_) => AddressFamily::Inet6,
-    }
 }

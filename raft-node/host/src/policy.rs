@@ -11,11 +11,11 @@ use std::ops::RangeInclusive;
 use farm_core::model::{Ports, Protocol};
 use farm_core::{Fact, fact};
 use ipnet::IpNet;
-use netlink_packet_route::IpProtocol;
 use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange};
+use netlink_packet_route::{AddressFamily, IpProtocol, RouteNetlinkMessage};
 use nix::errno::Errno;
-use rtnetlink::IpVersion;
+use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST};
 
 use crate::{Error, Netlink};
 
@@ -175,8 +175,10 @@ impl Policy {
 
     /// The rules of priority 0, which the kernel lists without a priority.
     async fn first_rules(&self, ipv4: bool) -> Result<Vec<RuleMessage>, Error> {
-        let version = if ipv4 { IpVersion::V4 } else { IpVersion::V6 };
-        let all = match self.netlink.dump(action, move |handle| handle.rule().get(version).execute()).await {
+        let mut request = RuleMessage::default();
+        request.header.family = if ipv4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        let pick = |entry| if let RouteNetlinkMessage::NewRule(rule) = entry { Some(rule) } else { None };
+        let all = match self.netlink.dump(action, RouteNetlinkMessage::GetRule(request), pick).await {
             // A kernel without policy routing for this family has no rules.
             Err(error) if matches!(error.errno(), Some(Errno::EAFNOSUPPORT | Errno::EOPNOTSUPP)) => {
                 Vec::new()
@@ -188,9 +190,9 @@ impl Policy {
     }
 
     async fn append(&self, rule: RuleMessage) -> Result<(), Error> {
-        // This omits `NLM_F_EXCL`, with which the kernel takes a similar rule for a duplicate. Nothing is replaced.
-        let mut request = self.netlink.handle(action)?.rule().add().replace();
-        *request.message_mut() = rule;
+        // This omits `NLM_F_EXCL`, with which the kernel takes a similar rule for a duplicate.
+        let request =
+            self.netlink.handle(action)?.rule().add(rule).set_flags(NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE);
         request.execute().await.map_err(|error| Error::rtnetlink(action(), error))
     }
 
@@ -213,14 +215,14 @@ impl Policy {
             message.header.scope = RouteScope::Universe;
             message.attributes.push(RouteAttribute::Gateway(router.into()));
         }
-        let added = self.netlink.handle(action)?.route().add(message).replace().execute().await;
+        let added = self.netlink.handle(action)?.route().replace(message).execute().await;
         added.map_err(|error| Error::rtnetlink(action(), error))
     }
 
     async fn delete_route(&self, to: IpAddr) -> Result<(), Error> {
         let mut message = self.route(to);
         // This matches every scope.
-        message.header.scope = RouteScope::NoWhere;
+        message.header.scope = RouteScope::Nowhere;
         let deleted = self.netlink.handle(action)?.route().del(message).execute().await;
         match deleted.map_err(|error| Error::rtnetlink(action(), error)) {
             // The kernel removes the routes of an interface that goes down.
@@ -241,7 +243,7 @@ impl Policy {
     }
 
     fn message(&self, Rule { to, protocol, selector }: Rule) -> RuleMessage {
-        let range = |(start, end)| RulePortRange { start, end };
+        let range = |(start, end)| RulePortRange::new(start, end);
         let (from, from_port, ports) = match selector {
             Selector::Itself => (Some(to), None, None),
             Selector::Anyone(ports) => (None, None, Some(ports)),
@@ -267,7 +269,7 @@ impl Policy {
         message.attributes.extend(from.map(RuleAttribute::Source));
         message.attributes.extend(from_port.map(|port| RuleAttribute::SourcePortRange(range((port, port)))));
         message.attributes.extend(ports.map(|ports| RuleAttribute::DestinationPortRange(range(ports))));
-        message.attributes.extend(leaves.then(|| RuleAttribute::Iifname("lo".into())));
+        message.attributes.extend(leaves.then(|| RuleAttribute::IifName("lo".into())));
         message
     }
 }

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 use futures::TryStreamExt;
+use ipnet::IpNet;
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use rtnetlink::RouteMessageBuilder;
 
@@ -24,13 +25,16 @@ fn distant(family: IpAddr) -> IpAddr {
     }
 }
 
+async fn look_up(netlink: &Netlink, from: IpAddr, to: IpAddr) -> Option<RouteMessage> {
+    let bits = IpNet::from(to).prefix_len();
+    let request = RouteMessageBuilder::<IpAddr>::new().destination_prefix(to, bits).source_prefix(from, bits);
+    let lookup = netlink.handle(farm_core::Fact::default).ok()?.route().lookup(request.build()).ok()?;
+    std::pin::pin!(lookup.execute()).try_next().await.ok()?
+}
+
 /// The index of the link and the router by which packets from the local address `from` reach distant hosts. Sends nothing.
 pub async fn gateway(netlink: &Netlink, from: IpAddr) -> Option<(u32, IpAddr)> {
-    let bits = if from.is_ipv4() { 32 } else { 128 };
-    let lookup = RouteMessageBuilder::<IpAddr>::new().destination_prefix(distant(from), bits).ok()?;
-    let lookup = lookup.source_prefix(from, bits).ok()?.build();
-    let routes = netlink.handle(farm_core::Fact::default).ok()?.route();
-    let found = std::pin::pin!(routes.get(lookup).execute()).try_next().await.ok()??;
+    let found = look_up(netlink, from, distant(from)).await?;
     let (mut link, mut router) = (None, None);
     for attribute in found.attributes {
         match attribute {
@@ -51,15 +55,14 @@ pub async fn with_detour<T>(
     via: IpAddr,
     work: impl Future<Output = T>,
 ) -> Option<T> {
-    let bits = if to.is_ipv4() { 32 } else { 128 };
-    let host = || RouteMessageBuilder::<IpAddr>::new().destination_prefix(to, bits).ok();
-    let (detour, lookup) =
-        (host()?.gateway(via).ok()?.build(), host()?.source_prefix(from, bits).ok()?.build());
+    let host =
+        RouteMessageBuilder::<IpAddr>::new_static().destination_prefix(to, IpNet::from(to).prefix_len());
+    let detour = host.gateway(via).build();
     let netlink = Netlink::open().ok()?;
     let routes = netlink.handle(farm_core::Fact::default).ok()?.route();
-    routes.add(detour.clone()).replace().execute().await.ok()?;
+    routes.replace(detour.clone()).execute().await.ok()?;
     let is_taken = |found: &RouteMessage| found.attributes.contains(&RouteAttribute::Gateway(via.into()));
-    let found = std::pin::pin!(routes.get(lookup).execute()).try_next().await.ok().flatten();
+    let found = look_up(&netlink, from, to).await;
     let result = if found.as_ref().is_some_and(is_taken) { Some(work.await) } else { None };
     // A route that stays affects only an address that no client has, and the next call replaces it.
     let _ = routes.del(detour).execute().await;

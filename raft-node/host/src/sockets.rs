@@ -17,10 +17,11 @@ use netlink_packet_sock_diag::inet::{
     ExtensionFlags, InetRequest, InetResponse, InetResponseHeader, SocketId, StateFlags, Timer,
 };
 use rtnetlink::packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
-use rtnetlink::proto::ConnectionHandle;
-use rtnetlink::sys::{SocketAddr as NetlinkAddr, TokioSocket, protocols::NETLINK_SOCK_DIAG};
+use rtnetlink::proto::{ConnectionHandle, NetlinkProtoError};
+use rtnetlink::sys::SocketAddr as NetlinkAddr;
 
 use crate::Error;
+use crate::diag_message::DiagMessage;
 use crate::netlink::Driver;
 
 /// State of a TCP socket that a peer may still send to. LISTEN, CLOSE and TIME_WAIT are not listed.
@@ -60,9 +61,11 @@ pub struct Socket {
 /// it; sockets of other namespaces are not seen.
 #[derive(Debug)]
 pub struct SockDiag {
-    handle: ConnectionHandle<SockDiagMessage>,
+    handle: ConnectionHandle<DiagMessage>,
     _driver: Driver,
 }
+
+type Answer = Result<NetlinkMessage<DiagMessage>, NetlinkProtoError>;
 
 fn action() -> Fact {
     fact!("host_list_sockets", "list the sockets")
@@ -74,9 +77,8 @@ impl SockDiag {
     /// # Errors
     /// [`Error::System`] when the kernel gives no socket.
     pub fn open() -> Result<Self, Error> {
-        let (connection, handle, _unsolicited) =
-            rtnetlink::proto::new_connection_with_socket::<_, TokioSocket>(NETLINK_SOCK_DIAG)
-                .map_err(|e| Error::system(fact!("host_open_sock_diag", "open a sock_diag socket"), e))?;
+        let (connection, handle, _unsolicited) = rtnetlink::proto::new_connection(libc::NETLINK_SOCK_DIAG)
+            .map_err(|e| Error::netlink(fact!("host_open_sock_diag", "open a sock_diag socket"), e))?;
         Ok(SockDiag { handle, _driver: Driver::spawn(connection) })
     }
 
@@ -139,7 +141,7 @@ impl SockDiag {
         for family in [AF_INET, AF_INET6] {
             let mut answers = self.dump(request(family, number, &states))?;
             while let Some(answer) = answers.next().await {
-                let InetResponse { header, nlas } = response(answer.payload)?;
+                let InetResponse { header, nlas } = response(answer)?;
                 let local = &header.socket_id;
                 let listener = Listener {
                     at: SocketAddr::new(local.source_address.to_canonical(), local.source_port),
@@ -192,19 +194,16 @@ impl SockDiag {
         for family in [AF_INET, AF_INET6] {
             let mut answers = self.dump(request(family, number, &states))?;
             while let Some(answer) = answers.next().await {
-                found.extend(socket(&response(answer.payload)?.header).filter(&wanted));
+                found.extend(socket(&response(answer)?.header).filter(&wanted));
             }
         }
         Ok(found.into_iter().collect())
     }
 
-    fn dump(
-        &mut self,
-        request: InetRequest,
-    ) -> Result<impl Stream<Item = NetlinkMessage<SockDiagMessage>> + use<>, Error> {
-        let mut message = NetlinkMessage::from(SockDiagMessage::InetRequest(request));
+    fn dump(&mut self, request: InetRequest) -> Result<impl Stream<Item = Answer> + use<>, Error> {
+        let mut message = NetlinkMessage::from(DiagMessage(SockDiagMessage::InetRequest(request)));
         message.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
-        self.handle.request(message, NetlinkAddr::new(0, 0)).map_err(|_| Error::Closed { action: action() })
+        self.handle.request(message, NetlinkAddr::new(0, 0)).map_err(|e| Error::netlink(action(), e))
     }
 }
 
@@ -224,9 +223,9 @@ fn tcp_states() -> StateFlags {
         | StateFlags::CLOSING
 }
 
-fn response(payload: NetlinkPayload<SockDiagMessage>) -> Result<InetResponse, Error> {
-    match payload {
-        NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(answer)) => Ok(*answer),
+fn response(answer: Answer) -> Result<InetResponse, Error> {
+    match answer.map_err(|e| Error::netlink(action(), e))?.payload {
+        NetlinkPayload::InnerMessage(DiagMessage(SockDiagMessage::InetResponse(answer))) => Ok(*answer),
         NetlinkPayload::Error(e) => Err(Error::system(action(), e.to_io())),
         NetlinkPayload::Overrun(_) => Err(malformed(fact!("host_answers_lost", "answers were lost"))),
         other => Err(malformed(format!("{other:?}"))),

@@ -6,12 +6,11 @@ use std::net::Ipv4Addr;
 use farm_core::fact;
 use netlink_packet_route::address::AddressScope;
 use netlink_packet_route::link::{InfoData, InfoVxlan, LinkInfo as Info, LinkMessage};
-use netlink_packet_route::neighbour::NeighbourFlags;
 use nix::errno::Errno;
 use rtnetlink::{LinkUnspec, LinkVxlan};
 
 use crate::links::{self, LinkInfo};
-use crate::{Error, Mac, Netlink, fdb, sysctl};
+use crate::{Error, Mac, Netlink, address, fdb, sysctl};
 
 /// The VXLAN network. The port is Farm's own, so any number would do.
 const VNI: u32 = 1;
@@ -40,7 +39,7 @@ impl Tunnel {
     /// [`Error::System`], for example if the kernel has no VXLAN.
     pub async fn create(&self, netlink: &Netlink) -> Result<(), Error> {
         let action = || fact!("host_create_tunnel", "create the VXLAN device {name}", name = self.name);
-        let all = netlink.dump(links::list_action, |handle| handle.link().get().execute()).await?;
+        let all = links::link_messages(netlink).await?;
         match all.iter().find(|link| links::name(link) == self.name) {
             Some(link) if self.is(link) => return Ok(()),
             Some(_) => links::delete(netlink, self.name).await?,
@@ -75,22 +74,22 @@ impl Tunnel {
         // Packets arrive here from sources that are routed through other interfaces.
         sysctl::loosen_source_check(self.name)?;
         if !link.addresses.iter().any(|net| net.addr() == PLACEHOLDER) {
-            let mut request = handle.address().add(link.ifindex, PLACEHOLDER.into(), 32).replace();
-            request.message_mut().header.scope = AddressScope::Host;
-            request.execute().await.map_err(failed)?;
+            let placeholder = address::host(link.ifindex, PLACEHOLDER.into()).scope(AddressScope::Host);
+            handle.address().replace(placeholder.build()).execute().await.map_err(failed)?;
         }
         for mac in former {
-            match handle.neighbours().del(fdb::entry(link.ifindex, *mac)).execute().await.map_err(failed) {
+            let entry = fdb::entry(link.ifindex, *mac);
+            match handle.neighbour().del(entry.build()).execute().await.map_err(failed) {
                 Err(e) if e.errno() == Some(Errno::ENOENT) => {}
                 result => result?,
             }
         }
         for (mac, ip) in peers {
-            let request = handle.neighbours().add_bridge(link.ifindex, mac).replace();
-            request.flags(NeighbourFlags::Own).destination((*ip).into()).execute().await.map_err(failed)?;
+            let entry = fdb::entry(link.ifindex, *mac).destination((*ip).into());
+            handle.neighbour().replace(entry.build()).execute().await.map_err(failed)?;
         }
         if !link.up || link.mtu != MTU {
-            let request = LinkUnspec::new_with_index(link.ifindex).mtu(MTU).up().build();
+            let request = LinkUnspec::new_with_ifindex(link.ifindex).mtu(MTU).up().build();
             handle.link().set(request).execute().await.map_err(failed)?;
         }
         Ok(())

@@ -4,12 +4,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use farm_core::fact;
-use futures::channel::mpsc::UnboundedReceiver;
 use futures::{Stream, StreamExt};
 use netlink_packet_route::RouteNetlinkMessage;
 use rtnetlink::MulticastGroup;
-use rtnetlink::packet_core::{NetlinkMessage, NetlinkPayload};
-use rtnetlink::sys::SocketAddr;
+use rtnetlink::packet_core::NetlinkPayload;
+use rtnetlink::proto::NetlinkUnsolicitedStream;
 
 use crate::Error;
 use crate::netlink::Driver;
@@ -25,7 +24,7 @@ pub(crate) enum Notice {
 /// The changes of some groups, from the moment of [`Watch::open`], in the kernel's order.
 #[derive(Debug)]
 pub(crate) struct Watch {
-    messages: UnboundedReceiver<(NetlinkMessage<RouteNetlinkMessage>, SocketAddr)>,
+    messages: NetlinkUnsolicitedStream<RouteNetlinkMessage>,
     _driver: Driver,
 }
 
@@ -43,7 +42,7 @@ impl Stream for Watch {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Notice>> {
         loop {
-            let Some((message, _)) = ready!(self.messages.poll_next_unpin(context)) else {
+            let Some(Ok((message, _))) = ready!(self.messages.poll_next_unpin(context)) else {
                 return Poll::Ready(None);
             };
             match message.payload {

@@ -188,7 +188,7 @@ async fn hold(from: Ipv4Addr, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
 
 /// The first message of TLS, which makes the server sign.
 fn client_hello(target: Ipv4Addr) -> Result<Vec<u8>> {
-    let config = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+    let config = ClientConfig::builder_with_provider(farm_auth::tls::PROVIDER.clone())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(RootCertStore::empty())
         .with_no_client_auth();

@@ -27,6 +27,8 @@ const IMPURE: [&str; 13] = [
     "tokio",
     "tonic",
 ];
+/// No feature of zip removes these dependencies. It calls them only to encrypt and to extract to a disk, and Farm does neither.
+const UNUSED_EDGES: [(&str, &str); 2] = [("zip", "getrandom"), ("zip", "libc")];
 
 pub(crate) fn root() -> PathBuf {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -139,7 +141,8 @@ fn built_from(metadata: &Metadata, name: &str) -> Result<BTreeSet<String>> {
             kinds.iter().any(|k| k.kind != DependencyKind::Development)
         };
         for dependency in node.deps.iter().filter(|d| built(&d.dep_kinds)) {
-            if found.insert(metadata[&dependency.pkg].name.to_string()) {
+            let edge = (metadata[&id].name.as_str(), metadata[&dependency.pkg].name.as_str());
+            if !UNUSED_EDGES.contains(&edge) && found.insert(edge.1.to_owned()) {
                 open.push(dependency.pkg.clone());
             }
         }

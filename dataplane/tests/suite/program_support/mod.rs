@@ -92,7 +92,7 @@ impl Kernel {
     pub fn set_ports(&mut self, ports: &[Port]) {
         for link in 0..LINKS {
             let port = ports.get(link).copied().unwrap_or_default();
-            self.array(MAP_PORTS).set(link as u32, Raw(port), 0).unwrap();
+            self.array(MAP_PORTS).set(link as u32, &Raw(port), 0).unwrap();
         }
     }
 
@@ -103,7 +103,7 @@ impl Kernel {
         let raw = unsafe { &*std::ptr::from_ref(slot).cast::<Raw<Slot>>() };
         let (next, index) = (self.next, (self.next & 1) as u32);
         self.array::<Raw<Slot>>(MAP_TABLE).set(index, raw, 0).unwrap();
-        self.array(MAP_WORD).set(0, Raw(Word { word: next }), 0).unwrap();
+        self.array(MAP_WORD).set(0, &Raw(Word { word: next }), 0).unwrap();
     }
 
     /// Flows of the service at `port` of either virtual IP are remembered from now on.
@@ -113,7 +113,7 @@ impl Kernel {
         for vip in [IpAddr::V4(VIP), IpAddr::V6(VIP6)] {
             let vip = Address::from(vip).words();
             let key = ServiceKey { vip, port: port.into(), protocol: protocol.into() };
-            elsewhere.insert(Raw(key), 1, 0).unwrap();
+            elsewhere.insert(&Raw(key), &1, 0).unwrap();
         }
         self.set_port(Port { ifindex: LOOPBACK, remembers: 1, ..own });
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farm_host::links::{self, LinkEvent, LinkWatch};
-use farm_host::{Netlink, neighbour};
+use farm_host::{Netlink, address, neighbour};
 use futures::StreamExt;
 use ipnet::IpNet;
 
@@ -49,6 +49,31 @@ fn many_list_at_once_and_some_are_not_waited_for() {
         for list in lists.into_iter().skip(1) {
             assert_eq!(list.await.unwrap().unwrap().len(), 22);
         }
+    });
+}
+
+#[test]
+fn links_are_listed_while_addresses_come_and_go() {
+    let _lab = Lab::new();
+    let ip = |number: u32| IpAddr::from(Ipv4Addr::from_bits(0x0a00_0000 + number));
+    run(async {
+        let netlink = Netlink::open().unwrap();
+        // More than fits several answers of the kernel, which marks a dump if the table changes between two.
+        for number in 1..2_000 {
+            address::add_virtual(&netlink, ip(number)).await.unwrap();
+        }
+        let changes = async {
+            loop {
+                address::add_virtual(&netlink, ip(2_000)).await.unwrap();
+                address::remove_virtual(&netlink, ip(2_000)).await.unwrap();
+            }
+        };
+        let lists = async {
+            for _ in 0..5 {
+                assert!(address::virtual_present(&links::list(&netlink).await.unwrap(), ip(1)));
+            }
+        };
+        tokio::select! { () = lists => {}, () = changes => {} }
     });
 }
 

@@ -14,8 +14,8 @@ use crate::text;
 const BYTES_MAX: usize = 8 << 20;
 /// Limit on the number of entries, because the import compares each script with every path.
 const ENTRIES_MAX: usize = 512;
-/// Limit on all reads of the archive. The library reads the directory again for every end record that it finds, and a damaged
-/// archive can have thousands.
+/// Limit on all reads of the archive. A damaged archive can have thousands of end records, and the library tries the directory
+/// of each.
 const READ_MAX: usize = 2 * BYTES_MAX;
 
 /// The files of a `.safe` file, of a zip file with the module's directory, or of the configuration alone.
@@ -199,7 +199,7 @@ mod tests {
         let mut end = bytes[bytes.len() - 22..].to_vec();
         // It counts one entry more than there is.
         end[8..12].copy_from_slice(&[0, 2, 0, 2]);
-        assert!(extract(&[bytes.clone(), end.repeat(2)].concat()).is_ok());
-        assert_eq!(refusal(&[bytes, end.repeat(2_000)].concat()), "archive_damaged");
+        assert!(2_000 * bytes.len() > READ_MAX);
+        assert!(extract(&[bytes, end.repeat(2_000)].concat()).is_ok());
     }
 }

@@ -163,8 +163,7 @@ fn wait<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
 fn trusting(lab: &Lab, node: Place) -> Result<TlsConnector> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(lab.authority(node)?)?)?;
-    let builder =
-        rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let builder = rustls::ClientConfig::builder_with_provider(farm_auth::tls::PROVIDER.clone());
     let mut config =
         builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = vec![b"h2".into()];
