@@ -160,8 +160,14 @@ fn a_rollback_begins_with_the_servers_whose_port_is_closed() -> Result<()> {
 #[ignore = "slow"]
 fn a_rollback_that_no_rolling_restart_can_follow_is_refused_and_changes_nothing() -> Result<()> {
     let (farm, _app) = changed("roll-twice", "sleep 5")?;
-    let history = || farm.farmctl(ONE, &["module", "history", "shop", "--json"]);
-    let before = history()?;
+    // Not the times: each node notes its own, and which of them is shown varies from call to call.
+    let revisions = || -> Result<Vec<u64>> {
+        let history: Value = farm.farmctl_json(ONE, &["module", "history", "shop"])?;
+        let revisions = history["revisions"].as_array().context("revisions")?;
+        revisions.iter().map(|revision| revision["number"].as_u64().context("a number")).collect()
+    };
+    let before = revisions()?;
+    ensure!(before.len() == 2, "{before:?}");
     let waited = farm.farmctl_output(ONE, &[&ROLL[..], &["--timeout", "1s", "--json"]].concat())?;
     ensure!(farmctl_problem(&waited)?.code == "timeout");
     let refusal = || {
@@ -176,7 +182,8 @@ fn a_rollback_that_no_rolling_restart_can_follow_is_refused_and_changes_nothing(
         stopped.code == "rolling_restart_impossible" && stopped.cure == "farmctl module rollback shop",
         "{stopped:?}"
     );
-    ensure!(history()? == before, "the module has a new revision");
+    let after = revisions()?;
+    ensure!(after == before, "the revisions were {before:?}, and are {after:?}");
     Ok(())
 }
 
