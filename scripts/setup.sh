@@ -10,9 +10,9 @@ cd "$(dirname "$0")/.."
 BUILD=(gcc libc6-dev)
 PACKAGES=("${BUILD[@]}" xz-utils)
 DEMO=("${BUILD[@]}" iproute2 nftables nginx-light)
-# The fuzzer's library is C++; crashes of disks need file systems; stock kernels boot in QEMU; small applications of modules; a browser; BGP.
+# The fuzzer's library is C++; crashes of disks need file systems; stock kernels boot in QEMU; small applications of modules; a browser; BGP; wrong clocks.
 TEST=("${DEMO[@]}" g++ ethtool e2fsprogs curl openssl iputils-ping bpftool busybox-static apache2-bin qemu-system-x86 cpio kmod
-    chromium chromium-driver bird2)
+    chromium chromium-driver bird2 libfaketime)
 # The guests of the mirror lab; their applications are installed inside. Some of their disks have XFS.
 MIRRORS=("${TEST[@]}" debootstrap zstd xfsprogs xz-utils)
 # Applications in containers and in Java, a load balancer in front of a farm, a server with systemd, servers that need ranges of ports, a pair to switch over, the role for Ansible, FRR.

@@ -371,6 +371,7 @@ fn tear_down(record: &Record) -> Result<()> {
     for started in &record.processes {
         started.process.kill()?;
     }
+    crate::clock::clean_up(record);
     for namespace in &namespaces {
         kill_inhabitants(namespace)?;
     }

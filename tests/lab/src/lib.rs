@@ -9,6 +9,7 @@ mod access;
 pub mod app;
 pub mod bench;
 pub mod binaries;
+pub mod clock;
 pub mod demo;
 mod disk;
 pub mod echo;

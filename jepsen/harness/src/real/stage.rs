@@ -127,12 +127,6 @@ impl Stage {
     }
 }
 
-impl Drop for Stage {
-    fn drop(&mut self) {
-        clock::clean_up(&self.farm);
-    }
-}
-
 /// An application without a restart limit. All nodes share the kernel's boot id, so the daemon counts each reboot of a lab
 /// as a failure of the application.
 fn application() -> Result<App> {

@@ -11,7 +11,7 @@ use farm_lab::{FIRST_VIP, Lab, Place, Status, WEB_MODULE, binaries};
 use farm_tests::farm::{Farm, LIMIT, Service, copy};
 use farm_tests::web::{self, Caller};
 
-use super::{clock, outlast_lease, wait};
+use super::{outlast_lease, wait};
 use crate::real::history::Impact;
 use crate::real::layout::Members;
 use crate::real::recovery::eventually;
@@ -52,7 +52,7 @@ pub fn browse(stage: &Stage, node: Place, lasts: Span) -> Result<Impact> {
     let first_request = BootTime::now();
     let statuses = user.browse(&glob, RATE)?;
     let paused = stage.paused_since(node, first_request);
-    let jumped = clock::was_set_since(lab, node, began)?;
+    let jumped = lab.was_clock_set_since(node, began)?;
     let is_expected = |status: &_| match status {
         // 0 and 503 are the results of other faults.
         0 | 200 | 503 => true,
