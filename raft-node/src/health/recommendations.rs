@@ -16,7 +16,7 @@ pub(super) fn of(state: &ClusterState, me: NodeId, configured_open: Option<bool>
         let risk =
             fact!("secret_in_use", "the nodes accept a shared secret that crosses the network unencrypted");
         let first = (!is_final)
-            .then(|| fact!("finalize_first", "first upgrade all nodes and run farmctl cluster finalize"));
+            .then(|| fact!("finalize_first", "first finish the upgrade with farmctl cluster finalize"));
         let text = Fact::sequence([risk].into_iter().chain(first));
         all.push(recommend("secret_in_use", text, "farmctl cluster secure"));
     }

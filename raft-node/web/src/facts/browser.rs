@@ -30,8 +30,8 @@ pub(super) fn remedy(language: Language, code: &str) -> Option<String> {
             "ajoutez un deuxième serveur et un troisième nœud votant : farmctl node invite",
         ),
         "finalize_first" => (
-            "first upgrade all nodes, then finish the upgrade: farmctl cluster finalize",
-            "mettez d’abord tous les nœuds à niveau, puis terminez la mise à niveau : farmctl cluster finalize",
+            "first finish the upgrade: farmctl cluster finalize",
+            "terminez d’abord la mise à niveau : farmctl cluster finalize",
         ),
         "see_node_list" | "see_node_names" => (
             "check the names of the servers: farmctl node list",
