@@ -13,7 +13,7 @@ use super::screen::{self, Row};
 use super::status::title;
 use super::words::{Names, percent, time};
 use crate::view::traffic::{self, Measure};
-use crate::view::{BUCKETS, Level, Open};
+use crate::view::{BUCKETS, Level, Open, median_time_ms};
 
 /// Events that are kept for scrolling.
 const EVENTS_MAX: usize = 500;
@@ -338,7 +338,7 @@ pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
 fn events(model: &Model, room: usize) -> Vec<Line<'static>> {
     let names = Names::of(&model.status);
     let line = |event: &v1::Event| {
-        let (time, node) = (clock(event.time_unix_ms), names.name(event.node));
+        let (time, node) = (clock(median_time_ms(event)), names.name(event.node));
         Line::from(format!("{time} {node} {}", event.text))
     };
     let newer = if model.scroll == 0 { String::new() } else { format!(" ({} newer below)", model.scroll) };

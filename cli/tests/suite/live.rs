@@ -127,6 +127,13 @@ fn a_daemon_that_says_nothing() {
 }
 
 #[test]
+fn a_wrong_clock_does_not_shift_an_event() {
+    let (mut model, event) = (model(green()), event(30));
+    model.happened(v1::Event { time_unix_ms: NOON + 3_600_000, clock_ahead_ms: 3_600_000, ..event });
+    assert_eq!(drawn(&model, 80, 24)[22], "12:00:00Z node1 event 30");
+}
+
+#[test]
 fn a_narrow_one_has_the_most_important() {
     let lines = drawn(&model(red()), 40, 12);
     let expected = [

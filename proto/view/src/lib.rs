@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod archive;
+mod event;
 pub mod firewall;
 pub mod goal;
 mod live;
@@ -18,6 +19,7 @@ use farm_proto::{json, v1};
 use serde::Serialize;
 
 pub use archive::{Archive, Manifest};
+pub use event::median_time_ms;
 pub use farm_proto::json::{hex, mac};
 pub use live::Live;
 pub use state::{Level, NodeState, Open, State};

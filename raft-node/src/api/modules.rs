@@ -400,7 +400,7 @@ pub(super) async fn history(
         v1::AppliedRevision {
             number,
             author: authorship.map(|by| by.author.clone()).unwrap_or_default(),
-            applied_ms: stored.map_or(0, |event| event.time_unix_ms),
+            applied_ms: stored.map_or(0, farm_view::median_time_ms),
         }
     };
     Ok(v1::ModuleHistoryResponse {

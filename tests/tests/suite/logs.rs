@@ -9,8 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
 use farm_lab::{Mode, Place, binaries};
+use farm_telemetry::journal::now_ms;
 use farm_tests::events::{Event, json_lines};
 use farm_tests::farm::{Farm, LIMIT, farmctl_problem};
+use serde_json::Value;
 
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 const ONE: Place = ALL[0];
@@ -146,5 +148,31 @@ fn what_happens_to_a_module_is_told_of_all_nodes_in_the_order_of_the_log() -> Re
     ensure!(one.contains("node3 wakes up") && !one.contains("node2 wakes up"), "{one}");
     let refused = farm.farmctl_output(ONE, &["module", "log", "mail", "--json"])?;
     ensure!(farmctl_problem(&refused)?.code == "unknown_module", "{refused:?}");
+    Ok(())
+}
+
+#[test]
+fn wrong_clocks_do_not_shift_the_history_of_a_module() -> Result<()> {
+    const TOLERANCE_MS: u64 = 60_000;
+    let farm = Farm::unborn("logs-clocks", Mode::Directed)?;
+    farm.fake_clock(ONE, "+3600 x1")?;
+    farm.fake_clock(TWO, "-3600 x1")?;
+    farm.run_farm()?;
+    let (app, began_ms) = (App::light("shop")?, now_ms());
+    for revision in 0..3 {
+        app.edit("bin/start_both", |text| format!("{text}# {revision}\n"))?;
+        app.apply(&farm, ONE)?;
+    }
+    farm.await_applied()?;
+    let expected = began_ms - TOLERANCE_MS..now_ms() + TOLERANCE_MS;
+    let events = farm.farmctl(THREE, &["events", "--all", "--last", "500"])?;
+    ensure!(events.contains("node1 (clock +") && events.contains("node2 (clock -"), "{events}");
+    for node in ALL {
+        let history: Value = farm.farmctl_json(node, &["module", "history", "shop"])?;
+        let revisions = history["revisions"].as_array().context("revisions")?;
+        let is_right =
+            |revision: &Value| revision["applied_ms"].as_u64().is_some_and(|ms| expected.contains(&ms));
+        ensure!(revisions.len() == 3 && revisions.iter().all(is_right), "{node}, {expected:?}: {history}");
+    }
     Ok(())
 }

@@ -151,7 +151,7 @@ impl Timeline {
 
     pub(super) fn add_events(&mut self, visit: &Visit, events: &[v1::Event]) {
         self.entries.extend(events.iter().map(|event| Entry {
-            unix_ms: event.time_unix_ms.saturating_sub_signed(event.clock_ahead_ms),
+            unix_ms: farm_view::median_time_ms(event),
             node: visit.node_name(event.node),
             module: None,
             text: describe(visit, event),

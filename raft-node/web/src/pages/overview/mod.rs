@@ -120,7 +120,7 @@ fn last_backup(t: Texts, events: &[v1::Event]) -> Markup {
         fact.code == "audit_done" && fact.values.iter().any(|value| value.code == "object_backup")
     };
     match events.iter().rfind(|event| event.coded_text.as_ref().is_some_and(is_download)) {
-        Some(event) => verdict(Tone::Up, ui::time(event.time_unix_ms)),
+        Some(event) => verdict(Tone::Up, ui::time(farm_view::median_time_ms(event))),
         None => verdict(Tone::Stop, t.no_backup()),
     }
 }
@@ -191,7 +191,7 @@ fn events(visit: &Visit, events: &[v1::Event]) -> Markup {
             h2 { (t.events()) }
             ol.rows.journal {
                 @for event in notable.take(EVENTS_SHOWN) {
-                    li data-key=(event.id) { (ui::time(event.time_unix_ms)) span.lines { (timeline::describe(visit, event)) } }
+                    li data-key=(event.id) { (ui::time(farm_view::median_time_ms(event))) span.lines { (timeline::describe(visit, event)) } }
                 }
             }
             p.foot { a href="/logs" { (t.all_events()) } }
@@ -260,6 +260,15 @@ mod tests {
     fn render(visit: &Visit) -> String {
         let events = vec![v1::Event { text: HOSTILE.into(), time_unix_ms: u64::MAX, ..Default::default() }];
         fake::render(visit, &page(visit, &Background { events, ..Background::default() }))
+    }
+
+    #[test]
+    fn a_wrong_clock_does_not_shift_an_event() {
+        let (kind, visit) = ("node_added".into(), fake::visit(Language::English, UserRole::Admin));
+        let event =
+            v1::Event { kind, time_unix_ms: 3_601_000, clock_ahead_ms: 3_600_000, ..Default::default() };
+        let html = events(&visit, &[event]).into_string();
+        assert!(html.contains("1970-01-01 00:00:01 UTC"), "{html}");
     }
 
     #[test]

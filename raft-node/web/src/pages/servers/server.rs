@@ -163,7 +163,7 @@ fn events(visit: &Visit, node: &v1::Node, all: &[v1::Event]) -> Markup {
             @if shown.is_empty() { p.pad.soft { (t.no_events()) } }
             ol.rows.journal {
                 @for event in shown {
-                    li data-key=(event.id) { (ui::time(event.time_unix_ms)) span.lines { (timeline::describe(visit, event)) } }
+                    li data-key=(event.id) { (ui::time(farm_view::median_time_ms(event))) span.lines { (timeline::describe(visit, event)) } }
                 }
             }
             p.foot { a href=(url(&["logs"], &[("node", &node.name)])) { (t.log()) } }
