@@ -26,6 +26,9 @@ pub struct Memory {
     pub up: bool,
     /// Processes may be running, because the module was not completely stopped.
     pub busy: bool,
+    /// It was up, and its control group had a process.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub populated: bool,
     /// The module was in WAIT, with no process running.
     pub waits: bool,
     /// The volume of a mirror is mounted without its application.

@@ -527,6 +527,34 @@ fn what_scripts_write_is_logged_whatever_it_is() -> Result<()> {
 }
 
 #[test]
+fn a_new_daemon_restarts_an_unwatched_application_only_if_its_processes_have_ended() -> Result<()> {
+    let farm = Farm::up("module-empty", Mode::Directed)?;
+    let (empty, lost) = (App::light("empty")?, App::light("lost")?);
+    let starts =
+        |app: &App| farm.directory(TWO).map(|directory| directory.join(format!("{}.starts", app.name)));
+    empty.edit("bin/start_both", |text| text.replace("sleep 1000000 &", ""))?;
+    for app in [&empty, &lost] {
+        let count = format!("[ $FARM_NODE != node2 ] || echo >>{}\n", starts(app)?.display());
+        app.edit("module.toml", |_| "kind = \"light\"\n".into())?;
+        app.edit("bin/start_both", |text| format!("{text}{count}"))?;
+        app.apply(&farm, ONE)?;
+        farm.farmctl(ONE, &["module", "start", &app.name, "--wait"])?;
+    }
+    farm.kill_farmd(TWO)?;
+    lost.die(&farm, TWO)?;
+    farm.start_farmd(TWO)?;
+    let count = |app: &App| -> Result<usize> { Ok(std::fs::read_to_string(starts(app)?)?.lines().count()) };
+    shell::await_value(
+        "the lost application starts again",
+        LIMIT,
+        || Ok((count(&lost)? == 2).then_some(())),
+    )?;
+    farm.farmctl(ONE, &["module", "start", "empty", "--wait"])?;
+    ensure!(count(&empty)? == 1, "the module without a process was restarted");
+    Ok(())
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_light_one_is_kept_alive_without_an_address() -> Result<()> {
     let farm = Farm::up("module-light", Mode::Directed)?;

@@ -34,7 +34,7 @@ impl ActiveKeeper {
             match newest.definition.kind {
                 ModuleKind::Standby => resumed_standby(&newest.definition, &memory, runs),
                 kind @ (ModuleKind::Farm | ModuleKind::Light | ModuleKind::Mirror) => {
-                    resumed(kind, &memory, limit, runs)
+                    resumed(kind, &memory, limit, runs || leaves_no_process(&newest.definition, &memory))
                 }
             }
         };
@@ -129,6 +129,16 @@ fn after_reboot(definition: &Definition, memory: &Memory) -> Life {
     if starts { asked(life, Request::Start, By::Hand) } else { life }
 }
 
+/// Whether a watched process is looked for in the control group of the module.
+fn is_own(process: &Process) -> bool {
+    matches!(process.what, What::Command(_, Scope::Module) | What::Regex(_, Scope::Module))
+}
+
+/// Whether the module was up with an empty control group, for example because its script starts a unit or mounts a disk.
+fn leaves_no_process(definition: &Definition, memory: &Memory) -> bool {
+    memory.up && !memory.populated && !definition.processes.iter().any(is_own)
+}
+
 /// The state after a daemon restart. A running application is adopted, one that exited in the meantime is restarted as after
 /// a failure, and an interrupted stop continues.
 fn resumed(kind: ModuleKind, memory: &Memory, limit: Limit, runs: bool) -> Life {
@@ -151,8 +161,6 @@ fn resumed(kind: ModuleKind, memory: &Memory, limit: Limit, runs: bool) -> Life 
 fn resumed_standby(definition: &Definition, memory: &Memory, runs: bool) -> Life {
     let (limit, is_exclusive) = (limit(definition), definition.stop_after.is_some());
     // Its scripts need not leave a process behind, unless it watches one.
-    let is_own =
-        |p: &Process| matches!(p.what, What::Command(_, Scope::Module) | What::Regex(_, Scope::Module));
     let is_due = |p: &Process| !is_exclusive || p.on == On::All || memory.duty() == Some(Duty::Prim);
     let runs = runs || !definition.processes.iter().any(|p| is_own(p) && is_due(p));
     let stopped = Life::of(ModuleKind::Standby, limit, memory.loops());
@@ -177,9 +185,15 @@ mod tests {
     use super::*;
 
     fn definition(boot: &str) -> Definition {
-        let text = format!("kind = \"light\"\nboot = \"{boot}\"\n");
+        with_lines(&format!("boot = \"{boot}\"\n"))
+    }
+
+    fn with_lines(lines: &str) -> Definition {
+        let text = format!("kind = \"light\"\n{lines}");
         let file = farm_module::File { bytes: text.into_bytes(), executable: false };
-        let files = Files([("module.toml".to_owned(), file)].into());
+        let script = farm_module::File { bytes: b"#!/bin/sh\n".into(), executable: true };
+        let files = [("module.toml", file), ("bin/start_both", script.clone()), ("bin/stop_both", script)];
+        let files = Files(files.map(|(path, file)| (path.to_owned(), file)).into());
         Definition::parse("web", files).expect("a module")
     }
 
@@ -221,6 +235,14 @@ mod tests {
         let waiting = resumed(ModuleKind::Farm, &Memory { up: false, waits: true, ..up }, limit, false);
         assert_eq!(waiting.loops().noted().1, 0, "what only waited has not failed");
         assert!(waiting.is_wanted() && waiting.step().is_some());
+    }
+
+    #[test]
+    fn an_empty_group_is_a_failure_only_if_it_had_a_process_or_one_is_watched() {
+        let up = Memory { wanted: true, up: true, busy: true, ..Memory::default() };
+        assert!(leaves_no_process(&definition("auto"), &up));
+        assert!(!leaves_no_process(&definition("auto"), &Memory { populated: true, ..up.clone() }));
+        assert!(!leaves_no_process(&with_lines("[[process]]\nname = \"a\"\ncommand = \"a\"\n"), &up));
     }
 
     #[test]

@@ -35,6 +35,7 @@ impl ActiveKeeper {
         let off = self.supervision.off().iter().map(|(name, until)| (name.clone(), until.map(|t| t.0)));
         let failure = self.failure();
         let duty = self.life.duty().filter(|_| self.mirror.is_some()).or(self.life.role());
+        let up = self.life.is_open() || self.is_ready_to_take_over();
         let memory = Memory {
             wanted: self.is_wanted() || self.should_replicate(),
             duty: duty.map(|duty| duty.place().name().into()),
@@ -42,7 +43,8 @@ impl ActiveKeeper {
             asked: self.asked,
             mounted_only: self.holding.mounted_only,
             marked_failed: self.holding.failures.is_marked(),
-            up: self.life.is_open() || self.is_ready_to_take_over(),
+            up,
+            populated: up && self.group.is_populated().unwrap_or(true),
             busy: !self.is_stopped(),
             waits: self.life.state().place == Place::Wait && self.life.step().is_none(),
             revision: self.running.revision,
