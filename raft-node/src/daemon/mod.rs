@@ -391,7 +391,7 @@ impl Daemon {
     async fn choose_profile(&self, asked: i32) -> Result<(Profile, Vec<String>), Problem> {
         if asked != v1::Profile::Unspecified as i32 {
             let profile = Profile::from_wire(asked);
-            return profile.map(|p| (p, vec!["as asked".into()])).map_err(|e| {
+            return profile.map(|p| (p, vec!["it was requested".into()])).map_err(|e| {
                 Problem::new("bad_request", Fact::foreign(e), "farmctl cluster init --profile fast")
             });
         }
