@@ -2,16 +2,15 @@
 //!
 //! Clocks differ, but two orders are certain: that of the log, and that of each node's journal. Events from the log
 //! keep the log's order. A local event stays between its neighbouring log entries, and is ordered among other nodes'
-//! events by its corrected time. Clock offsets are estimated from shared entries, which all nodes apply within
-//! milliseconds. A node that catches up marks its entries as late, and records the time at which they were proposed.
+//! events by its corrected time. A node that catches up marks its entries as late, and records the time at which they
+//! were proposed.
+
+mod clocks;
 
 use std::collections::BTreeMap;
 
 use crate::id::NodeId;
 use crate::time::UnixTime;
-
-/// Differences that belong together lie within so much, in ms: what applying an entry takes, on a busy node too.
-const NEAR: i64 = 200;
 
 /// An event's index in the log and its place in that entry.
 pub type InLog = (u64, u64);
@@ -30,24 +29,28 @@ pub struct Noted {
     pub late: bool,
 }
 
+impl Noted {
+    fn ms(&self) -> i64 {
+        i64::try_from(self.at.0).unwrap_or(i64::MAX)
+    }
+}
+
 /// The order.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Chronicle {
     /// Which of what was noted, and when by the clock that is taken for right. What several have noted is there once.
     pub order: Vec<(usize, UnixTime)>,
-    /// By how many ms clocks are ahead of that clock.
-    pub ahead: BTreeMap<NodeId, i64>,
+    /// For each record, by how many ms the clock of its node was then ahead of that clock.
+    pub ahead: Vec<i64>,
 }
 
 /// Puts in order what nodes have noted; each node's in the order in which it did, mixed as they may be.
 #[must_use]
 pub fn chronicle(noted: &[Noted]) -> Chronicle {
-    let ahead = clocks(noted);
-    let right = |noted: &Noted| {
-        let at = i64::try_from(noted.at.0).unwrap_or(i64::MAX);
-        let of_leader = noted.late && noted.log.is_some();
-        let ahead = if of_leader { 0 } else { ahead.get(&noted.node).copied().unwrap_or(0) };
-        at.saturating_sub(ahead)
+    let ahead = clocks::offsets(noted);
+    let right = |i: usize| {
+        let of_leader = noted[i].late && noted[i].log.is_some();
+        noted[i].ms().saturating_sub(if of_leader { 0 } else { ahead[i] })
     };
     let entries = entries(noted, right);
     let mut keyed: Vec<(Key, usize)> =
@@ -78,11 +81,11 @@ impl Key {
 
 /// For each log entry, its earliest record and that record's time, never before the preceding entry. Records of nodes
 /// that were present take precedence over those of nodes that caught up later.
-fn entries(noted: &[Noted], right: impl Fn(&Noted) -> i64) -> BTreeMap<InLog, (i64, usize)> {
+fn entries(noted: &[Noted], right: impl Fn(usize) -> i64) -> BTreeMap<InLog, (i64, usize)> {
     let mut first: BTreeMap<InLog, (bool, i64, usize)> = BTreeMap::new();
     for (i, note) in noted.iter().enumerate() {
         let Some(log) = note.log else { continue };
-        let this = (note.late, right(note), i);
+        let this = (note.late, right(i), i);
         first.entry(log).and_modify(|best| *best = this.min(*best)).or_insert(this);
     }
     let mut last = i64::MIN;
@@ -106,7 +109,7 @@ fn locals(
     own: &[usize],
     noted: &[Noted],
     entries: &BTreeMap<InLog, (i64, usize)>,
-    right: impl Fn(&Noted) -> i64,
+    right: impl Fn(usize) -> i64,
 ) -> Vec<(Key, usize)> {
     // What it notes again after a restart is told by the first time.
     let mut last = None;
@@ -124,10 +127,10 @@ fn locals(
         match (logs[position], note.log, note.late) {
             (Some(log), _, false) => (behind, earliest) = (Some(log), entries[&log].0),
             (None, None, false) => {
-                earliest = right(note).max(earliest).min(latest[position]);
+                earliest = right(*i).max(earliest).min(latest[position]);
                 keys.push((Key { at: earliest, behind, local }, *i));
             }
-            (None, None, true) => keys.push((Key { at: right(note), behind, local }, *i)),
+            (None, None, true) => keys.push((Key { at: right(*i), behind, local }, *i)),
             (Some(_), _, true) | (None, Some(_), _) => {}
         }
     }
@@ -139,44 +142,6 @@ fn newest(last: &mut Option<InLog>, log: InLog) -> bool {
     let newest = Some(log) > *last;
     *last = (*last).max(Some(log));
     newest
-}
-
-/// By how much each node's clock is ahead of the one in the middle.
-fn clocks(noted: &[Noted]) -> BTreeMap<NodeId, i64> {
-    let mut logs: BTreeMap<NodeId, BTreeMap<InLog, i64>> = BTreeMap::new();
-    for note in noted {
-        let log = logs.entry(note.node).or_default();
-        if let Some(entry) = note.log.filter(|_| !note.late) {
-            log.entry(entry).or_insert_with(|| i64::try_from(note.at.0).unwrap_or(i64::MAX));
-        }
-    }
-    // The longest journal shares the most entries with the others.
-    let Some((_, reference)) = logs.iter().max_by_key(|(_, log)| log.len()) else { return BTreeMap::new() };
-    let against = |log: &BTreeMap<InLog, i64>| {
-        let both = log.iter().filter_map(|(entry, at)| Some(at - reference.get(entry)?));
-        densest(both.collect())
-    };
-    let mut ahead: BTreeMap<NodeId, i64> =
-        logs.iter().filter_map(|(node, log)| Some((*node, against(log)?))).collect();
-    let mut sorted: Vec<i64> = ahead.values().copied().collect();
-    sorted.sort_unstable();
-    let middle = sorted.get(sorted.len().saturating_sub(1) / 2).copied().unwrap_or(0);
-    ahead.values_mut().for_each(|ms| *ms -= middle);
-    ahead
-}
-
-/// The middle of where most of them are. Not the middle of all: a node that was away applies late what it missed, and
-/// these differences say how long it was away; but no two of them are alike.
-fn densest(mut differences: Vec<i64>) -> Option<i64> {
-    differences.sort_unstable();
-    let mut best: &[i64] = &[];
-    for (i, first) in differences.iter().enumerate() {
-        let near = &differences[i..differences.partition_point(|d| *d <= first.saturating_add(NEAR))];
-        if near.len() > best.len() {
-            best = near;
-        }
-    }
-    best.get(best.len() / 2).copied()
 }
 
 #[cfg(test)]
@@ -206,7 +171,7 @@ mod tests {
         told.extend(failover.map(|(at, index)| Noted { late: true, ..noted(3, at, index) }));
         told.push(noted(3, 7_002, 6));
         let chronicle = chronicle(&told);
-        assert_eq!(chronicle.ahead[&NodeId(3)].abs(), 1, "its clock is right");
+        assert_eq!(chronicle.ahead[rejoined].abs(), 1, "its clock is right");
         let at = |i: usize| chronicle.order.iter().find(|(told, _)| *told == i).map(|(_, at)| at.0 - START);
         assert_eq!(at(0), Some(10), "told by who was there");
         assert!(at(rejoined).is_some_and(|at| at.abs_diff(6_190) < 5), "what it has seen itself stays there");
@@ -238,9 +203,37 @@ mod tests {
         let chronicle = chronicle(&told);
         let order: Vec<usize> = chronicle.order.iter().map(|(i, _)| *i).collect();
         assert_eq!(order, [4, 5, 1, 11, 2, 7, 12]);
-        assert_eq!(chronicle.ahead[&NodeId(2)], 3_600_002);
-        assert!(chronicle.ahead[&NodeId(1)].abs() < 5 && chronicle.ahead[&NodeId(3)].abs() < 5);
+        assert_eq!(chronicle.ahead[4], 3_600_002);
+        assert!(chronicle.ahead[0].abs() < 5 && chronicle.ahead[9].abs() < 5);
         assert_eq!(chronicle.order[5].1, UnixTime(START + 2_498));
+    }
+
+    #[test]
+    fn a_clock_that_is_set_shifts_nothing() {
+        const HOUR: i64 = 3_600_000;
+        // Each minute has a log entry, and then a record of node 1. Node 3 misses every third entry.
+        let errors = [[HOUR, 0, 0], [0, -HOUR, 0], [0, 0, HOUR], [HOUR, -24 * HOUR, 0], [0, 90_000, 90_000]];
+        for (errors, set_before_record) in errors.into_iter().flat_map(|errors| [(errors, 0), (errors, 1)]) {
+            let (mut told, mut times) = (Vec::new(), Vec::new());
+            for minute in 0..18 {
+                let (at, index) = (minute * 60_000, minute + 1);
+                let error = |minute: u64| errors[usize::try_from(minute / 6).unwrap().min(2)];
+                let mut note = |node, at, index, error| {
+                    let right = noted(node, at, index);
+                    told.push(Noted { at: UnixTime(right.at.0.saturating_add_signed(error)), ..right });
+                    times.push(right.at);
+                };
+                note(1, at, index, error(minute));
+                note(2, at, index, 0);
+                if minute % 3 != 1 {
+                    note(3, at, index, 0);
+                }
+                note(1, at + 30_000, 0, error(minute + set_before_record));
+            }
+            for (i, at) in chronicle(&told).order {
+                assert_eq!(at, times[i], "{errors:?}, {set_before_record}: {:?}", told[i]);
+            }
+        }
     }
 
     #[test]
@@ -249,7 +242,7 @@ mod tests {
         let mut told: Vec<Noted> = (1..=60).map(|i| noted(1, i * 60_000, i)).collect();
         told.extend((1..=50).map(|i| noted(2, 3_000_500 + i / 5, i)));
         told.extend((51..=60).map(|i| noted(2, i * 60_000 + 3, i)));
-        assert_eq!(chronicle(&told).ahead[&NodeId(2)], 3);
+        assert_eq!(chronicle(&told).ahead[60..], [3; 60]);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use super::Health;
 pub struct MergedEvents {
     /// The events in order and without duplicates, with times corrected for clock offsets.
     pub(super) events: Vec<(UnixTime, v1::Event)>,
-    /// How far the clock of this node is ahead, in ms.
+    /// How far the clock of this node was ahead at its last event, in ms.
     pub(super) ahead: i64,
 }
 
@@ -27,12 +27,12 @@ impl MergedEvents {
         let events: Vec<(NodeId, v1::Event)> = journals.into_iter().flat_map(with_node).collect();
         let noted: Vec<Noted> = events.iter().map(|(node, event)| noted(*node, event)).collect();
         let chronicle = chronicle(&noted);
-        let ahead = |node| chronicle.ahead.get(&node).copied().unwrap_or(0);
+        let ahead = noted.iter().rposition(|note| note.node == me).map_or(0, |i| chronicle.ahead[i]);
         let event = |(i, at): &(usize, UnixTime)| {
             let (node, event) = &events[*i];
-            (*at, v1::Event { node: node.0, clock_ahead_ms: ahead(noted[*i].node), ..event.clone() })
+            (*at, v1::Event { node: node.0, clock_ahead_ms: chronicle.ahead[*i], ..event.clone() })
         };
-        Self { events: chronicle.order.iter().map(event).collect(), ahead: ahead(me) }
+        Self { events: chronicle.order.iter().map(event).collect(), ahead }
     }
 
     /// The events about `module` and the events that they caused; all events if `module` is empty.

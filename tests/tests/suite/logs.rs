@@ -2,13 +2,14 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::Range;
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
-use farm_lab::{Mode, Place, binaries};
+use farm_lab::{Mode, Place, binaries, clock};
 use farm_telemetry::journal::now_ms;
 use farm_tests::events::{Event, json_lines};
 use farm_tests::farm::{Farm, LIMIT, farmctl_problem};
@@ -173,6 +174,46 @@ fn wrong_clocks_do_not_shift_the_history_of_a_module() -> Result<()> {
         let is_right =
             |revision: &Value| revision["applied_ms"].as_u64().is_some_and(|ms| expected.contains(&ms));
         ensure!(revisions.len() == 3 && revisions.iter().all(is_right), "{node}, {expected:?}: {history}");
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn events_and_incidents_keep_their_times_when_a_clock_is_corrected() -> Result<()> {
+    const TOLERANCE_MS: u64 = 5_000;
+    let farm = Farm::unborn("logs-set", Mode::Directed)?;
+    farm.fake_clock(ONE, "+3600 x1")?;
+    let born_ms = now_ms();
+    farm.run_farm()?;
+    let fail = |node: Place| -> Result<Range<u64>> {
+        let began_ms = now_ms();
+        farm.cut(node)?;
+        farm.await_shared_by(&farm.others(node))?;
+        // The leader records conditions at intervals.
+        std::thread::sleep(Duration::from_secs(2));
+        farm.heal(node)?;
+        farm.await_shared_by(&ALL)?;
+        Ok(began_ms - TOLERANCE_MS..now_ms())
+    };
+    let before = fail(TWO)?;
+    farm.set_clock(ONE, clock::CORRECT)?;
+    // Long enough for the next failure to be an incident of its own.
+    std::thread::sleep(Duration::from_secs(15));
+    let after = fail(THREE)?;
+    for node in ALL {
+        for (args, expected) in [(&["why", "node2"][..], &before), (&["why"], &after)] {
+            let why: Value = farm.farmctl_json(node, args)?;
+            let is_right = why["incident"]["began_ms"].as_u64().is_some_and(|ms| expected.contains(&ms));
+            ensure!(is_right, "{node}, {expected:?}: {why}");
+        }
+    }
+    let events = farm.farmctl(TWO, &["events", "--all", "--last", "500", "--json"])?;
+    let expected = born_ms - TOLERANCE_MS..now_ms() + TOLERANCE_MS;
+    for event in json_lines::<Value>(&events)?.iter().filter(|event| event["late"] != true) {
+        let (time_ms, ahead_ms) = (event["time_unix_ms"].as_u64(), event["clock_ahead_ms"].as_i64());
+        let corrected = time_ms.zip(ahead_ms).map(|(time, ahead)| time.saturating_sub_signed(ahead));
+        ensure!(corrected.is_some_and(|ms| expected.contains(&ms)), "{expected:?}: {event}");
     }
     Ok(())
 }
