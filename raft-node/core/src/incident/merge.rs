@@ -20,7 +20,7 @@ pub(super) const TOGETHER: u64 = 2_000;
 /// P7: the largest error in ms of the recorded start or end of an outage.
 pub(super) const PRECISION: u64 = 1_000;
 /// By this many ms the corrected times of two nodes may differ.
-const CLOCK_ERROR: u64 = 200;
+pub(super) const CLOCK_ERROR: u64 = 200;
 /// An hour: the longest time from a fault to its condition, for example after four starts that hang.
 pub(super) const REACH: u64 = 3_600_000;
 /// A request or a change is shown with a fault that follows within this many ms.

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::merge::{Bound, Incident, Interruption, PRECISION, Period, QUIET, REACH, TOGETHER, merge};
+use super::merge::{
+    Bound, CLOCK_ERROR, Incident, Interruption, PRECISION, Period, QUIET, REACH, TOGETHER, merge,
+};
 use super::{ALL_CLIENTS, Entry};
 use crate::code::EventCode::{
     BucketsActivated, BucketsMoved, CheckDown, ClientsReset, KeeperFailed, LeaseLost, ModuleOpened,
@@ -249,23 +251,35 @@ fn interruptions(all: &[Incident<'_>], incident: &Incident<'_>) -> Vec<Interrupt
         found.extend(shared.map(|gap| bounded(other, gap)));
     }
     found.sort_by_key(|gap| gap.from);
-    joined(found)
+    joined(found, all)
 }
 
 /// Joins the records of each outage, because they differ: the event `service_stopped` has the time at which a silent server
-/// was given up, and a share the time at which it was last heard. A pause below the precision of the record does not show
-/// that any client was served. `gaps` are in order.
-fn joined(gaps: Vec<Interruption>) -> Vec<Interruption> {
+/// was given up, and a share the time at which it was last heard. `gaps` are in order.
+fn joined(gaps: Vec<Interruption>, all: &[Incident<'_>]) -> Vec<Interruption> {
     let mut joined: Vec<Interruption> = Vec::new();
     for gap in gaps {
         match joined.iter_mut().rfind(|earlier| earlier.is_alike(&gap)) {
-            Some(earlier) if earlier.to.is_none_or(|to| gap.from.0 < to.0 + PRECISION) => {
+            Some(earlier) if earlier.to.is_none_or(|to| !was_served(all, &gap.module, to, gap.from)) => {
                 earlier.to = earlier.to.max(gap.to)
             }
             _ => joined.push(gap),
         }
     }
     joined
+}
+
+/// Whether clients were served in a pause between two outages. Below the precision of the record, only the log shows that:
+/// the module was served again, and stopped again.
+fn was_served(all: &[Incident<'_>], module: &str, UnixTime(from): UnixTime, UnixTime(to): UnixTime) -> bool {
+    let stops = || {
+        let faults = all.iter().flat_map(|incident| &incident.faults);
+        faults.filter(|fault| fault.entry.kind == ServiceStopped && fault.entry.resource == module)
+    };
+    let has_resumed =
+        || stops().filter_map(|stop| stop.end).any(|end| end.at.0 <= from && from < end.at.0 + PRECISION);
+    let has_stopped = || stops().any(|stop| (to..to + PRECISION).contains(&stop.entry.at.0));
+    to >= from + PRECISION || (to > from + CLOCK_ERROR && has_resumed() && has_stopped())
 }
 
 fn clients(incident: &Incident<'_>, interruptions: &[Interruption], known: &Known<'_>) -> Fact {

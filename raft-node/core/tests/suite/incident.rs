@@ -445,6 +445,19 @@ fn a_failover_during_an_outage_does_not_hide_it() {
     }
 }
 
+#[test]
+fn an_application_that_serves_between_its_crashes_has_an_outage_for_each() {
+    let outages = [(1_000, 1_100), (2_000, 2_100), (3_000, 4_100), (4_600, 9_000), (9_050, 12_000)];
+    let mut journals = Journals { has_buckets: true, ..Journals::default() };
+    for (from, to) in outages {
+        journals.note(from - 20, ["node1", "process_down", "web"], "no process runs");
+        journals.log(from, ["service_stopped", "web", "-"], "no node serves web");
+        journals.log(to, ["service_resumed", "web", "-"], "web is served again");
+    }
+    let expected = [(1_000, 1_100), (2_000, 2_100), (3_000, 4_100), (4_600, 12_000)];
+    assert_eq!(journals.interruptions(), expected.map(|(from, to)| (1000, from, Some(to))));
+}
+
 /// An outage that lasts until 20 s, after which one with another cause begins at `second`.
 fn followed_at(second: u64) -> Story {
     let mut journals = Journals { has_buckets: true, ..Journals::default() };
