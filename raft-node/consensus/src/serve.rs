@@ -27,16 +27,18 @@ const STREAMS_MAX: u32 = 32;
 
 impl Handle {
     /// Answers peers on `sockets` (bound to addresses of the cluster networks, never to all) until
-    /// [`Handle::shutdown`]. `handler` answers what is not Raft's.
+    /// [`Handle::shutdown`]. `handler` answers what is not Raft's. Calls that no failover waits for run on the caller's runtime.
     ///
     /// # Errors
     /// A socket that cannot be used, or a handle that was shut down.
     pub async fn serve(&self, sockets: Vec<TcpListener>, handler: Arc<dyn PeerHandler>) -> io::Result<()> {
+        let normal_priority = tokio::runtime::Handle::current();
         let threads = self.inner.threads();
         let runtime = threads.0.as_ref().ok_or_else(|| io::Error::other("Raft has been shut down"))?;
         let _entered = runtime.enter();
         let gate = self.gate();
-        let service = Arc::new(PeerService { raft: self.raft().clone(), gate: gate.clone(), handler });
+        let service =
+            Arc::new(PeerService { raft: self.raft().clone(), gate: gate.clone(), handler, normal_priority });
         let peer = PeerServer::from_arc(service.clone())
             .max_decoding_message_size(MESSAGE_MAX)
             .max_encoding_message_size(MESSAGE_MAX);

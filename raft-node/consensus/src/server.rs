@@ -8,6 +8,8 @@ use farm_core::{Problem, fact};
 use farm_proto::v1;
 use farm_wire::{Wire, WireError};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use tokio::runtime;
+use tokio::task::JoinSet;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::RaftOf;
@@ -123,6 +125,8 @@ pub(crate) struct PeerService {
     pub(crate) raft: RaftOf,
     pub(crate) gate: Gate,
     pub(crate) handler: Arc<dyn PeerHandler>,
+    /// Runs the calls that no failover waits for.
+    pub(crate) normal_priority: runtime::Handle,
 }
 
 impl PeerService {
@@ -137,6 +141,23 @@ impl PeerService {
             return Err(Status::unavailable("this node is deciding whether to continue alone"));
         }
         self.answer(message)
+    }
+
+    /// Answers a call that no failover waits for. Calls arrive on Raft's threads, and so would their blocking work: with
+    /// real-time priority, it would starve Raft and the kernel's workers.
+    async fn answer_with_normal_priority<T, F>(
+        &self,
+        call: impl FnOnce(Arc<dyn PeerHandler>) -> F,
+    ) -> Result<Response<T>, Status>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Status>> + Send + 'static,
+    {
+        // Dropping the set ends the task if the caller cancels.
+        let mut task = JoinSet::new();
+        task.spawn_on(call(self.handler.clone()), &self.normal_priority);
+        let answer = task.join_next().await.expect("the set has a task");
+        self.answer(answer.map_err(stopped)??)
     }
 
     /// Builds a response with this node's identity and generation.
@@ -186,7 +207,7 @@ fn malformed(error: WireError) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-/// Raft has stopped: to the peer that is the same as a dead node.
+/// Raft or the daemon has stopped: to the peer that is the same as a dead node.
 fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
@@ -290,13 +311,15 @@ impl v1::peer_server::Peer for PeerService {
         request: Request<v1::ControlRequest>,
     ) -> Result<Response<v1::ControlResponse>, Status> {
         let from = server(&request)?;
-        self.answer(self.handler.control(from, request.into_inner()).await?)
+        self.answer_with_normal_priority(async move |h| h.control(from, request.into_inner()).await).await
     }
 
     async fn log(&self, request: Request<v1::LogRequest>) -> Result<Response<v1::ModuleLogLines>, Status> {
         let from = server(&request)?;
-        let lines = self.handler.log(from, request.into_inner()).await;
-        self.answer(lines.map_err(|problem| Status::data_loss(problem.fact))?)
+        self.answer_with_normal_priority(async move |h| {
+            h.log(from, request.into_inner()).await.map_err(|problem| Status::data_loss(problem.fact))
+        })
+        .await
     }
 
     async fn drill(
@@ -304,22 +327,22 @@ impl v1::peer_server::Peer for PeerService {
         request: Request<v1::DrillRequest>,
     ) -> Result<Response<v1::PeerDrillResponse>, Status> {
         let from = server(&request)?;
-        self.answer(self.handler.drill(from, request.into_inner()).await?)
+        self.answer_with_normal_priority(async move |h| h.drill(from, request.into_inner()).await).await
     }
 
     async fn pause(&self, request: Request<v1::PauseRequest>) -> Result<Response<v1::PauseResponse>, Status> {
         let from = server(&request)?;
-        self.answer(self.handler.pause(from, request.into_inner()).await?)
+        self.answer_with_normal_priority(async move |h| h.pause(from, request.into_inner()).await).await
     }
 
     async fn tail(&self, request: Request<v1::TailRequest>) -> Result<Response<v1::TailResponse>, Status> {
         let from = member(&request)?;
-        self.answer(self.handler.tail(from, request.into_inner()).await?)
+        self.answer_with_normal_priority(async move |h| h.tail(from, request.into_inner()).await).await
     }
 
     async fn piece(&self, request: Request<v1::PieceRequest>) -> Result<Response<v1::PieceResponse>, Status> {
         let from = server(&request)?;
-        self.answer(self.handler.piece(from, request.into_inner()).await?)
+        self.answer_with_normal_priority(async move |h| h.piece(from, request.into_inner()).await).await
     }
 
     async fn echoes(
@@ -335,7 +358,7 @@ impl v1::peer_server::Peer for PeerService {
         request: Request<v1::ExamineRequest>,
     ) -> Result<Response<v1::ExamineResponse>, Status> {
         let from = member(&request)?;
-        self.answer(self.handler.examine(from).await?)
+        self.answer_with_normal_priority(async move |h| h.examine(from).await).await
     }
 
     async fn connections(
@@ -343,7 +366,7 @@ impl v1::peer_server::Peer for PeerService {
         request: Request<v1::ConnectionsRequest>,
     ) -> Result<Response<v1::ConnectionsResponse>, Status> {
         let from = member(&request)?;
-        self.answer(self.handler.connections(from, request.into_inner()).await?)
+        self.answer_with_normal_priority(async move |h| h.connections(from, request.into_inner()).await).await
     }
 
     async fn share_connections(
@@ -351,7 +374,8 @@ impl v1::peer_server::Peer for PeerService {
         request: Request<v1::ConnectionsUpdate>,
     ) -> Result<Response<v1::ConnectionsUpdateResponse>, Status> {
         let from = server(&request)?;
-        self.answer(self.handler.share_connections(from, request.into_inner()).await?)
+        self.answer_with_normal_priority(async move |h| h.share_connections(from, request.into_inner()).await)
+            .await
     }
 
     async fn history(
@@ -359,7 +383,7 @@ impl v1::peer_server::Peer for PeerService {
         request: Request<v1::PeerHistoryRequest>,
     ) -> Result<Response<v1::PeerHistoryResponse>, Status> {
         let from = member(&request)?;
-        self.answer(self.handler.history(from, request.into_inner()).await?)
+        self.answer_with_normal_priority(async move |h| h.history(from, request.into_inner()).await).await
     }
 
     async fn try_service(
@@ -375,7 +399,7 @@ impl v1::peer_server::Peer for PeerService {
         request: Request<v1::ProbeDraftRequest>,
     ) -> Result<Response<v1::ProbedServer>, Status> {
         let from = server(&request)?;
-        self.answer(self.handler.probe_draft(from, request.into_inner()).await?)
+        self.answer_with_normal_priority(async move |h| h.probe_draft(from, request.into_inner()).await).await
     }
 
     async fn preflight(
@@ -383,7 +407,7 @@ impl v1::peer_server::Peer for PeerService {
         request: Request<v1::PreflightRequest>,
     ) -> Result<Response<v1::PreflightResponse>, Status> {
         let from = server(&request)?;
-        self.answer(self.handler.preflight(from, request.into_inner()).await?)
+        self.answer_with_normal_priority(async move |h| h.preflight(from, request.into_inner()).await).await
     }
 
     async fn firewall(
@@ -391,7 +415,7 @@ impl v1::peer_server::Peer for PeerService {
         request: Request<v1::PeerFirewallRequest>,
     ) -> Result<Response<v1::PeerFirewallResponse>, Status> {
         let from = server(&request)?;
-        self.answer(self.handler.firewall(from, request.into_inner()).await?)
+        self.answer_with_normal_priority(async move |h| h.firewall(from, request.into_inner()).await).await
     }
 }
 

@@ -161,7 +161,7 @@ impl PeerHandler for PeerApi {
         update: v1::ConnectionsUpdate,
     ) -> Result<v1::ConnectionsUpdateResponse, Status> {
         let caller = from.node.ok_or_else(|| Status::invalid_argument("unknown caller"))?;
-        let applied = self.lists.receive(caller, update).await;
+        let applied = self.lists.receive(caller, &update);
         Ok(v1::ConnectionsUpdateResponse {
             applied: applied.ok_or_else(|| Status::invalid_argument("malformed list"))?,
         })

@@ -125,7 +125,7 @@ impl Member {
 
         let (feedback, inputs) = mpsc::channel(INPUTS_MAX);
         let (drills, drill_calls) = mpsc::channel(drill::CALLS_MAX);
-        let (probes, lists) = (Arc::<ProbeResults>::default(), Lists::new(tokio::runtime::Handle::current()));
+        let (probes, lists) = (Arc::<ProbeResults>::default(), Lists::default());
         let roster = SavedRoster::new(h.credentials.clone());
         let report = SelfReport {
             run,

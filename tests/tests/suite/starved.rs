@@ -1,5 +1,7 @@
-//! Buckets move and commands succeed while some threads of a daemon do not run, as on a busy server.
+//! Buckets move and commands succeed while some threads of a daemon do not run, as on a busy server. The commands themselves
+//! starve no other thread.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -114,9 +116,49 @@ fn a_change_does_not_wait_for_a_leader_that_was_replaced() -> Result<()> {
     Ok(())
 }
 
+/// Slow work starts a thread, which stays for ten seconds. With real-time priority, it would hold up Raft and the kernel's workers.
+#[test]
+fn work_for_another_node_gets_no_real_time_priority() -> Result<()> {
+    let farm = Farm::up("unhurried", Mode::Directed)?;
+    let asking = farm.leader()?;
+    let asked = farm.others(asking)[0];
+    let before = threads(&farm, asked, "farm-raft")?;
+    App::nginx("shop", [10, 77, 0, 101].into(), 8080)?.run(&farm)?;
+    let scratch = tempfile::tempdir()?;
+    let path = |name: &str| scratch.path().join(name).display().to_string();
+    let (draft, archive, node) = (path("shop"), path("snapshot.tar.gz"), asked.to_string());
+    farm.farmctl(asking, &["module", "export", "shop", &draft])?;
+
+    for command in [
+        &["module", "applog", "shop", "--node", &node][..],
+        &["module", "probe", &draft],
+        &["firewall", "check"],
+        &["doctor", "--node", &node],
+        &["snapshot", &archive],
+    ] {
+        farm.farmctl(asking, command)?;
+        ensure!(threads(&farm, asked, "farm-raft")? == before, "{command:?} ran on a new thread of Raft");
+    }
+    Ok(())
+}
+
 /// A change that is not repeated after a failure.
 fn rename(farm: &Farm, node: Place, name: &str) -> Result<()> {
     farm.farmctl(node, &["cluster", "rename", name]).map(drop)
+}
+
+/// The threads with this name in the daemon of `node`.
+fn threads(farm: &Farm, node: Place, name: &str) -> Result<BTreeSet<Pid>> {
+    let daemon = farm.farmd(node)?.context("farmd does not run")?.pid;
+    let mut named = BTreeSet::new();
+    for thread in fs::read_dir(format!("/proc/{daemon}/task"))? {
+        let id = Pid::from_raw(thread?.file_name().to_string_lossy().parse()?);
+        if fs::read_to_string(format!("/proc/{id}/comm")).is_ok_and(|found| found.trim() == name) {
+            named.insert(id);
+        }
+    }
+    ensure!(!named.is_empty(), "farmd has no thread {name}");
+    Ok(named)
 }
 
 /// Continues when this value is dropped.
@@ -124,18 +166,11 @@ struct StoppedThread(Pid);
 
 impl StoppedThread {
     fn all(farm: &Farm, node: Place, name: &str) -> Result<Vec<Self>> {
-        let daemon = farm.farmd(node)?.context("farmd does not run")?.pid;
         shell::await_value(&format!("{name} is idle"), LIMIT, || {
-            let mut stopped = Vec::new();
-            for thread in fs::read_dir(format!("/proc/{daemon}/task"))? {
-                let id = Pid::from_raw(thread?.file_name().to_string_lossy().parse()?);
-                if fs::read_to_string(format!("/proc/{id}/comm")).is_ok_and(|found| found.trim() == name) {
-                    // A thread of the blocking pool may just have ended.
-                    let Ok(thread) = Self::stop(id) else { return Ok(None) };
-                    stopped.push(thread);
-                }
-            }
-            ensure!(!stopped.is_empty(), "farmd has no thread {name}");
+            let stopped: nix::Result<Vec<Self>> =
+                threads(farm, node, name)?.into_iter().map(Self::stop).collect();
+            // A thread of the blocking pool may just have ended.
+            let Ok(stopped) = stopped else { return Ok(None) };
             Ok(stopped.iter().all(Self::is_idle).then_some(stopped))
         })
     }

@@ -21,7 +21,6 @@ use farm_lease::LeaseHandle;
 use farm_proto::v1;
 use farm_telemetry::journal::Journal;
 use farm_traffic::SocketlessServices;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -46,26 +45,16 @@ const REPORTED_WITHIN: Duration = Duration::from_millis(400);
 type SendAck = fn(&Tickler, Connection, u32) -> io::Result<()>;
 
 /// This server's copies of the lists of the others.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Lists {
     copies: Arc<Mutex<Copies>>,
-    /// Applies the updates. Calls arrive on Raft's threads, which must not sort long lists.
-    runtime: Handle,
 }
 
 impl Lists {
-    /// Starts without a list. Updates are applied on `runtime`.
-    #[must_use]
-    pub fn new(runtime: Handle) -> Self {
-        Self { copies: Arc::default(), runtime }
-    }
-
     /// Applies an update from `node`. Returns whether it fits this server's copy, or `None` if it is malformed.
-    pub async fn receive(&self, node: NodeId, update: v1::ConnectionsUpdate) -> Option<bool> {
-        let lists = self.clone();
-        let apply =
-            async move { sharing::from_wire(&update).map(|update| lists.lock().update(node, update)) };
-        self.runtime.spawn(apply).await.ok().flatten()
+    #[must_use]
+    pub fn receive(&self, node: NodeId, update: &v1::ConnectionsUpdate) -> Option<bool> {
+        sharing::from_wire(update).map(|update| self.lock().update(node, update))
     }
 
     fn lock(&self) -> MutexGuard<'_, Copies> {
