@@ -11,6 +11,13 @@ pub(super) fn unknown() -> Fact {
     fact!("import_advice_unknown", "check its spelling and its place, and set what it meant in module.toml")
 }
 
+pub(super) fn entities() -> Fact {
+    fact!(
+        "import_entities",
+        "Farm does not expand the entities of <!DOCTYPE>: replace each reference with its value, and import the module again"
+    )
+}
+
 pub(super) fn more(count: usize) -> Fact {
     fact!("import_more", "{count} more are not listed; correct these, and import the module again", count)
 }

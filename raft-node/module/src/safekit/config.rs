@@ -12,7 +12,7 @@ use super::checks::Watched;
 use super::failover::Machine;
 use super::macros::{AT_RUN_TIME, Macro};
 use super::traffic::Traffic;
-use super::xml::{Element, Value};
+use super::xml::{ENTITIES, Element, Value};
 use super::{Note, Origin, Outcome, USERCONFIG, advice};
 use crate::draft::{SettingsText, TablePath};
 use crate::files::{FILE_BYTES, Files};
@@ -130,6 +130,7 @@ impl<'a> Converter<'a> {
             | ("heartbeat", "server")
             | ("farm", "lan")
             | ("lan", "node") => self.membership(element),
+            (_, ENTITIES) => self.leave_out(element, advice::entities()),
             ("", "safe") | ("service", "check" | "vhost") => {}
             _ => self.unknown(element),
         }

@@ -1,5 +1,5 @@
 //! The part of XML that `userconfig.xml` uses: elements, attributes, and the text of `<failover>`. No declared entity is
-//! expanded.
+//! expanded, because a few nested ones can fill the memory.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,8 @@ use quick_xml::events::{BytesStart, Event};
 const ELEMENTS: usize = 512;
 /// Limit on the bytes of a name, because each child keeps a copy of its parent's name.
 const NAME_BYTES: usize = 64;
+/// The name of the element that stands for the entities of a `<!DOCTYPE>`. No tag can have it.
+pub(super) const ENTITIES: &str = "!ENTITY";
 
 #[derive(Default)]
 pub(super) struct Element {
@@ -98,7 +100,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Element>, (u32, Fact)> {
         let event = reader.read_event().map_err(|_| malformed(line))?;
         let rules = open.last().copied().filter(|at| elements[*at].name == "failover");
         match &event {
-            Event::Start(_) | Event::Empty(_) if elements.len() == ELEMENTS => {
+            Event::Start(_) | Event::Empty(_) | Event::DocType(_) if elements.len() == ELEMENTS => {
                 return Err((
                     line,
                     fact!("import_too_long", "the file has more than {most} elements", most = ELEMENTS),
@@ -119,6 +121,9 @@ pub(super) fn parse(text: &str) -> Result<Vec<Element>, (u32, Fact)> {
                 if let Some(at) = rules {
                     elements[at].add_text(line, &text, matches!(event, Event::CData(_)));
                 }
+            }
+            Event::DocType(declarations) if declarations.contains(ENTITIES) => {
+                elements.push(Element { name: ENTITIES.into(), line, ..Element::default() });
             }
             Event::End(_) => drop(open.pop()),
             Event::Eof => {

@@ -109,6 +109,21 @@ fn a_bare_ampersand_is_kept_and_no_declared_entity_is_expanded() {
 }
 
 #[test]
+fn declared_entities_are_reported_as_left_out() {
+    let reports = |config: &str| -> Vec<_> {
+        let notes = import(config).unwrap().notes.into_iter();
+        notes
+            .filter(|note| note.text.code == "import_entities")
+            .map(|note| (note.line, note.outcome))
+            .collect()
+    };
+    let declaring =
+        CONFIG.replace("DOCTYPE safe", "DOCTYPE safe [\n<!ENTITY x 'y'>\n<!ENTITY z SYSTEM 'z.xml'>]");
+    assert_eq!(reports(&declaring), [(Some(1), Outcome::LeftOut)]);
+    assert_eq!(reports(CONFIG), []);
+}
+
+#[test]
 fn what_cannot_be_converted_is_refused_with_its_line() {
     for (config, line, code) in [
         (CONFIG.replace("</farm>", "</lan>"), Some(6), "import_malformed"),
