@@ -11,10 +11,11 @@ pub(super) fn unknown() -> Fact {
     fact!("import_advice_unknown", "check its spelling and its place, and set what it meant in module.toml")
 }
 
-pub(super) fn entities() -> Fact {
+pub(super) fn entity(reference: &str) -> Fact {
     fact!(
-        "import_entities",
-        "Farm does not expand the entities of <!DOCTYPE>: replace each reference with its value, and import the module again"
+        "import_entity",
+        "Farm does not expand the entity {reference}: write its value instead, and import the module again",
+        reference
     )
 }
 

@@ -2,7 +2,7 @@
 
 use core::net::IpAddr;
 use core::time::Duration;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use farm_core::model::ModuleKind;
 use farm_core::{Fact, fact};
@@ -12,7 +12,7 @@ use super::checks::Watched;
 use super::failover::Machine;
 use super::macros::{AT_RUN_TIME, Macro};
 use super::traffic::Traffic;
-use super::xml::{ENTITIES, Element, Value};
+use super::xml::{Element, Value};
 use super::{Note, Origin, Outcome, USERCONFIG, advice};
 use crate::draft::{SettingsText, TablePath};
 use crate::files::{FILE_BYTES, Files};
@@ -26,6 +26,8 @@ const SCRIPTS: TablePath = TablePath::Named("scripts");
 const LOOKUPS: usize = 16;
 /// Limit on the notes about the attributes of one element. No element of SafeKit has more attributes.
 const ATTRIBUTES: usize = 32;
+/// Limit on the notes about entities, which keeps the report readable.
+const REFERENCES: usize = 32;
 
 pub(super) struct Converter<'a> {
     /// The name in Farm.
@@ -130,7 +132,6 @@ impl<'a> Converter<'a> {
             | ("heartbeat", "server")
             | ("farm", "lan")
             | ("lan", "node") => self.membership(element),
-            (_, ENTITIES) => self.leave_out(element, advice::entities()),
             ("", "safe") | ("service", "check" | "vhost") => {}
             _ => self.unknown(element),
         }
@@ -157,6 +158,16 @@ impl<'a> Converter<'a> {
     pub(super) fn unknown(&mut self, element: &mut Element) {
         let text = advice::unsupported(&format!("<{}>", element.name), advice::unknown());
         self.leave_out(element, text);
+    }
+
+    pub(super) fn report_references(&mut self, references: &BTreeSet<(u32, String)>) {
+        let mut rest = references.iter();
+        for (line, reference) in rest.by_ref().take(REFERENCES) {
+            self.note(*line, Outcome::LeftOut, advice::entity(reference));
+        }
+        if let Some((line, _)) = rest.clone().next() {
+            self.note(*line, Outcome::LeftOut, advice::more(rest.len()));
+        }
     }
 
     fn report_rest(&mut self, element: &Element) {

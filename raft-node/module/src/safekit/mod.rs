@@ -74,13 +74,14 @@ pub enum Outcome {
 /// # Errors
 /// The configuration is unreadable, or the files exceed the limits of a module.
 pub fn convert(name: &str, source: &Files, origin: &Origin<'_>) -> Result<Imported, Vec<Finding>> {
-    let mut elements = read(source).map_err(|finding| vec![*finding])?;
+    let xml::Document { mut elements, references } = read(source).map_err(|finding| vec![*finding])?;
     let macros = macros::expand(&mut elements, origin.name).map_err(|line| {
         let fact = fact!("import_macros_endless", "the macros refer to each other without end");
         vec![*refusal(Some(line), fact)]
     })?;
     let source = source.clone().as_saved_on_unix();
     let mut converter = config::Converter::new(name, &source, origin, macros);
+    converter.report_references(&references);
     converter.convert(elements);
     let mut files = converter.copy_files();
     let text = format!("# {}, imported from SafeKit.\n{}", name.escape_debug(), converter.settings.as_str());
@@ -103,15 +104,15 @@ fn refusal(line: Option<u32>, fact: Fact) -> Box<Finding> {
     Box::new(Finding { file: USERCONFIG.into(), line, fact, remedy })
 }
 
-fn read(source: &Files) -> Result<Vec<xml::Element>, Box<Finding>> {
+fn read(source: &Files) -> Result<xml::Document, Box<Finding>> {
     let foreign =
         |line| refusal(line, fact!("import_foreign", "this is not the configuration of a SafeKit module"));
     let file = source.0.get(USERCONFIG).filter(|file| file.bytes.len() <= FILE_BYTES);
-    let elements = xml::parse(&text(&file.ok_or_else(|| foreign(None))?.bytes))
+    let document = xml::parse(&text(&file.ok_or_else(|| foreign(None))?.bytes))
         .map_err(|(line, fact)| refusal(Some(line), fact))?;
-    let mut services = elements.iter().filter(|element| element.place() == ("safe", "service"));
+    let mut services = document.elements.iter().filter(|element| element.place() == ("safe", "service"));
     match (services.next().is_some(), services.next().map(|second| second.line)) {
-        (true, None) => Ok(elements),
+        (true, None) => Ok(document),
         (_, line) => Err(foreign(line)),
     }
 }

@@ -1,7 +1,7 @@
 //! The part of XML that `userconfig.xml` uses: elements, attributes, and the text of `<failover>`. No declared entity is
 //! expanded, because a few nested ones can fill the memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use farm_core::{Fact, fact};
 use quick_xml::Reader;
@@ -12,8 +12,6 @@ use quick_xml::events::{BytesStart, Event};
 const ELEMENTS: usize = 512;
 /// Limit on the bytes of a name, because each child keeps a copy of its parent's name.
 const NAME_BYTES: usize = 64;
-/// The name of the element that stands for the entities of a `<!DOCTYPE>`. No tag can have it.
-pub(super) const ENTITIES: &str = "!ENTITY";
 
 #[derive(Default)]
 pub(super) struct Element {
@@ -87,20 +85,28 @@ impl Element {
     }
 }
 
-/// All elements in the order of the text, or the line of the first error.
-pub(super) fn parse(text: &str) -> Result<Vec<Element>, (u32, Fact)> {
+pub(super) struct Document {
+    /// In the order of the text.
+    pub(super) elements: Vec<Element>,
+    /// The line and the text of each reference to an entity that is not expanded.
+    pub(super) references: BTreeSet<(u32, String)>,
+}
+
+/// The error has the line of the first fault.
+pub(super) fn parse(text: &str) -> Result<Document, (u32, Fact)> {
     let malformed = |line| (line, fact!("import_malformed", "the XML is not well-formed"));
     // Text that was copied from a web page has no-break spaces.
     let text = text.replace('\u{a0}', " ").replace("\r\n", "\n").replace('\r', "\n");
     let mut reader = Reader::from_str(&text);
     reader.config_mut().allow_dangling_amp = true;
     let (mut elements, mut open, mut line) = (Vec::<Element>::new(), Vec::<usize>::new(), 1);
+    let mut references = BTreeSet::new();
     loop {
         let start = reader.buffer_position() as usize;
         let event = reader.read_event().map_err(|_| malformed(line))?;
         let rules = open.last().copied().filter(|at| elements[*at].name == "failover");
         match &event {
-            Event::Start(_) | Event::Empty(_) | Event::DocType(_) if elements.len() == ELEMENTS => {
+            Event::Start(_) | Event::Empty(_) if elements.len() == ELEMENTS => {
                 return Err((
                     line,
                     fact!("import_too_long", "the file has more than {most} elements", most = ELEMENTS),
@@ -122,17 +128,18 @@ pub(super) fn parse(text: &str) -> Result<Vec<Element>, (u32, Fact)> {
                     elements[at].add_text(line, &text, matches!(event, Event::CData(_)));
                 }
             }
-            Event::DocType(declarations) if declarations.contains(ENTITIES) => {
-                elements.push(Element { name: ENTITIES.into(), line, ..Element::default() });
-            }
             Event::End(_) => drop(open.pop()),
             Event::Eof => {
                 let unclosed = open.pop().map(|at| elements[at].line);
-                return unclosed.map_or(Ok(elements), |line| Err(malformed(line)));
+                return unclosed.map_or(Ok(Document { elements, references }), |line| Err(malformed(line)));
             }
             _ => {}
         }
         let read = &text.as_bytes()[start..reader.buffer_position() as usize];
+        if matches!(event, Event::Start(_) | Event::Empty(_) | Event::GeneralRef(_)) {
+            let unknown = unknown_references(&String::from_utf8_lossy(read));
+            references.extend(unknown.into_iter().map(|reference| (line, reference)));
+        }
         line += read.iter().map(|byte| u32::from(*byte == b'\n')).sum::<u32>();
     }
 }
@@ -148,6 +155,12 @@ fn attributes(tag: &BytesStart<'_>) -> Option<BTreeMap<String, Value>> {
     let value = |text: &str| Value::literal(&unescape(&text.replace(['\n', '\t'], " ")));
     let pair = |a: Attribute<'_>| Some((name(a.key.as_ref())?, value(&a.value)));
     tag.attributes().with_checks(false).map(|attribute| pair(attribute.ok()?)).collect()
+}
+
+/// Each `&NAME;` in `text` that [`unescape`] keeps.
+fn unknown_references(text: &str) -> Vec<String> {
+    let names = text.split('&').skip(1).filter_map(|part| name(part.split_once(';')?.0));
+    names.map(|name| format!("&{name};")).filter(|reference| unescape(reference) == *reference).collect()
 }
 
 /// Keeps an `&` that starts no known entity, because people write it in commands and URLs.

@@ -109,18 +109,21 @@ fn a_bare_ampersand_is_kept_and_no_declared_entity_is_expanded() {
 }
 
 #[test]
-fn declared_entities_are_reported_as_left_out() {
-    let reports = |config: &str| -> Vec<_> {
-        let notes = import(config).unwrap().notes.into_iter();
-        notes
-            .filter(|note| note.text.code == "import_entities")
-            .map(|note| (note.line, note.outcome))
-            .collect()
+fn each_entity_that_is_not_expanded_is_reported_with_its_line() {
+    let reported = |doctype: &str, text: &str| -> Vec<_> {
+        let config = format!("{doctype}<safe><service mode='light'><user>\n{text}</user></service></safe>");
+        let notes = import(&config).unwrap().notes.into_iter();
+        let notes = notes.filter(|note| ["import_entity", "import_more"].contains(&&*note.text.code));
+        notes.map(|note| (note.line.unwrap(), note.outcome, note.text.text.contains("&x;"))).collect()
     };
-    let declaring =
-        CONFIG.replace("DOCTYPE safe", "DOCTYPE safe [\n<!ENTITY x 'y'>\n<!ENTITY z SYSTEM 'z.xml'>]");
-    assert_eq!(reports(&declaring), [(Some(1), Outcome::LeftOut)]);
-    assert_eq!(reports(CONFIG), []);
+    for doctype in ["<!DOCTYPE safe [<!ENTITY x '&y;'>]>", "<!DOCTYPE safe SYSTEM 'safe.dtd'>", ""] {
+        for text in ["<var name='A' value='a&x;&x;'/>", "&x;"] {
+            assert_eq!(reported(doctype, text), [(2, Outcome::LeftOut, true)], "{doctype}{text}");
+        }
+        let known = "<var name='A' value='&amp;x; &#233; a && b; c&d'/><!-- &x; --><![CDATA[&x;]]>";
+        assert_eq!(reported(doctype, known), []);
+    }
+    assert_eq!(reported("", &"&x;\n".repeat(1000)).len(), 33);
 }
 
 #[test]
