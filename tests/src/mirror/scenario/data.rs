@@ -68,10 +68,25 @@ pub(super) fn resync_and_verify(servers: &Servers, engine: Engine) -> Result<()>
     })?;
     mirror.await_recovery()?;
 
+    if engine == Engine::Md {
+        servers.on_both(|guest| await_cleared_bitmap(guest, &volume))?;
+    }
     let before = received()?;
     Fault::IsolateSecondary.inject(&mirror)?;
     let (sent, size) = (received()? - before, Application::Ledger.volume_mib());
     ensure!(sent < size / 2, "the secondary received {sent} of {size} MiB after a few small writes");
     module.command(primary, "verify --wait")?;
     mirror.module.remove()
+}
+
+/// md clears its marks some seconds after a write or a copy. Until then, it would copy the ballast or the whole volume again.
+fn await_cleared_bitmap(guest: &Guest, volume: &str) -> Result<()> {
+    /// The ledger's writes keep its own chunk and the journal's marked.
+    const BUSY_CHUNKS: u32 = 2;
+    let count = format!("mdadm -X $(losetup -nO NAME -j {volume}) | awk '/Bitmap :/ {{ print $(NF - 2) }}'");
+    eventually("md has cleared the marks of earlier writes", || {
+        let marked: u32 = guest.run(&count)?.trim().parse()?;
+        ensure!(marked <= BUSY_CHUNKS, "{marked} chunks are marked on {}", guest.place);
+        Ok(())
+    })
 }
