@@ -24,10 +24,8 @@ const ENV: TablePath = TablePath::Named("env");
 const SCRIPTS: TablePath = TablePath::Named("scripts");
 /// Limit on the host names that are looked up, because each lookup can take seconds.
 const LOOKUPS: usize = 16;
-/// Limit on the notes about the attributes of one element. No element of SafeKit has more attributes.
-const ATTRIBUTES: usize = 32;
-/// Limit on the notes about entities, which keeps the report readable.
-const REFERENCES: usize = 32;
+/// Limit on the notes about entities, or about the attributes of one element. No element of SafeKit has more attributes.
+const LISTED: usize = 32;
 
 pub(super) struct Converter<'a> {
     /// The name in Farm.
@@ -161,24 +159,24 @@ impl<'a> Converter<'a> {
     }
 
     pub(super) fn report_references(&mut self, references: &BTreeSet<(u32, String)>) {
-        let mut rest = references.iter();
-        for (line, reference) in rest.by_ref().take(REFERENCES) {
-            self.note(*line, Outcome::LeftOut, advice::entity(reference));
-        }
-        if let Some((line, _)) = rest.clone().next() {
-            self.note(*line, Outcome::LeftOut, advice::more(rest.len()));
-        }
+        self.list_left_out(references.iter().map(|(line, reference)| (*line, advice::entity(reference))));
     }
 
     fn report_rest(&mut self, element: &Element) {
-        let mut rest = element.attributes.iter();
-        for (name, value) in rest.by_ref().take(ATTRIBUTES) {
+        self.list_left_out(element.attributes.iter().map(|(name, value)| {
             let what = format!("<{} {name}={:?}>", element.name, value.plain);
-            let text = advice::unsupported(&what, advice::of_attribute(&element.name, name));
-            self.note(element.line, Outcome::LeftOut, text);
+            (element.line, advice::unsupported(&what, advice::of_attribute(&element.name, name)))
+        }));
+    }
+
+    /// Reports the first of `notes` with their lines, and how many follow.
+    fn list_left_out(&mut self, mut notes: impl ExactSizeIterator<Item = (u32, Fact)>) {
+        for (line, text) in notes.by_ref().take(LISTED) {
+            self.note(line, Outcome::LeftOut, text);
         }
-        if rest.len() > 0 {
-            self.note(element.line, Outcome::LeftOut, advice::more(rest.len()));
+        let more = notes.len();
+        if let Some((line, _)) = notes.next() {
+            self.note(line, Outcome::LeftOut, advice::more(more));
         }
     }
 
