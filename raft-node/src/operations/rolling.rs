@@ -189,7 +189,8 @@ impl RollingRestarts {
         false
     }
 
-    /// A peer that would fail the clients is no substitute. If this server fails them too, the restart may be the repair.
+    /// A peer is a substitute only if it answers, and would not fail the clients. If this server fails them too, the restart may be
+    /// the repair.
     async fn is_only_server(&self, state: &ClusterState, name: &ModuleName) -> bool {
         let Some(module) = state.modules.get(name) else { return false };
         let responds = |node: NodeId| self.cluster.absence_in(state, node).is_none();
@@ -197,7 +198,8 @@ impl RollingRestarts {
         let failing = failing_servers(state, &looks);
         let is_failing = |node: NodeId| failing.contains(&(name.clone(), node));
         let me = self.cluster.me();
-        state.is_only_server(module, me, |node| responds(node) && (is_failing(me) || !is_failing(node)))
+        let is_substitute = |node| looks.contains_key(&node) && (is_failing(me) || !is_failing(node));
+        state.is_only_server(module, me, is_substitute)
     }
 
     /// A server that is lost during its own restart stops the rolling restart, because the new revision may be the cause.

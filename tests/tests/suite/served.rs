@@ -195,17 +195,39 @@ fn a_blocked_server_gets_no_clients_when_its_application_restarts_or_its_mainten
 #[test]
 #[ignore = "slow"]
 fn a_rolling_restart_spares_the_only_server_whose_port_is_open() -> Result<()> {
-    let farm = Farm::up("served-roll", Mode::Directed)?;
+    ensure_roll_spares_first("served-roll", |_| Ok(()))
+}
+
+/// For a second, a frozen daemon does not count as lost, but no longer says that its port is blocked.
+#[test]
+#[ignore = "slow"]
+fn a_rolling_restart_does_not_count_on_a_server_that_stops_answering() -> Result<()> {
+    ensure_roll_spares_first("served-mute", |farm| {
+        shell::await_value("the other servers are restarted", LIMIT, || {
+            let shown = farm.farmctl(ONE, &["module", "show", "shop"])?;
+            Ok((shown.matches(": up again").count() == 2).then_some(()))
+        })?;
+        farm.freeze(THREE)
+    })
+}
+
+/// Only node 1 has an open port. It goes last, because it is asked.
+fn ensure_roll_spares_first(prefix: &str, meanwhile: impl FnOnce(&Farm) -> Result<()>) -> Result<()> {
+    let farm = Farm::up(prefix, Mode::Directed)?;
     let app = shop()?;
     app.run(&farm)?;
     for node in [TWO, THREE] {
         shut(&farm, node, "inet", "input", DROP_SHOP)?;
     }
     await_red(&farm, "port_blocked", &["node2", "node3"])?;
-    // Node 1 goes last, because it is asked.
-    let processes = app.group(&farm, ONE)?.processes()?;
-    let is_stopped = farm.farmctl(ONE, &["module", "restart", "shop", "--rolling"]).is_err();
-    ensure!(is_stopped && app.group(&farm, ONE)?.processes()? == processes, "node1 was restarted");
+    let (lab, processes) = (&*farm, app.group(&farm, ONE)?.processes()?);
+    let answer = std::thread::scope(|scope| {
+        let roll = scope.spawn(|| lab.farmctl(ONE, &["module", "restart", "shop", "--rolling"]));
+        meanwhile(&farm).map(|()| roll.join().expect("farmctl does not panic"))
+    })?;
+    let answer = answer.unwrap_or_else(|refusal| format!("{refusal:#}"));
+    ensure!(answer.contains("node1 is the only server that serves"), "{answer}");
+    ensure!(app.group(&farm, ONE)?.processes()? == processes, "node1 was restarted");
     Ok(())
 }
 
