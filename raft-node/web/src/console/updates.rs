@@ -12,7 +12,7 @@ use std::convert::Infallible;
 use std::future::ready;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
@@ -33,6 +33,8 @@ use crate::{ANSWER_WITHIN, Cached};
 const RENDER_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum age of the status that all pages share: less than that pause, so that each rendering has a new one.
 const STATUS_AGE: Duration = Duration::from_millis(450);
+/// How often the status is requested before a page shows a node without its report.
+const STATUS_ATTEMPTS: usize = 4;
 /// Interval of `alive`, and of the check that the viewer still has the role.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -60,19 +62,30 @@ type Audience = (String, Language, v1::UserRole, Option<IpAddr>);
 /// The open pages of this node.
 pub(crate) struct Updates {
     feeds: Mutex<HashMap<Audience, Weak<Feed>>>,
-    status: Cached<v1::StatusResponse>,
+    status: Cached<Dated<v1::StatusResponse>>,
 }
 
 /// One page, which a task renders for as long as it has viewers.
 struct Feed {
     /// The viewer whose role was confirmed last. The task makes its calls as that viewer.
     viewer: watch::Sender<Client>,
-    latest: watch::Sender<Option<Arc<str>>>,
+    latest: watch::Sender<Option<Dated<str>>>,
 }
+
+/// A value that reflects every change before the given time.
+type Dated<T> = (Instant, Arc<T>);
 
 impl Updates {
     pub(crate) fn new() -> Self {
         Self { feeds: Mutex::default(), status: Cached::new(STATUS_AGE) }
+    }
+
+    async fn status(&self, client: &Client) -> Result<Arc<Dated<v1::StatusResponse>>> {
+        let fetch = async {
+            let asked = Instant::now();
+            Ok(Arc::new((asked, Arc::new(complete(|| client.status()).await?))))
+        };
+        self.status.try_get(fetch).await
     }
 
     fn feed(&self, route: Route, client: &Client, mut visit: Visit) -> Arc<Feed> {
@@ -98,27 +111,48 @@ async fn publish(feed: Weak<Feed>, route: Route, mut visit: Visit) {
     sleep(RENDER_PAUSE).await;
     while let Some(feed) = feed.upgrade() {
         let client = feed.viewer.borrow().clone();
-        let content = timeout(ANSWER_WITHIN, render(&route, &client, &mut visit)).await;
-        let content = content.unwrap_or_else(|_| Err(request::timed_out()));
+        let mut date = Instant::now();
+        let content = timeout(ANSWER_WITHIN, async {
+            let (asked, status) = &*client.site.updates.status(&client).await?;
+            date = *asked;
+            render(&route, &client, &mut visit, status.clone()).await
+        });
+        let content = content.await.unwrap_or_else(|_| Err(request::timed_out()));
         // If that viewer has got another role in the meantime, the result is not meant for this audience.
         if has_role(&client, visit.identity.role).await {
             let page = html! { (layout::colour(&visit)) (layout::notices(&visit, content.as_ref().err())) (content.unwrap_or_default()) };
-            let page = Some(serde_json::Value::from(page.into_string()).to_string().into());
-            if *feed.latest.borrow() != page {
-                feed.latest.send_replace(page);
-            }
+            let page = serde_json::Value::from(page.into_string()).to_string().into();
+            feed.latest.send_replace(Some((date, page)));
         }
         drop(feed);
         sleep(RENDER_PAUSE).await;
     }
 }
 
-async fn render(route: &Route, client: &Client, visit: &mut Visit) -> Result<Markup> {
-    let index = visit.status.commit_index;
-    visit.status = client.site.updates.status.try_get(async { client.status().await.map(Arc::new) }).await?;
-    if visit.status.commit_index != index {
+/// A busy node can miss the short timeout for its report. Its buttons would vanish for a moment, and the focus with them.
+async fn complete<F>(request: impl Fn() -> F) -> Result<v1::StatusResponse>
+where
+    F: Future<Output = Result<v1::StatusResponse>>,
+{
+    for _ in 1..STATUS_ATTEMPTS {
+        let status = request().await?;
+        if status.nodes.iter().all(|node| node.lease_known || !node.heard) {
+            return Ok(status);
+        }
+    }
+    request().await
+}
+
+async fn render(
+    route: &Route,
+    client: &Client,
+    visit: &mut Visit,
+    status: Arc<v1::StatusResponse>,
+) -> Result<Markup> {
+    if status.commit_index != visit.status.commit_index {
         visit.recent = Recent::default();
     }
+    visit.status = status;
     if route.kind == Kind::Static {
         return Ok(Markup::default());
     }
@@ -144,12 +178,18 @@ pub(super) async fn stream(route: Route, client: Client, visit: Visit) -> Respon
     }
     let Ok(permit) = client.stream_permit() else { return refused("busy") };
     let feed = client.site.updates.feed(route, &client, visit.clone());
-    // The latest rendering may be older than the page that this viewer has just received.
-    let latest = feed.latest.subscribe();
-    let pages = sleep(RENDER_PAUSE).map(|()| WatchStream::new(latest)).flatten_stream();
-    let pages = pages.filter_map(ready).map(|page| Some(event("page", &page)));
+    let pages = changes(feed.latest.subscribe()).map(|page| Some(event("page", &page)));
     let events = stream::select(heartbeats(feed, client, &visit), pages);
     Sse::new(events.scan(permit, |_, event| ready(event.map(Ok::<_, Infallible>)))).into_response()
+}
+
+/// The renderings for a new viewer. One that was begun earlier may be older than the page that this viewer has just received.
+fn changes(latest: watch::Receiver<Option<Dated<str>>>) -> impl Stream<Item = Arc<str>> {
+    let (joined, mut shown) = (Instant::now(), None);
+    WatchStream::new(latest).filter_map(ready).filter_map(move |(date, page)| {
+        let is_new = date >= joined && shown.replace(page.clone()).as_ref() != Some(&page);
+        ready(is_new.then_some(page))
+    })
 }
 
 /// Yields `None` when the viewer's role has changed. That ends the stream, and the browser connects again.
@@ -170,4 +210,31 @@ fn heartbeats(feed: Arc<Feed>, client: Client, visit: &Visit) -> impl Stream<Ite
 
 fn event(name: &str, data: &str) -> Event {
     Event::default().event(name).data(data)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    /// Whether the status has the report of a node that is `heard`, and how many of its `reports` were not requested.
+    async fn outcome(heard: bool, reports: &[bool]) -> (bool, usize) {
+        let reports = RefCell::new(reports.iter());
+        let request = || {
+            let lease_known = *reports.borrow_mut().next().expect("no further request");
+            let nodes = vec![v1::NodeStatus { heard, lease_known, ..Default::default() }];
+            ready(Ok(v1::StatusResponse { nodes, ..Default::default() }))
+        };
+        let status = complete(request).await.expect("no request fails");
+        (status.nodes[0].lease_known, reports.into_inner().len())
+    }
+
+    #[tokio::test]
+    async fn a_late_report_is_requested_again_but_not_that_of_a_lost_node() {
+        assert_eq!(outcome(true, &[true, true]).await, (true, 1));
+        assert_eq!(outcome(true, &[false, false, true, true]).await, (true, 1));
+        assert_eq!(outcome(true, &[false; STATUS_ATTEMPTS]).await, (false, 0));
+        assert_eq!(outcome(false, &[false, true]).await, (false, 1));
+    }
 }

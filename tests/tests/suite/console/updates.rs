@@ -8,6 +8,7 @@ use farm_tests::browser::{Browser, Options};
 use farm_tests::farm::{Farm, LIMIT};
 use farm_tests::web::Caller;
 
+use super::operate::running;
 use super::{PASSWORD, add_user, address, log_in, logged_in};
 
 const ONE: Place = Place::Node(1);
@@ -128,6 +129,25 @@ fn the_audit_finds_planted_faults() -> Result<()> {
         ))?;
         let found = browser.audit().err().context(plant)?.to_string();
         ensure!(found.contains(report) && browser.run("return window.ran")?.is_null(), "{found}");
+    }
+    Ok(())
+}
+
+/// The frozen daemon makes each rendering slow, so one is still under way when the new viewer arrives.
+#[test]
+#[ignore = "slow"]
+fn a_new_viewer_of_an_open_page_never_gets_an_earlier_state() -> Result<()> {
+    let (farm, _app) = running("con-back", 3)?;
+    let viewer =
+        Caller::new(&farm, ONE)?.log_in("anne", PASSWORD)?.with_header("Accept", "text/event-stream");
+    let follow = || viewer.follow("/modules/small1/on/node1");
+    let mut open = follow()?;
+    open.await_line("Disable proc.httpd")?;
+    farm.freeze(Place::Node(3))?;
+    for (verb, button) in [("off", "Enable proc.httpd"), ("on", "Disable proc.httpd")].repeat(3) {
+        farm.farmctl(ONE, &["checker", verb, "small1", "proc.httpd", "--node", "node1"])?;
+        let first = follow()?.await_line("proc.httpd")?;
+        ensure!(first.contains(button), "the first update lacks {button:?}");
     }
     Ok(())
 }
