@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Fault, Obstacle, ServiceWatch};
+use super::{Fault, ServiceWatch};
 use crate::model::ServiceKey;
 use crate::time::{BootTime, Span};
 
@@ -67,8 +67,6 @@ pub struct Standing {
     /// It is known to turn all clients away.
     refuses: bool,
     owns: bool,
-    /// An obstacle that has outlasted its grace period.
-    obstacle: Option<(ServiceKey, Obstacle)>,
 }
 
 impl Standing {
@@ -85,11 +83,6 @@ impl Standing {
         let is_known = |watch: &ServiceWatch| was_known || watch.fault(now, has_application).is_some();
         self.refuses = services.values().any(|watch| watch.refuses(now) && is_known(watch));
         self.owns = owns;
-        self.obstacle = services.iter().find_map(|(key, watch)| {
-            let (fault, _) = self.fault(now, (*key, watch), has_application)?;
-            let Fault::Obstacle(obstacle) = fault else { return None };
-            obstacle.grace(has_application).map(|_| (*key, obstacle))
-        });
         let mut confirmed = services.iter().filter(|(_, watch)| owns && watch.should_give_up(now));
         let found = confirmed
             .find_map(|(key, watch)| watch.fault(now, false).map(|(fault, since)| (*key, fault, since)));
@@ -118,28 +111,7 @@ impl Standing {
     /// Takes that the services are not checked, because the module is closed or the server is in maintenance. A failing server
     /// stays out until its next check, because clients would arrive before that.
     pub fn close(&mut self) {
-        *self = Self { refuses: self.has_known_fault(), obstacle: self.obstacle, ..Self::default() };
-    }
-
-    /// Why the clients of a service are not served, and since when. An obstacle that is found again after [`Self::close`] gets no
-    /// second grace period, because the server would seem sound during it.
-    #[must_use]
-    pub fn fault(
-        &self,
-        now: BootTime,
-        (service, watch): (ServiceKey, &ServiceWatch),
-        has_application: bool,
-    ) -> Option<(Fault, BootTime)> {
-        watch.fault(now, has_application).or_else(|| {
-            let (obstacle, since) = watch.obstacle(now)?;
-            (self.obstacle == Some((service, obstacle))).then_some((Fault::Obstacle(obstacle), since))
-        })
-    }
-
-    /// Whether a check without the firewall's rules could overlook what is known.
-    #[must_use]
-    pub fn needs_rules(&self) -> bool {
-        self.is_failing() || self.obstacle.is_some()
+        *self = Self { refuses: self.has_known_fault(), ..Self::default() };
     }
 
     fn has_known_fault(&self) -> bool {

@@ -317,35 +317,6 @@ fn a_failing_server_stays_out_over_a_restart_of_its_application_unless_the_obsta
 }
 
 #[test]
-fn a_reported_obstacle_counts_at_once_after_a_restart_of_the_application_but_a_new_one_does_not() {
-    use Obstacle::{NoRoute, OnlySyns, PortBlocked};
-    for (before, seconds, afterwards, counts) in [
-        (PortBlocked, 5, PortBlocked, true),
-        (OnlySyns, 5, OnlySyns, true),
-        (NoRoute, 5, NoRoute, true),
-        (PortBlocked, 2, PortBlocked, false),
-        (PortBlocked, 5, NoRoute, false),
-    ] {
-        let mut server = Server { obstacle: Some(before), ..Server::default() };
-        let mut standing = Standing::default();
-        assert!((0..seconds).all(|_| server.stand(&mut standing, IDLE)));
-        standing.close();
-        server = Server { now: server.now, ..Server::default() };
-        let mut is_reported = |obstacle| {
-            server.obstacle = obstacle;
-            server.stand(&mut standing, IDLE);
-            standing.fault(server.now, (service(80).key(), &server.watch), true).is_some()
-        };
-        let reports = [Some(afterwards), Some(afterwards), None, Some(afterwards)].map(&mut is_reported);
-        assert_eq!(
-            reports,
-            [counts, counts, false, false],
-            "{before:?} for {seconds} s, then {afterwards:?}"
-        );
-    }
-}
-
-#[test]
 fn a_blocked_owner_keeps_its_buckets_while_no_client_calls_but_does_not_get_them_again() {
     let mut server = Server { obstacle: Some(Obstacle::PortBlocked), ..Server::default() };
     let mut standing = Standing::default();

@@ -229,7 +229,7 @@ impl Checker {
                     continue;
                 }
                 standing.close();
-            } else if !(standing.needs_rules() && watches.keys().any(|key| self.reader.awaits_rules(key))) {
+            } else if !(standing.is_failing() && watches.keys().any(|key| self.reader.awaits_rules(key))) {
                 standing.update(now, &watches, is_owner, module.has_application());
             }
             let is_sound = !watches.is_empty() && watches.values().all(|watch| watch.is_sound(now));
@@ -243,11 +243,9 @@ impl Checker {
         let lives = self.context.modules.lives();
         let condition = |(service, watch): (&ServiceKey, &ServiceWatch)| {
             let (name, module) = state.module_of(service.0)?;
-            let standing = self.standings.get(name)?;
             // A server without clients gets no new evidence, so the reason for which it gave them up stays.
-            let held = standing.failure().filter(|held| held.0 == *service);
-            let fault = standing.fault(now, (*service, watch), module.has_application());
-            let fault = fault.or(held.map(|held| (held.1, held.2)));
+            let held = self.standings.get(name).and_then(Standing::failure).filter(|held| held.0 == *service);
+            let fault = watch.fault(now, module.has_application()).or(held.map(|held| (held.1, held.2)));
             let site = Site { node: &own.name, module: name, service: *service };
             let life = lives.iter().find(|life| life.module == name.0 && module.has_application());
             let age =
