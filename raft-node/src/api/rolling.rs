@@ -68,8 +68,8 @@ async fn plan(
 ) -> Result<(Vec<String>, u64), Status> {
     // Refuses a module without scripts.
     modules::controlled_nodes(handles, name, "", v1::ModuleAction::Restart)?;
-    let ((status, reports), snapshot) =
-        (handles.health.status_with_reports().await, handles.cluster.snapshot());
+    // A server without a report is left out, so this waits for a busy one.
+    let (reports, snapshot) = (handles.health.reports_patiently().await, handles.cluster.snapshot());
     let state = &snapshot.state;
     let module = modules::module(state, name)?;
     let newest = module.newest_revision() + new_revisions;
@@ -82,7 +82,7 @@ async fn plan(
     let is_retried = |life: &v1::ModuleLife| {
         Some(NodeId(life.node)) == last_failed || (life.failed && life.revision != newest)
     };
-    let all = status.modules.iter().flat_map(|entry| &entry.lives).filter(|life| life.module == name.0);
+    let all = reports.values().flat_map(|report| &report.lives).filter(|life| life.module == name.0);
     let mut lives: Vec<&v1::ModuleLife> =
         all.filter(|life| (life.wanted && !life.failed) || is_retried(life)).collect();
     let failing = failing_servers(state, &reports);

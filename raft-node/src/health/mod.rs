@@ -107,6 +107,11 @@ impl Health {
         status::of(self).await
     }
 
+    /// The reports of the nodes. Unlike the status, it waits for one that is busy.
+    pub(crate) async fn reports_patiently(&self) -> status::NodeReports {
+        status::fetch_reports_patiently(self, &self.cluster.snapshot().state).await
+    }
+
     /// Explains an incident from the records of all nodes.
     pub async fn why(&self, request: v1::WhyRequest) -> v1::WhyResponse {
         incidents::why(self, request).await

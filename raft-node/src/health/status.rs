@@ -16,6 +16,7 @@ use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_traffic::no_filter;
 use farm_wire::{Wire, maintenance_to_wire};
+use futures::future::join_all;
 
 use super::reach::{self, Reached};
 use super::{Health, applications, mirrors, recommendations, restarts, services, slow_paths};
@@ -25,8 +26,16 @@ pub(crate) type NodeReports = BTreeMap<NodeId, v1::LookResponse>;
 
 /// Queries all nodes concurrently, except those that are known to be unreachable.
 async fn fetch_reports(health: &Health, state: &ClusterState) -> NodeReports {
-    let silent = |id: &NodeId| matches!(health.cluster.absence(*id), Some(Absence::Silent(_)));
-    health.peers.looks(state.nodes.keys().copied().filter(|id| !silent(id))).await
+    health.peers.looks(heard_nodes(health, state)).await
+}
+
+pub(super) async fn fetch_reports_patiently(health: &Health, state: &ClusterState) -> NodeReports {
+    let ask = |id| async move { Some((id, health.peers.look_patiently(id).await?)) };
+    join_all(heard_nodes(health, state).map(ask)).await.into_iter().flatten().collect()
+}
+
+fn heard_nodes(health: &Health, state: &ClusterState) -> impl Iterator<Item = NodeId> {
+    state.nodes.keys().copied().filter(|id| !matches!(health.cluster.absence(*id), Some(Absence::Silent(_))))
 }
 
 /// Builds the status. The state is read before the nodes are queried, so their reports reflect every change that it shows as

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::app::App;
@@ -61,7 +62,7 @@ fn without_failed_requests<T>(farm: &Farm, app: &App, work: impl FnOnce() -> Res
         let client = scope.spawn(|| -> Result<()> {
             while !is_done.load(Ordering::Relaxed) {
                 ensure!(!app.texts(lab, Place::Client, 10)?.contains(""), "a request has failed");
-                std::thread::sleep(std::time::Duration::from_millis(20));
+                std::thread::sleep(Duration::from_millis(20));
             }
             Ok(())
         });
@@ -208,6 +209,25 @@ fn it_continues_after_the_loss_of_the_leader_that_was_asked() -> Result<()> {
     farm.await_status(others[0], "a restart is pending", LIMIT, is_pending)
         .context("the skipped server")
         .map(drop)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_server_that_is_busy_at_its_beginning_is_not_left_out() -> Result<()> {
+    /// Longer than the status waits for a report.
+    const BUSY: Duration = Duration::from_millis(700);
+    let (farm, _app) = counting("roll-busy")?;
+    let (asked, lab) = (farm.leader()?, &*farm);
+    let busy = farm.others(asked)[0];
+    farm.freeze(busy)?;
+    std::thread::scope(|scope| {
+        let roll = scope.spawn(|| lab.farmctl(asked, &ROLL));
+        std::thread::sleep(BUSY);
+        farm.thaw(busy)?;
+        roll.join().expect("farmctl does not panic")
+    })?;
+    ensure!(starts(&farm, busy)? == 1);
+    Ok(())
 }
 
 #[test]
