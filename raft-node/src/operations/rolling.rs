@@ -77,6 +77,16 @@ enum Outcome {
     Down(Fact),
 }
 
+/// Whether another server can take the clients during a restart.
+#[derive(Clone, Copy, PartialEq)]
+enum Substitute {
+    /// Or none is needed.
+    Ready,
+    /// Its own check will soon tell.
+    Undecided,
+    Missing,
+}
+
 impl RollingRestarts {
     /// Runs while this node is a member.
     pub async fn run(self) {
@@ -155,26 +165,26 @@ impl RollingRestarts {
         life: &v1::ModuleLife,
         attempt: &mut Attempt,
     ) -> bool {
-        let is_only_server = self.is_only_server(state, one.module).await;
+        let substitute = self.substitute(state, one.module).await;
         // After an election, or a start of this daemon, the others seem to be gone for a moment.
-        let stays_alone = attempt.has_lasted(is_only_server, LOST_AFTER);
+        let stays_alone = attempt.has_lasted(substitute == Substitute::Missing, LOST_AFTER);
         let (turn, why) = if has_code(life.coded_doing.as_ref(), "step_script") {
             // The result of that script would be taken for the result of the restart.
             return false;
         } else if !(life.wanted || life.failed) || (is_resting(life) && one.turn == Turn::Waiting) {
             // Unlike `outcome`, this does not wait for the end of a stop, because a restart would undo it.
             (Turn::Skipped, Fact::default())
-        } else if is_only_server && !stays_alone {
-            return false;
-        } else if is_only_server {
+        } else if stays_alone {
             let why = fact!(
                 "rolling_only_server",
                 "{server} is the only server that serves the clients now",
                 server = one.server
             );
             (Turn::Waiting, why)
-        } else {
+        } else if substitute == Substitute::Ready {
             (Turn::Restarting, Fact::default())
+        } else {
+            return false;
         };
         if !self.report(one, turn, why).await || turn != Turn::Restarting {
             return false;
@@ -191,15 +201,23 @@ impl RollingRestarts {
 
     /// A peer is a substitute only if it answers, and would not fail the clients. If this server fails them too, the restart may be
     /// the repair.
-    async fn is_only_server(&self, state: &ClusterState, name: &ModuleName) -> bool {
-        let Some(module) = state.modules.get(name) else { return false };
+    async fn substitute(&self, state: &ClusterState, name: &ModuleName) -> Substitute {
+        let Some(module) = state.modules.get(name) else { return Substitute::Ready };
         let responds = |node: NodeId| self.cluster.absence_in(state, node).is_none();
         let looks = self.peers.looks(state.nodes.keys().copied().filter(|node| responds(*node))).await;
         let failing = failing_servers(state, &looks);
         let is_failing = |node: NodeId| failing.contains(&(name.clone(), node));
         let me = self.cluster.me();
-        let is_substitute = |node| looks.contains_key(&node) && (is_failing(me) || !is_failing(node));
-        state.is_only_server(module, me, is_substitute)
+        let seems_fit = |node| looks.contains_key(&node) && (is_failing(me) || !is_failing(node));
+        let is_decided =
+            |node| looks[&node].services.iter().all(|report| !report.undecided.contains(&name.0));
+        if state.is_only_server(module, me, seems_fit) {
+            Substitute::Missing
+        } else if state.is_only_server(module, me, |node| seems_fit(node) && is_decided(node)) {
+            Substitute::Undecided
+        } else {
+            Substitute::Ready
+        }
     }
 
     /// A server that is lost during its own restart stops the rolling restart, because the new revision may be the cause.

@@ -20,6 +20,7 @@ const THREE: Place = Place::Node(3);
 
 /// Blocks the port of `shop` for clients, but not for its local check.
 const DROP_SHOP: &str = "iifname eth0 tcp dport 8088 drop";
+const ROLL: [&str; 4] = ["module", "restart", "shop", "--rolling"];
 
 fn shop() -> Result<App> {
     App::nginx("shop", IpAddr::V4(Ipv4Addr::new(10, 77, 0, 110)), 8088)
@@ -211,6 +212,37 @@ fn a_rolling_restart_does_not_count_on_a_server_that_stops_answering() -> Result
     })
 }
 
+/// Node 1 goes first if another server is asked. It must wait until the faults of the others are reported.
+#[test]
+#[ignore = "slow"]
+fn a_rolling_restart_does_not_count_on_servers_whose_fault_is_not_reported_yet() -> Result<()> {
+    /// A check has seen the fault by then, but its grace period has not ended.
+    const SEEN: Duration = Duration::from_millis(2_500);
+    let farm = Farm::up("served-new", Mode::Directed)?;
+    let app = shop()?;
+    app.run(&farm)?;
+    let processes = app.group(&farm, ONE)?.processes()?;
+    for (asked, rule) in [(THREE, DROP_SHOP), (ONE, "iifname eth0 tcp dport 8088 tcp flags & syn == 0 drop")]
+    {
+        await_green(&farm)?;
+        shut(&farm, TWO, "inet", "input", rule)?;
+        farm.namespace(THREE).ip("route del default\n")?;
+        std::thread::sleep(SEEN);
+        ensure_stops_at_first(farm.farmctl(asked, &ROLL))?;
+        ensure!(app.group(&farm, ONE)?.processes()? == processes, "node1 was restarted: {rule}");
+        reopen(&farm, TWO, "inet")?;
+        farm.namespace(THREE).ip("route add default via 10.77.0.1\n")?;
+        farm.farmctl(ONE, &[&ROLL[..], &["--cancel"]].concat())?;
+    }
+    Ok(())
+}
+
+fn ensure_stops_at_first(answer: Result<String>) -> Result<()> {
+    let answer = answer.unwrap_or_else(|refusal| format!("{refusal:#}"));
+    ensure!(answer.contains("node1 is the only server that serves"), "{answer}");
+    Ok(())
+}
+
 /// Only node 1 has an open port. It goes last, because it is asked.
 fn ensure_roll_spares_first(prefix: &str, meanwhile: impl FnOnce(&Farm) -> Result<()>) -> Result<()> {
     let farm = Farm::up(prefix, Mode::Directed)?;
@@ -222,11 +254,10 @@ fn ensure_roll_spares_first(prefix: &str, meanwhile: impl FnOnce(&Farm) -> Resul
     await_red(&farm, "port_blocked", &["node2", "node3"])?;
     let (lab, processes) = (&*farm, app.group(&farm, ONE)?.processes()?);
     let answer = std::thread::scope(|scope| {
-        let roll = scope.spawn(|| lab.farmctl(ONE, &["module", "restart", "shop", "--rolling"]));
+        let roll = scope.spawn(|| lab.farmctl(ONE, &ROLL));
         meanwhile(&farm).map(|()| roll.join().expect("farmctl does not panic"))
     })?;
-    let answer = answer.unwrap_or_else(|refusal| format!("{refusal:#}"));
-    ensure!(answer.contains("node1 is the only server that serves"), "{answer}");
+    ensure_stops_at_first(answer)?;
     ensure!(app.group(&farm, ONE)?.processes()? == processes, "node1 was restarted");
     Ok(())
 }

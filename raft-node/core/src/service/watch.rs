@@ -243,6 +243,13 @@ impl ServiceWatch {
         (is_confirmed && self.stall.lasts(now)).then_some((fault, self.onsets.stall))
     }
 
+    /// Whether an obstacle will become a fault if it lasts.
+    #[must_use]
+    pub fn is_in_grace(&self, now: BootTime, has_application: bool) -> bool {
+        self.obstacle(now).is_some_and(|(obstacle, _)| obstacle.grace(has_application).is_some())
+            && self.fault(now, has_application).is_none()
+    }
+
     /// Since when the application, which has been up for `age`, may still open its port. `None` once clients fail.
     #[must_use]
     pub fn starting(&self, now: BootTime, age: Span) -> Option<BootTime> {

@@ -317,6 +317,27 @@ fn a_failing_server_stays_out_over_a_restart_of_its_application_unless_the_obsta
 }
 
 #[test]
+fn an_obstacle_is_in_its_grace_only_until_it_is_a_fault() {
+    use Obstacle::{NoListener, NoRoute, OnlyListed, OnlySyns, PortBlocked};
+    for (obstacle, has_application, grace) in [
+        (Some(PortBlocked), false, 3),
+        (Some(OnlySyns), true, 3),
+        (Some(NoRoute), true, 3),
+        (Some(NoListener), true, 10),
+        (Some(NoListener), false, 0),
+        (Some(OnlyListed), true, 0),
+        (None, true, 0),
+    ] {
+        let mut server = Server { obstacle, ..Server::default() };
+        for second in 0..20 {
+            server.run(1, IDLE);
+            let is_in_grace = server.watch.is_in_grace(server.now, has_application);
+            assert_eq!(is_in_grace, second < grace, "{obstacle:?} after {second} s");
+        }
+    }
+}
+
+#[test]
 fn a_blocked_owner_keeps_its_buckets_while_no_client_calls_but_does_not_get_them_again() {
     let mut server = Server { obstacle: Some(Obstacle::PortBlocked), ..Server::default() };
     let mut standing = Standing::default();

@@ -127,6 +127,11 @@ impl FactReader {
         !self.asked.contains(service)
     }
 
+    /// Whether the rules for `service` were read after their latest change.
+    pub(super) fn has_current_rules(&self, service: &ServiceKey) -> bool {
+        !self.rules_changed && !self.awaits_rules(service)
+    }
+
     pub(super) fn rules(&self, service: &ServiceKey) -> ServiceRules {
         self.rules.get(service).copied().unwrap_or(ServiceRules::UNKNOWN)
     }

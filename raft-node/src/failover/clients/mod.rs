@@ -126,8 +126,8 @@ impl Checker {
             .extend(self.resolution.check(&self.context.host, state, own.id, &reach.reached, &counts).await);
         let has_fault = !faults.is_empty();
         self.update_recheck(now, state);
-        let rechecking = self.recheck.is_pending();
-        let report = v1::ServiceReport { faults, peers, rechecking, ..self.reader.report() };
+        let (rechecking, undecided) = (self.recheck.is_pending(), self.undecided(now, state));
+        let report = v1::ServiceReport { faults, peers, rechecking, undecided, ..self.reader.report() };
         self.context.results.put_services(report, now);
         has_fault
     }
@@ -237,6 +237,22 @@ impl Checker {
             self.standings.insert(name.clone(), standing);
         }
         self.context.results.put_standings(said);
+    }
+
+    /// The modules for which the lack of a fault proves nothing yet.
+    fn undecided(&self, now: BootTime, state: &ClusterState) -> Vec<String> {
+        let is_undecided = |module: &Module| {
+            let mut watches = module.services.keys().filter_map(|key| self.services.get_key_value(key));
+            watches.any(|(key, watch)| {
+                !self.reader.has_current_rules(key) || watch.is_in_grace(now, module.has_application())
+            })
+        };
+        state
+            .modules
+            .iter()
+            .filter(|(_, module)| is_undecided(module))
+            .map(|(name, _)| name.0.clone())
+            .collect()
     }
 
     fn faults(&self, now: BootTime, state: &ClusterState, own: &Node) -> Vec<v1::Condition> {
