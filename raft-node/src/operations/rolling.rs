@@ -152,7 +152,7 @@ impl RollingRestarts {
             (Some(fault), _) if is_late => {
                 Outcome::Down(fact_from_wire(&fault.cause, fault.coded_cause.as_ref()))
             }
-            (None, None) => Outcome::Up,
+            (None, None) if is_decided(&look, name) => Outcome::Up,
             _ => Outcome::Pending,
         }
     }
@@ -209,11 +209,10 @@ impl RollingRestarts {
         let is_failing = |node: NodeId| failing.contains(&(name.clone(), node));
         let me = self.cluster.me();
         let seems_fit = |node| looks.contains_key(&node) && (is_failing(me) || !is_failing(node));
-        let is_decided =
-            |node| looks[&node].services.iter().all(|report| !report.undecided.contains(&name.0));
+        let is_fit = |node| seems_fit(node) && is_decided(&looks[&node], name);
         if state.is_only_server(module, me, seems_fit) {
             Substitute::Missing
-        } else if state.is_only_server(module, me, |node| seems_fit(node) && is_decided(node)) {
+        } else if state.is_only_server(module, me, is_fit) {
             Substitute::Undecided
         } else {
             Substitute::Ready
@@ -258,6 +257,11 @@ fn awaited(state: &ClusterState) -> Vec<Awaited<'_>> {
         Some(Awaited { module, id: rolling.id, server, turn })
     });
     all.collect()
+}
+
+/// Whether the lack of a finding in `look` means that the server serves the module.
+fn is_decided(look: &v1::LookResponse, name: &ModuleName) -> bool {
+    look.services.iter().all(|report| !report.undecided.contains(&name.0))
 }
 
 fn not_up(server: &str, why: &Fact) -> Fact {

@@ -366,7 +366,7 @@ fn a_slow_nft_costs_no_lease_when_an_address_is_removed_or_replaced() -> Result<
 }
 
 /// Restarts the daemon of `node` with an nft that first runs `delay` while the file exists whose name is given back.
-fn stub_nft(farm: &Farm, node: Place, delay: &str) -> Result<PathBuf> {
+pub(super) fn stub_nft(farm: &Farm, node: Place, delay: &str) -> Result<PathBuf> {
     let home = farm.directory(node)?;
     let (tools, hangs) = (home.join("tools"), home.join("hangs"));
     std::fs::create_dir_all(&tools)?;

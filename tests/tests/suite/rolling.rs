@@ -12,6 +12,8 @@ use farm_tests::farm::{Farm, LIMIT, farmctl_problem};
 use farm_tests::web::Caller;
 use serde_json::{Value, json};
 
+use crate::closed::stub_nft;
+
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 const ONE: Place = ALL[0];
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 101));
@@ -123,18 +125,35 @@ fn it_stops_at_the_first_server_that_fails_and_the_next_step_rolls_back() -> Res
 #[ignore = "slow"]
 fn it_stops_at_the_first_server_whose_port_stays_closed() -> Result<()> {
     let (farm, app) = counting("roll-port")?;
+    ensure_stops_at_closed_port(&farm, &app)
+}
+
+/// After a slow reading of the firewall, the next one waits. Until then, a rule might translate the port.
+#[test]
+#[ignore = "slow"]
+fn it_stops_at_a_closed_port_although_the_firewall_is_slow_to_read() -> Result<()> {
+    let (farm, app) = counting("roll-nft")?;
+    let is_slow = stub_nft(&farm, ALL[1], "sleep 1")?;
+    app.await_served_by(&farm, &ALL)?;
+    // The slow reading takes place during the start, so it lacks this service.
+    let lines = format!("set -eu\ntouch {}\nnft add table inet other\nsleep 4", is_slow.display());
+    app.edit("bin/start_both", |text| text.replace("set -eu", &lines))?;
+    ensure_stops_at_closed_port(&farm, &app)
+}
+
+fn ensure_stops_at_closed_port(farm: &Farm, app: &App) -> Result<()> {
     app.edit("nginx.conf", |text| {
         text.replace("listen @PORT@;", "listen 127.0.0.1:@PORT@;").replace("listen [::]:@PORT@;", "")
     })?;
-    app.apply(&farm, ONE)?;
+    app.apply(farm, ONE)?;
     let sources = SynStream::clients(Place::Client, Family::V4, 60);
-    let clients = SynStream { from: Place::Client, sources, service: app.at, rate: 50 }.start(&farm)?;
+    let clients = SynStream { from: Place::Client, sources, service: app.at, rate: 50 }.start(farm)?;
     let problem = farmctl_problem(&farm.farmctl_output(ONE, &[&ROLL[..], &["--json"]].concat())?)?;
     ensure!(problem.code == "rolling_restart_failed", "{problem:?}");
-    ensure!(starts(&farm, ALL[1])? == 1 && starts(&farm, ALL[2])? == 0 && starts(&farm, ONE)? == 0);
-    paste(&farm, &problem.cure)?;
+    ensure!(starts(farm, ALL[1])? == 1 && starts(farm, ALL[2])? == 0 && starts(farm, ONE)? == 0);
+    paste(farm, &problem.cure)?;
     clients.stop()?;
-    app.await_served_by(&farm, &ALL)
+    app.await_served_by(farm, &ALL)
 }
 
 /// No client calls, so the closed ports count as those of applications that are starting.
