@@ -322,13 +322,31 @@ impl Peers {
 
     /// Requests the status of `nodes` concurrently, and leaves out those that do not answer promptly.
     pub async fn looks(&self, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, v1::LookResponse> {
-        let asked = nodes.map(|node| async move { Some((node, self.look(node).await?)) });
-        join_all(asked).await.into_iter().flatten().collect()
+        self.looks_within(nodes, Purpose::Look, STATUS_TIMEOUT).await
     }
 
     /// Like [`Self::look`], but waits longer, because the node may be busy.
     pub async fn look_patiently(&self, node: NodeId) -> Option<v1::LookResponse> {
         self.look_within(node, Purpose::Modules, CALL_TIMEOUT).await
+    }
+
+    /// Like [`Self::looks`], but waits longer, because a node may be busy.
+    pub async fn looks_patiently(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+    ) -> BTreeMap<NodeId, v1::LookResponse> {
+        self.looks_within(nodes, Purpose::Modules, CALL_TIMEOUT).await
+    }
+
+    async fn looks_within(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+        purpose: Purpose,
+        timeout: Duration,
+    ) -> BTreeMap<NodeId, v1::LookResponse> {
+        let asked =
+            nodes.map(|node| async move { Some((node, self.look_within(node, purpose, timeout).await?)) });
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
     async fn look_within(

@@ -109,7 +109,7 @@ impl Health {
 
     /// The reports of the nodes. Unlike the status, it waits for one that is busy.
     pub(crate) async fn reports_patiently(&self) -> status::NodeReports {
-        status::fetch_reports_patiently(self, &self.cluster.snapshot().state).await
+        self.peers.looks_patiently(status::heard_nodes(self, &self.cluster.snapshot().state)).await
     }
 
     /// Explains an incident from the records of all nodes.

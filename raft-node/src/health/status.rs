@@ -16,7 +16,6 @@ use farm_proto::v1;
 use farm_telemetry::journal::now_ms;
 use farm_traffic::no_filter;
 use farm_wire::{Wire, maintenance_to_wire};
-use futures::future::join_all;
 
 use super::reach::{self, Reached};
 use super::{Health, applications, mirrors, recommendations, restarts, services, slow_paths};
@@ -29,12 +28,7 @@ async fn fetch_reports(health: &Health, state: &ClusterState) -> NodeReports {
     health.peers.looks(heard_nodes(health, state)).await
 }
 
-pub(super) async fn fetch_reports_patiently(health: &Health, state: &ClusterState) -> NodeReports {
-    let ask = |id| async move { Some((id, health.peers.look_patiently(id).await?)) };
-    join_all(heard_nodes(health, state).map(ask)).await.into_iter().flatten().collect()
-}
-
-fn heard_nodes(health: &Health, state: &ClusterState) -> impl Iterator<Item = NodeId> {
+pub(super) fn heard_nodes(health: &Health, state: &ClusterState) -> impl Iterator<Item = NodeId> {
     state.nodes.keys().copied().filter(|id| !matches!(health.cluster.absence(*id), Some(Absence::Silent(_))))
 }
 
