@@ -16,6 +16,7 @@ pub mod load;
 pub mod manual;
 pub mod mirror;
 pub mod planted;
+pub mod slow_nft;
 pub mod split;
 pub mod talk;
 pub mod transfer;

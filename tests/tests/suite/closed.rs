@@ -2,16 +2,17 @@
 //! send to that very node, with its own hardware address: were it open, it would answer all of them.
 
 use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::topology::mac_text;
 use farm_lab::witness::{BootTime, Verdict, Violation};
-use farm_lab::{FIRST_VIP, Mode, Network, Place, binaries, shell};
+use farm_lab::{FIRST_VIP, Mode, Network, Place, shell};
 use farm_tests::farm::{Farm, LIMIT};
 use farm_tests::load::Load;
+use farm_tests::slow_nft::stub_nft;
 
 const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
@@ -363,26 +364,4 @@ fn a_slow_nft_costs_no_lease_when_an_address_is_removed_or_replaced() -> Result<
     await_guard("10.77.0.114", false)?;
     farm.await_applied()?;
     farm.ensure_no_event(TWO, &["lease_lost", "filter_lost"], known)
-}
-
-/// Restarts the daemon of `node` with an nft that first runs `delay` while the file exists whose name is given back.
-pub(super) fn stub_nft(farm: &Farm, node: Place, delay: &str) -> Result<PathBuf> {
-    let home = farm.directory(node)?;
-    let (tools, hangs) = (home.join("tools"), home.join("hangs"));
-    std::fs::create_dir_all(&tools)?;
-    let shown = |path: &Path| path.display().to_string();
-    let nft = shell::run(std::process::Command::new("sh").args(["-c", "command -v nft"]))?;
-    script(
-        &tools.join("nft"),
-        &format!("[ ! -e {} ] || {delay}\nexec {} \"$@\"", shown(&hangs), nft.trim()),
-    )?;
-    let (farmd, tools) = (binaries::find("farmd")?, shown(&tools));
-    script(&home.join("farmd"), &format!("PATH={tools}:$PATH exec {} \"$@\"", shown(&farmd)))?;
-    farm.kill_farmd(node)?;
-    farm.start_farmd(node)?;
-    Ok(hangs)
-}
-
-fn script(path: &Path, text: &str) -> Result<()> {
-    shell::write_program(path, &format!("#!/bin/sh\n{text}"))
 }

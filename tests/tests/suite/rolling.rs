@@ -9,15 +9,14 @@ use farm_lab::app::App;
 use farm_lab::witness::SynStream;
 use farm_lab::{Family, Mode, Place, Status, shell};
 use farm_tests::farm::{Farm, LIMIT, farmctl_problem};
+use farm_tests::slow_nft::stub_nft;
 use farm_tests::web::Caller;
 use serde_json::{Value, json};
-
-use crate::closed::stub_nft;
 
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 const ONE: Place = ALL[0];
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 101));
-const ROLL: [&str; 4] = ["module", "restart", "shop", "--rolling"];
+pub(super) const ROLL: [&str; 4] = ["module", "restart", "shop", "--rolling"];
 
 /// The module runs, and then gets a start script that begins with `line`.
 fn changed(prefix: &str, line: &str) -> Result<(Farm, App)> {

@@ -14,13 +14,14 @@ use farm_tests::load::Load;
 use serde_json::Value;
 use socket2::{Domain, Socket, Type};
 
+use crate::rolling::ROLL;
+
 const ONE: Place = Place::Node(1);
 const TWO: Place = Place::Node(2);
 const THREE: Place = Place::Node(3);
 
 /// Blocks the port of `shop` for clients, but not for its local check.
 const DROP_SHOP: &str = "iifname eth0 tcp dport 8088 drop";
-const ROLL: [&str; 4] = ["module", "restart", "shop", "--rolling"];
 
 fn shop() -> Result<App> {
     App::nginx("shop", IpAddr::V4(Ipv4Addr::new(10, 77, 0, 110)), 8088)
