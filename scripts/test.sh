@@ -14,7 +14,7 @@ cd "$(dirname "$0")/.."
 
 # Everything is built as one set: a crate that is built again with other features or for another selection costs minutes.
 TESTS=(--locked --workspace --tests)
-ALL_PARTS='fast slow guests'
+ALL_PARTS='fast slow system guests'
 # Properties are tried with the same inputs in every run, and `all` tries others each time.
 PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$([ "${1:-}" = all ] && echo "$RANDOM" || echo 1)}
 export PROPTEST_RNG_SEED
@@ -82,12 +82,25 @@ part_fast() {
     run_tests "fast tests"
 }
 
-part_slow() {
-    # The long tests with guests that replicate belong to test-mirrors.sh.
-    local options=(--ignored --skip=keeps_the_engine_contract --skip=the_cost_of_synchronous_writes)
+build_releases() {
     [ -n "${BUILT:-}" ] || step "release build" cargo build --locked --release
     [ -n "${FARM_RELEASED:-}" ] || { step "the latest release" scripts/released.sh && FARM_RELEASED=$(scripts/released.sh); }
     export FARM_RELEASED
+}
+
+system_tests() { cargo test --locked --workspace --test system -- "$@"; }
+
+part_system() {
+    build_releases
+    step "installed servers" system_tests --ignored
+}
+
+part_slow() {
+    local options
+    mapfile -t options < <(system_tests --list 2>/dev/null | sed -n 's/^\(.*\): test$/--skip=\1/p')
+    # The long tests with guests that replicate belong to test-mirrors.sh.
+    options+=(--ignored --skip=keeps_the_engine_contract --skip=the_cost_of_synchronous_writes)
+    build_releases
     if has_keys "${FARM_RELEASED:-}/farmd"; then
         echo "the move to keys is not tried: it needs FARM_RELEASED with a release below feature level 3"
         options+=(--skip=a_released_farm_moves_to_keys)
