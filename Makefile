@@ -82,7 +82,7 @@ build-chaos: setup-chaos
 test: setup-test ## the tests of every change
 	@scripts/test.sh
 
-test-all: setup-test-all ## every test, but only a few faults of mirrors: hours. PARTS selects among fast, slow, system and guests
+test-all: setup-test-all ## every test, but only a few faults of mirrors: hours. PARTS selects among fast, slow and guests
 	@scripts/test.sh all
 
 test-kernel: setup-test ## the XDP program and a small farm on stock kernels of Debian, in QEMU

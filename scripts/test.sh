@@ -9,12 +9,13 @@
 #                       the latest release
 #   BUILT=DIR           a release build of farmd and farmctl for the tests that need one; without it, `all` builds it
 #   PARTS="slow guests" only these parts of `all`, to continue an interrupted run on the same commit
+#   NAMES='^[a-m]'      only the slow tests whose names match, to divide that part further
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Everything is built as one set: a crate that is built again with other features or for another selection costs minutes.
 TESTS=(--locked --workspace --tests)
-ALL_PARTS='fast slow system guests'
+ALL_PARTS='fast slow guests'
 # Properties are tried with the same inputs in every run, and `all` tries others each time.
 PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$([ "${1:-}" = all ] && echo "$RANDOM" || echo 1)}
 export PROPTEST_RNG_SEED
@@ -82,30 +83,25 @@ part_fast() {
     run_tests "fast tests"
 }
 
-build_releases() {
-    [ -n "${BUILT:-}" ] || step "release build" cargo build --locked --release
-    [ -n "${FARM_RELEASED:-}" ] || { step "the latest release" scripts/released.sh && FARM_RELEASED=$(scripts/released.sh); }
-    export FARM_RELEASED
-}
-
-system_tests() { cargo test --locked --workspace --test system -- "$@"; }
-
-part_system() {
-    build_releases
-    step "installed servers" system_tests --ignored
+# Runs the slow tests that the options select, and whose names match NAMES.
+run_slow_tests() {
+    local names
+    [ -n "${NAMES:-}" ] || { run_tests "slow tests" --ignored "$@"; return; }
+    mapfile -t names < <(cargo test "${TESTS[@]}" -- --ignored --list "$@" 2>/dev/null | sed -n 's/: test$//p' | grep -E -- "$NAMES")
+    step "slow tests that match $NAMES: ${#names[@]}" test "${#names[@]}" -gt 0 && run_tests "slow tests" --ignored --exact "${names[@]}"
 }
 
 part_slow() {
-    local options
-    mapfile -t options < <(system_tests --list 2>/dev/null | sed -n 's/^\(.*\): test$/--skip=\1/p')
     # The long tests with guests that replicate belong to test-mirrors.sh.
-    options+=(--ignored --skip=keeps_the_engine_contract --skip=the_cost_of_synchronous_writes)
-    build_releases
+    local options=(--skip=keeps_the_engine_contract --skip=the_cost_of_synchronous_writes)
+    [ -n "${BUILT:-}" ] || step "release build" cargo build --locked --release
+    [ -n "${FARM_RELEASED:-}" ] || { step "the latest release" scripts/released.sh && FARM_RELEASED=$(scripts/released.sh); }
+    export FARM_RELEASED
     if has_keys "${FARM_RELEASED:-}/farmd"; then
         echo "the move to keys is not tried: it needs FARM_RELEASED with a release below feature level 3"
         options+=(--skip=a_released_farm_moves_to_keys)
     fi
-    run_tests "slow tests" "${options[@]}"
+    run_slow_tests "${options[@]}"
 }
 
 # Only a failed build ends it early: `set -e` does not apply in a function whose status is tested.
