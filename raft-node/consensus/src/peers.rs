@@ -1,44 +1,39 @@
 //! Calls to nodes, other than those of Raft itself.
 
 use std::collections::BTreeMap;
-use std::future::poll_fn;
-use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use farm_core::apply::LEVEL;
 use farm_core::command::{Command, Trait};
 use farm_core::condition::Absence;
 use farm_core::controller::DrainState;
-use farm_core::id::{Epoch, NodeId};
-use farm_core::lease::{self, Ask, Expiry};
-use farm_core::model::{ModuleName, Profile};
+use farm_core::id::NodeId;
+use farm_core::lease::{Ask, Expiry};
+use farm_core::model::ModuleName;
 use farm_core::time::{BootTime, Span};
 use farm_core::{Fact, Problem, fact};
 use farm_proto::v1;
 use farm_proto::v1::fetched_outcome::Result as Outcome;
 use farm_telemetry::redact::Redact;
-use farm_wire::{Wire, problem_from_wire, problem_to_wire};
+use farm_wire::{Wire, problem_from_wire};
 use futures::future::join_all;
-use tokio::runtime;
-use tonic::{Code, Response, Status};
+use tokio::time::{sleep, timeout};
+use tonic::Code;
 
-use crate::dial::Timeouts;
+use crate::connections::{Connections, Purpose};
 use crate::outbox::{Delivery, Outbox};
-use crate::{
-    Applied, CallError, Caller, Client, Cluster, Endpoint, Gate, Link, PeerHandler, Timing, no_leader,
-    servers_only,
-};
+use crate::{CallError, Caller, Client, Cluster, Gate, PeerHandler, Proposed, no_leader, servers_only};
 
 /// Timeout for the commit of a forwarded command. After it, the outcome is unknown.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for expiry and drain reports, which are then retried. It covers the elector's own wait for the entry.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Timeout for a node's status. It is short because a user is waiting; the node is then shown without details.
-const STATUS_TIMEOUT: Duration = Duration::from_millis(250);
+/// Timeout for the report of a node that renews no lease. It is short because that node is probably lost, and a user is waiting.
+const SILENT_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Timeout for drills, pauses, events and application logs.
+/// Timeout for reports, drills, pauses, events and application logs.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for starting or stopping a module. A busy node may still be writing a newly applied module to disk.
 const MODULE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -54,122 +49,15 @@ const EXAMINE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The node looks at every file of the replicated directories. Keepalives end the call earlier if it dies.
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The result of a proposal.
-#[derive(Clone, Debug)]
-pub struct Proposed {
-    /// Index of its entry.
-    pub index: u64,
-    /// Epoch after it; 0 when it changed nothing.
-    pub epoch: Epoch,
-    /// The node that it admitted.
-    pub node: Option<NodeId>,
-    /// Why it was refused, in which case it changed nothing.
-    pub refused: Option<Problem>,
-}
-
-impl Proposed {
-    /// A command that was refused before it reached the log.
-    #[must_use]
-    pub fn refused(why: Problem) -> Self {
-        Self { index: 0, epoch: Epoch(0), node: None, refused: Some(why) }
-    }
-
-    fn from_wire(answer: v1::ProposeResponse) -> Self {
-        let refused = answer.refused.map(problem_from_wire);
-        let node = (answer.node != 0).then_some(NodeId(answer.node));
-        Self { index: answer.index, epoch: Epoch(answer.epoch), node, refused }
-    }
-
-    /// The answer to a forwarded command.
-    #[must_use]
-    pub fn into_wire(self) -> v1::ProposeResponse {
-        v1::ProposeResponse {
-            index: self.index,
-            epoch: self.epoch.0,
-            node: self.node.map_or(0, |n| n.0),
-            refused: self.refused.map(problem_to_wire),
-        }
-    }
-}
-
-impl From<&Applied> for Proposed {
-    fn from(applied: &Applied) -> Self {
-        let done = applied.outcome.result.as_ref().ok();
-        Self {
-            index: applied.entry.index,
-            epoch: done.map_or(Epoch(0), |done| done.epoch),
-            node: done.and_then(|done| done.node),
-            refused: applied.outcome.refusal().cloned(),
-        }
-    }
-}
-
-/// Whether a failed call to the leader certainly left nothing in the log.
-#[must_use]
-pub fn surely_not_proposed(error: &CallError) -> bool {
-    match error {
-        CallError::NoAddress | CallError::NoKey | CallError::Refused { .. } => true,
-        CallError::Status { status, .. } => status.code() == Code::FailedPrecondition,
-        CallError::Unreachable { was_connected, .. } => !was_connected,
-        CallError::Timeout { .. } | CallError::Answer { .. } => false,
-    }
-}
-
-/// What a call is for. Each has its own connection, so that a slow one never holds up another kind.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Purpose {
-    Propose,
-    /// A proposal that cannot be repeated.
-    ProposeOnce,
-    Expiry,
-    Drain,
-    Fetch,
-    Look,
-    Modules,
-    Logs,
-    History,
-    Examine,
-    Probe,
-    Service,
-    Lists,
-}
-
-impl Purpose {
-    /// Whether a late answer is better than a failure. The other calls are soon repeated, perhaps to another node.
-    fn is_patient(self) -> bool {
-        !matches!(self, Self::Propose | Self::Expiry | Self::Drain | Self::Look | Self::Lists)
-    }
-
-    fn timeouts(self, timing: Timing, profile: Profile) -> Timeouts {
-        // A person waits for probes and examinations, and a busy server answers late. Other calls must not wait for a dead one.
-        let connect = if matches!(self, Self::Probe | Self::Examine) {
-            Duration::from_secs(1)
-        } else {
-            timing.connect_timeout()
-        };
-        if self.is_patient() {
-            Timeouts::patient(connect, Duration::from_nanos(lease::Timing::of(profile).lease.0))
-        } else {
-            Timeouts::prompt(connect)
-        }
-    }
-}
-
-/// Calls any node of the cluster. A question to this node goes straight to its own [`PeerHandler`]. Connections to other
-/// nodes are opened when they are first used.
+/// Calls any node of the cluster. A question to this node goes straight to its own [`PeerHandler`].
 #[derive(Clone)]
 pub struct Peers {
-    gate: Gate,
     cluster: Cluster,
-    links: Arc<Mutex<Links>>,
-    /// Runs the connections. The runtime of the caller may be the one that a flood of clients keeps busy.
-    runtime: runtime::Handle,
+    connections: Connections,
     /// Weak, because the handler itself holds a `Peers`.
     own: Arc<OnceLock<Weak<dyn PeerHandler>>>,
     outbox: Outbox,
 }
-
-type Links = BTreeMap<(NodeId, Purpose), Arc<tokio::sync::Mutex<Link>>>;
 
 /// Makes the call `$call` on a node, through the local handler or over the network.
 macro_rules! ask {
@@ -178,7 +66,7 @@ macro_rules! ask {
             own.$call(from, $request).await.map_err(|status| not_responding(&Fact::foreign(status)))
         } else {
             let call = |mut client: Client| async move { client.$call($request).await };
-            $peers.call(($node, $purpose), $timeout, call).await.map_err(|error| failed(&error))
+            $peers.connections.call(($node, $purpose), $timeout, call).await.map_err(|error| failed(&error))
         }
     };
 }
@@ -188,10 +76,8 @@ impl Peers {
     #[must_use]
     pub fn new(gate: Gate, cluster: Cluster) -> Self {
         Self {
-            gate,
+            connections: Connections::new(gate, cluster.clone()),
             cluster,
-            links: Arc::default(),
-            runtime: runtime::Handle::current(),
             own: Arc::default(),
             outbox: Outbox::default(),
         }
@@ -208,46 +94,6 @@ impl Peers {
         Some((handler, Caller { node: Some(node), level: LEVEL, member: true, witness: false }))
     }
 
-    /// Calls a node at its current address. A patient call tries each address until it has a connection.
-    async fn call<T, F, Fut>(&self, to: (NodeId, Purpose), wait: Duration, call: F) -> Result<T, CallError>
-    where
-        F: FnOnce(Client) -> Fut + Clone,
-        Fut: Future<Output = Result<Response<T>, Status>>,
-    {
-        let link = self.link(to);
-        let mut link = link.lock().await;
-        let endpoint = self.cluster.snapshot().state.nodes.get(&to.0).map(Endpoint::of).unwrap_or_default();
-        let profile = self.cluster.snapshot().state.profile;
-        let timing = self.cluster.timing().or_slower(profile);
-        link.redirect(&endpoint, to.1.timeouts(timing, profile));
-        let wait = wait.max(timing.call_timeout_min());
-        let addresses = if to.1.is_patient() { endpoint.0.len() } else { 1 };
-        // A failover waits for expiry reports, so they stay on its urgent runtime.
-        let runtime = (to.1 != Purpose::Expiry).then_some(&self.runtime);
-        let mut answer = pin!(async {
-            for _ in 1..addresses {
-                match link.call(wait, call.clone()).await {
-                    Err(CallError::Unreachable { was_connected: false, .. }) => {}
-                    answer => return answer,
-                }
-            }
-            link.call(wait, call).await
-        });
-        poll_fn(|context| {
-            let _entered = runtime.map(runtime::Handle::enter);
-            answer.as_mut().poll(context)
-        })
-        .await
-    }
-
-    fn link(&self, to: (NodeId, Purpose)) -> Arc<tokio::sync::Mutex<Link>> {
-        // Poisoning is harmless: the map is always consistent.
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-        let link = || Link::new(self.gate.clone(), Some(to.0), Endpoint::default());
-        let fresh = || Arc::new(tokio::sync::Mutex::new(link()));
-        links.entry(to).or_insert_with(fresh).clone()
-    }
-
     /// Requests an expiry report from `elector`; `None` if it does not answer.
     pub async fn expiry(&self, elector: NodeId, ask: Ask) -> Option<Expiry> {
         let request = v1::ExpiryRequest {
@@ -258,7 +104,7 @@ impl Peers {
         };
         let call = |mut client: Client| async move { client.expiry(request).await };
         let answer: v1::ExpiryResponse =
-            self.call((elector, Purpose::Expiry), REPORT_TIMEOUT, call).await.ok()?;
+            self.connections.call((elector, Purpose::Expiry), REPORT_TIMEOUT, call).await.ok()?;
         Some(match answer.result? {
             v1::expiry_response::Result::RemainingNs(ns) => Expiry::Remaining(Span(ns)),
             v1::expiry_response::Result::NotFenced(_) => Expiry::NotFenced,
@@ -273,7 +119,8 @@ impl Peers {
         let request = || v1::ProposeRequest { command: Some(command.to_wire()) };
         let call = |mut client: Client| async move { client.propose(request()).await };
         let purpose = if command.has(Trait::Repeatable) { Purpose::Propose } else { Purpose::ProposeOnce };
-        let (address, not_sent) = match self.call((leader, purpose), PROPOSE_TIMEOUT, call).await {
+        let (address, not_sent) = match self.connections.call((leader, purpose), PROPOSE_TIMEOUT, call).await
+        {
             Err(error @ CallError::Unreachable { address, was_connected: false, .. }) => (address, error),
             answer => return answer.map(Proposed::from_wire),
         };
@@ -289,7 +136,7 @@ impl Peers {
     /// Fetches from the outbox of `node`; `None` if it does not answer, or runs an older version.
     pub(crate) async fn fetch(&self, node: NodeId, request: v1::FetchRequest) -> Option<v1::FetchResponse> {
         let call = |mut client: Client| async move { client.fetch(request).await };
-        self.call((node, Purpose::Fetch), CALL_TIMEOUT, call).await.ok()
+        self.connections.call((node, Purpose::Fetch), CALL_TIMEOUT, call).await.ok()
     }
 
     /// Answers a fetch of `leader` from the outbox of this node.
@@ -315,52 +162,38 @@ impl Peers {
         self.outbox.set_drain(&module.0, failed.then_some((leader, report)));
     }
 
-    /// Requests the status of `node`; `None` if it does not answer promptly.
+    /// Requests the report of `node`; `None` if it does not answer. A late answer is awaited as long as the node renews its lease,
+    /// so that a busy node is not mistaken for a lost one.
     pub async fn look(&self, node: NodeId) -> Option<v1::LookResponse> {
-        self.look_within(node, Purpose::Look, STATUS_TIMEOUT).await
-    }
-
-    /// Requests the status of `nodes` concurrently, and leaves out those that do not answer promptly.
-    pub async fn looks(&self, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, v1::LookResponse> {
-        self.looks_within(nodes, Purpose::Look, STATUS_TIMEOUT).await
-    }
-
-    /// Like [`Self::look`], but waits longer, because the node may be busy.
-    pub async fn look_patiently(&self, node: NodeId) -> Option<v1::LookResponse> {
-        self.look_within(node, Purpose::Modules, CALL_TIMEOUT).await
-    }
-
-    /// Like [`Self::looks`], but waits longer, because a node may be busy.
-    pub async fn looks_patiently(
-        &self,
-        nodes: impl Iterator<Item = NodeId>,
-    ) -> BTreeMap<NodeId, v1::LookResponse> {
-        self.looks_within(nodes, Purpose::Modules, CALL_TIMEOUT).await
-    }
-
-    async fn looks_within(
-        &self,
-        nodes: impl Iterator<Item = NodeId>,
-        purpose: Purpose,
-        timeout: Duration,
-    ) -> BTreeMap<NodeId, v1::LookResponse> {
-        let asked =
-            nodes.map(|node| async move { Some((node, self.look_within(node, purpose, timeout).await?)) });
-        join_all(asked).await.into_iter().flatten().collect()
-    }
-
-    async fn look_within(
-        &self,
-        node: NodeId,
-        purpose: Purpose,
-        timeout: Duration,
-    ) -> Option<v1::LookResponse> {
         if let Some((own, from)) = self.own(node) {
             return own.look(from).await.ok();
         }
         let call = |mut client: Client| async move { client.look(v1::LookRequest {}).await };
-        // A node of an earlier version does not redact its reports.
-        self.call((node, purpose), timeout, call).await.ok().map(Redact::redacted)
+        tokio::select! {
+            biased;
+            answer = self.connections.call_with_retry((node, Purpose::Look), CALL_TIMEOUT, call) => {
+                // A node of an earlier version does not redact its reports.
+                answer.ok().map(Redact::redacted)
+            }
+            // This timeout includes the wait for earlier calls on the same connection.
+            _ = timeout(CALL_TIMEOUT, self.await_silence(node)) => None,
+        }
+    }
+
+    /// Requests the reports of `nodes` concurrently, and leaves out those that do not answer.
+    pub async fn looks(&self, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, v1::LookResponse> {
+        let asked = nodes.map(|node| async move { Some((node, self.look(node).await?)) });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Never returns at once: a node that renews no lease may still answer a call.
+    async fn await_silence(&self, node: NodeId) {
+        loop {
+            sleep(self.connections.timeout(SILENT_TIMEOUT)).await;
+            if matches!(self.cluster.absence(node), Some(Absence::Silent(_))) {
+                return;
+            }
+        }
     }
 
     /// Starts or stops `node`'s part of a module.
@@ -531,12 +364,7 @@ impl Peers {
             return own.examine(from).await.map_err(|status| not_responding(&Fact::foreign(status)));
         }
         let call = |mut client: Client| async move { client.examine(v1::ExamineRequest {}).await };
-        let ask = || self.call((node, Purpose::Examine), EXAMINE_TIMEOUT, call);
-        let answer = match ask().await {
-            // Retry once: the connection may break during a call of several seconds, and the next address may work.
-            Err(CallError::Unreachable { was_connected: true, .. }) => ask().await,
-            answer => answer,
-        };
+        let answer = self.connections.call_with_retry((node, Purpose::Examine), EXAMINE_TIMEOUT, call).await;
         answer.map_err(|error| not_responding(&error.to_fact()))
     }
 
@@ -576,7 +404,7 @@ impl Peers {
             return own.log(from, request).await;
         }
         let call = |mut client: Client| async move { client.log(request).await };
-        let answer = self.call((node, Purpose::Logs), CALL_TIMEOUT, call).await;
+        let answer = self.connections.call((node, Purpose::Logs), CALL_TIMEOUT, call).await;
         answer.map_err(|error| match error {
             CallError::Status { status, .. } if status.code() == Code::DataLoss => {
                 let name = self.cluster.snapshot().state.name_of(node);

@@ -9,7 +9,8 @@ use farm_store::{DiskPressure, Gauge};
 use farm_telemetry::journal::Journal;
 use futures::future::join_all;
 
-use crate::peers::{Peers, Proposed, surely_not_proposed};
+use crate::peers::Peers;
+use crate::proposed::{Proposed, surely_not_proposed};
 use crate::{Handle, ProposeError};
 
 /// Delay between attempts to find a leader. It is shorter than an election of the fastest profile.

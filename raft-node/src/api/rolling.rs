@@ -68,8 +68,7 @@ async fn plan(
 ) -> Result<(Vec<String>, u64), Status> {
     // Refuses a module without scripts.
     modules::controlled_nodes(handles, name, "", v1::ModuleAction::Restart)?;
-    // A server without a report is left out, so this waits for a busy one.
-    let (reports, snapshot) = (handles.health.reports_patiently().await, handles.cluster.snapshot());
+    let (reports, snapshot) = (handles.health.reports().await, handles.cluster.snapshot());
     let state = &snapshot.state;
     let module = modules::module(state, name)?;
     let newest = module.newest_revision() + new_revisions;

@@ -107,9 +107,9 @@ impl Health {
         status::of(self).await
     }
 
-    /// The reports of the nodes. Unlike the status, it waits for one that is busy.
-    pub(crate) async fn reports_patiently(&self) -> status::NodeReports {
-        self.peers.looks_patiently(status::heard_nodes(self, &self.cluster.snapshot().state)).await
+    /// The reports of the nodes.
+    pub(crate) async fn reports(&self) -> status::NodeReports {
+        status::fetch_reports(self, &self.cluster.snapshot().state).await
     }
 
     /// Explains an incident from the records of all nodes.

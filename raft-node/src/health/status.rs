@@ -24,12 +24,9 @@ use super::{Health, applications, mirrors, recommendations, restarts, services, 
 pub(crate) type NodeReports = BTreeMap<NodeId, v1::LookResponse>;
 
 /// Queries all nodes concurrently, except those that are known to be unreachable.
-async fn fetch_reports(health: &Health, state: &ClusterState) -> NodeReports {
-    health.peers.looks(heard_nodes(health, state)).await
-}
-
-pub(super) fn heard_nodes(health: &Health, state: &ClusterState) -> impl Iterator<Item = NodeId> {
-    state.nodes.keys().copied().filter(|id| !matches!(health.cluster.absence(*id), Some(Absence::Silent(_))))
+pub(super) async fn fetch_reports(health: &Health, state: &ClusterState) -> NodeReports {
+    let silent = |id: &NodeId| matches!(health.cluster.absence(*id), Some(Absence::Silent(_)));
+    health.peers.looks(state.nodes.keys().copied().filter(|id| !silent(id))).await
 }
 
 /// Builds the status. The state is read before the nodes are queried, so their reports reflect every change that it shows as

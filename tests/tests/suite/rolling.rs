@@ -13,6 +13,8 @@ use farm_tests::slow_nft::stub_nft;
 use farm_tests::web::Caller;
 use serde_json::{Value, json};
 
+use crate::starved::{LATE_REPORT, while_busy};
+
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 const ONE: Place = ALL[0];
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 101));
@@ -232,18 +234,10 @@ fn it_continues_after_the_loss_of_the_leader_that_was_asked() -> Result<()> {
 #[test]
 #[ignore = "slow"]
 fn a_server_that_is_busy_at_its_beginning_is_not_left_out() -> Result<()> {
-    /// Longer than the status waits for a report.
-    const BUSY: Duration = Duration::from_millis(700);
     let (farm, _app) = counting("roll-busy")?;
-    let (asked, lab) = (farm.leader()?, &*farm);
+    let asked = farm.leader()?;
     let busy = farm.others(asked)[0];
-    farm.freeze(busy)?;
-    std::thread::scope(|scope| {
-        let roll = scope.spawn(|| lab.farmctl(asked, &ROLL));
-        std::thread::sleep(BUSY);
-        farm.thaw(busy)?;
-        roll.join().expect("farmctl does not panic")
-    })?;
+    while_busy(&farm, busy, LATE_REPORT, || farm.farmctl(asked, &ROLL))?;
     ensure!(starts(&farm, busy)? == 1);
     Ok(())
 }

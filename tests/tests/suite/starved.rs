@@ -17,6 +17,8 @@ use nix::unistd::Pid;
 
 /// Twice the time after which Raft gives up a connection.
 const STALL: Duration = Duration::from_secs(2);
+/// Half the timeout for the report of a node that renews its lease.
+pub(super) const LATE_REPORT: Duration = Duration::from_secs(1);
 
 #[test]
 fn a_server_takes_clients_without_its_threads_of_normal_priority() -> Result<()> {
@@ -68,14 +70,21 @@ fn a_command_waits_for_a_server_that_is_too_busy_to_answer() -> Result<()> {
     // Opens the connection.
     control("start")?;
 
-    let stopped = StoppedThread::all(&farm, busy, "farm-raft")?;
-    thread::scope(|scope| {
-        let command = scope.spawn(|| control("stop"));
-        thread::sleep(STALL);
-        drop(stopped);
-        command.join().ok().context("the command panicked")?
-    })?;
+    while_busy(&farm, busy, STALL, || control("stop"))?;
     app.await_served_by(&farm, &farm.others(busy)).map(drop)
+}
+
+#[test]
+fn a_server_whose_report_is_late_does_not_count_as_lost() -> Result<()> {
+    let farm = Farm::up("late-report", Mode::Directed)?;
+    let leader = farm.leader()?;
+    let busy = farm.others(leader)[0];
+    let status = while_busy(&farm, busy, LATE_REPORT, || farm.status(leader))?;
+    ensure!(status.nodes.iter().all(|node| !node.run.is_empty()), "{status:?}");
+    ensure!(status.conditions.iter().all(|condition| condition.code != "peer_port_closed"), "{status:?}");
+    while_busy(&farm, busy, LATE_REPORT, || farm.refuses(leader, &["cluster", "finalize"], "bad_level"))?;
+    while_busy(&farm, busy, LATE_REPORT, || farm.farmctl(leader, &["node", "restart", &busy.to_string()]))
+        .map(drop)
 }
 
 #[test]
@@ -140,6 +149,22 @@ fn work_for_another_node_gets_no_real_time_priority() -> Result<()> {
         ensure!(threads(&farm, asked, "farm-raft")? == before, "{command:?} ran on a new thread of Raft");
     }
     Ok(())
+}
+
+/// Runs `command`. For the first `duration`, `node` renews its lease but answers no call.
+pub(super) fn while_busy<T: Send>(
+    farm: &Farm,
+    node: Place,
+    duration: Duration,
+    command: impl FnOnce() -> Result<T> + Send,
+) -> Result<T> {
+    let stopped = StoppedThread::all(farm, node, "farm-raft")?;
+    thread::scope(|scope| {
+        let command = scope.spawn(command);
+        thread::sleep(duration);
+        drop(stopped);
+        command.join().ok().context("the command panicked")?
+    })
 }
 
 /// A change that is not repeated after a failure.

@@ -243,8 +243,7 @@ pub(super) async fn verify(
     };
     let snapshot = handles.cluster.snapshot();
     let primary = find(&snapshot.state, &module)?.primary().ok_or_else(unfit)?;
-    let report =
-        handles.peers.look_patiently(named(handles, primary)?).await.ok_or_else(|| silent(primary))?;
+    let report = handles.peers.look(named(handles, primary)?).await.ok_or_else(|| silent(primary))?;
     let life =
         report.lives.into_iter().find(|life| life.module == module.0 && life.place() == v1::Place::Prim);
     // Without a quorum, a primary that has lost its peer stays PRIM.

@@ -33,8 +33,6 @@ use crate::{ANSWER_WITHIN, Cached};
 const RENDER_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum age of the status that all pages share: less than that pause, so that each rendering has a new one.
 const STATUS_AGE: Duration = Duration::from_millis(450);
-/// How often the status is requested before a page shows a node without its report.
-const STATUS_ATTEMPTS: usize = 4;
 /// Interval of `alive`, and of the check that the viewer still has the role.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -83,7 +81,7 @@ impl Updates {
     async fn status(&self, client: &Client) -> Result<Arc<Dated<v1::StatusResponse>>> {
         let fetch = async {
             let asked = Instant::now();
-            Ok(Arc::new((asked, Arc::new(complete(|| client.status()).await?))))
+            Ok(Arc::new((asked, Arc::new(client.status().await?))))
         };
         self.status.try_get(fetch).await
     }
@@ -127,20 +125,6 @@ async fn publish(feed: Weak<Feed>, route: Route, mut visit: Visit) {
         drop(feed);
         sleep(RENDER_PAUSE).await;
     }
-}
-
-/// A busy node can miss the short timeout for its report. Its buttons would vanish for a moment, and the focus with them.
-async fn complete<F>(request: impl Fn() -> F) -> Result<v1::StatusResponse>
-where
-    F: Future<Output = Result<v1::StatusResponse>>,
-{
-    for _ in 1..STATUS_ATTEMPTS {
-        let status = request().await?;
-        if status.nodes.iter().all(|node| node.lease_known || !node.heard) {
-            return Ok(status);
-        }
-    }
-    request().await
 }
 
 async fn render(
@@ -210,31 +194,4 @@ fn heartbeats(feed: Arc<Feed>, client: Client, visit: &Visit) -> impl Stream<Ite
 
 fn event(name: &str, data: &str) -> Event {
     Event::default().event(name).data(data)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::cell::RefCell;
-
-    use super::*;
-
-    /// Whether the status has the report of a node that is `heard`, and how many of its `reports` were not requested.
-    async fn outcome(heard: bool, reports: &[bool]) -> (bool, usize) {
-        let reports = RefCell::new(reports.iter());
-        let request = || {
-            let lease_known = *reports.borrow_mut().next().expect("no further request");
-            let nodes = vec![v1::NodeStatus { heard, lease_known, ..Default::default() }];
-            ready(Ok(v1::StatusResponse { nodes, ..Default::default() }))
-        };
-        let status = complete(request).await.expect("no request fails");
-        (status.nodes[0].lease_known, reports.into_inner().len())
-    }
-
-    #[tokio::test]
-    async fn a_late_report_is_requested_again_but_not_that_of_a_lost_node() {
-        assert_eq!(outcome(true, &[true, true]).await, (true, 1));
-        assert_eq!(outcome(true, &[false, false, true, true]).await, (true, 1));
-        assert_eq!(outcome(true, &[false; STATUS_ATTEMPTS]).await, (false, 0));
-        assert_eq!(outcome(false, &[false, true]).await, (false, 1));
-    }
 }
