@@ -20,7 +20,7 @@ use crate::transfer;
 const SILENCE: Duration = Duration::from_secs(20);
 
 /// Between two rounds: so many connections without any pause would keep a processor busy with themselves.
-const BREATH: Duration = Duration::from_millis(5);
+const BREATH: Duration = Duration::from_millis(10);
 
 /// First port of many clients: below those of the load.
 const FIRST_PORT: u16 = 20_000;
@@ -252,14 +252,24 @@ impl Talk {
     /// # Errors
     /// The connection is lost, or other data comes back.
     pub fn round(&mut self) -> Result<()> {
-        let block = self.next.to_be_bytes();
-        let mut back = [0; Self::BLOCK];
-        let who = format!("{} with {}", self.client, self.node);
-        self.stream.write_all(&block).with_context(|| format!("{who} after {} blocks", self.next))?;
-        self.stream.read_exact(&mut back).with_context(|| format!("{who} after {} blocks", self.next))?;
-        ensure!(block == back, "{who}: {back:?} instead of {block:?}");
+        self.send()?;
+        self.receive()
+    }
+
+    fn send(&mut self) -> Result<()> {
+        self.stream.write_all(&self.next.to_be_bytes()).with_context(|| self.progress())
+    }
+
+    fn receive(&mut self) -> Result<()> {
+        let (block, mut back) = (self.next.to_be_bytes(), [0; Self::BLOCK]);
+        self.stream.read_exact(&mut back).with_context(|| self.progress())?;
+        ensure!(block == back, "{}: {back:?} instead of {block:?}", self.progress());
         self.next += 1;
         Ok(())
+    }
+
+    fn progress(&self) -> String {
+        format!("{} with {} after {} blocks", self.client, self.node, self.next)
     }
 
     /// Waits up to `limit` without sending, as a client does for an answer. Returns whether the connection was reset.
@@ -290,14 +300,16 @@ pub struct Talking {
 }
 
 impl Talking {
-    /// Lets `talks` talk, in turn.
+    /// Lets `talks` talk, in rounds.
     #[must_use]
     pub fn start(mut talks: Vec<Talk>) -> Self {
         let (stop, rounds) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&rounds));
         let thread = std::thread::spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
-                talks.iter_mut().try_for_each(Talk::round)?;
+                // All send first. Otherwise, on a busy machine, a round would wait for the scheduler twice per connection.
+                talks.iter_mut().try_for_each(Talk::send)?;
+                talks.iter_mut().try_for_each(Talk::receive)?;
                 counted.fetch_add(1, Ordering::Relaxed);
                 std::thread::sleep(BREATH);
             }
