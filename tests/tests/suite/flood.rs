@@ -33,7 +33,8 @@ const CHECK: &str =
 #[test]
 #[ignore = "slow"]
 fn a_flood_disturbs_no_lease_check_balancer_or_command() -> Result<()> {
-    let farm = Farm::up("flood", Mode::Directed)?.alone();
+    let farm = Farm::optimised("flood", Mode::Directed)?;
+    farm.run_farm()?;
     // An open farm does more for anonymous clients.
     farm.open_access()?;
     let app = App::nginx("shop", Network::Lan.address(101).into(), 8080)?;
