@@ -1,6 +1,6 @@
 //! Checks every message between nodes, and every answer: sender, cluster, generation, and the run of both stores.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -65,6 +65,8 @@ struct Inner {
     rosters: watch::Receiver<Roster>,
     /// See [`Gate::take_contact`].
     contact: AtomicBool,
+    /// The address at which each node last answered a call.
+    answered_at: Mutex<BTreeMap<NodeId, SocketAddr>>,
     generation: watch::Sender<Generation>,
     runs: Runs,
     trouble: watch::Sender<Option<Denied>>,
@@ -119,6 +121,7 @@ impl Gate {
                 rosters: credentials.rosters(),
                 credentials,
                 contact: AtomicBool::new(false),
+                answered_at: Mutex::default(),
                 generation,
                 runs,
                 trouble,
@@ -161,6 +164,16 @@ impl Gate {
         if theirs > ours && !self.credentials().is_shut_out() {
             self.inner.trouble.send_replace(Some(Denied::HigherGeneration { theirs, ours }));
         }
+    }
+
+    /// Records that `node` has answered a call at `address`.
+    pub(crate) fn note_answer(&self, node: NodeId, address: SocketAddr) {
+        self.inner.answered_at.lock().unwrap_or_else(PoisonError::into_inner).insert(node, address);
+    }
+
+    /// The address at which `node` last answered a call.
+    pub(crate) fn answered_at(&self, node: NodeId) -> Option<SocketAddr> {
+        self.inner.answered_at.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
     }
 
     /// Records that an append was received or answered.

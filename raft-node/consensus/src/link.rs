@@ -127,11 +127,14 @@ pub struct Link {
 }
 
 impl Link {
-    /// Creates an unconnected link to the node `to`, or to any node at `endpoint` if it is `None`.
+    /// Creates an unconnected link to the node `to`, or to any node at `endpoint` if it is `None`. It begins with the address that
+    /// last answered: if a new leader sent its first heartbeats to a dead network, another election could start.
     #[must_use]
     pub fn new(gate: Gate, to: Option<NodeId>, endpoint: Endpoint) -> Self {
         let (opened, timeouts) = (Instant::now(), Timeouts::prompt(dial::ADMISSION_CONNECT_TIMEOUT));
-        Self { gate, to, endpoint, at: 0, misses: 0, opened, timeouts, client: None }
+        let answered_at = to.and_then(|to| gate.answered_at(to));
+        let at = endpoint.0.iter().position(|address| Some(*address) == answered_at).unwrap_or(0);
+        Self { gate, to, endpoint, at, misses: 0, opened, timeouts, client: None }
     }
 
     /// This node's credentials.
@@ -197,6 +200,9 @@ impl Link {
         self.misses = 0;
         let answer = self.gate.check_answer(self.to, by, response.metadata());
         answer.map_err(|denied| CallError::Answer { address, denied })?;
+        if let Some(to) = self.to {
+            self.gate.note_answer(to, address);
+        }
         Ok(response.into_inner())
     }
 

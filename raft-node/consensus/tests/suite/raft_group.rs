@@ -341,21 +341,24 @@ async fn an_outsider_may_join_and_nothing_else() {
     }
 }
 
-/// The second address is used when nothing listens on the first.
+/// The second address is used when nothing listens on the first, and a later link begins with it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_address_is_passed_over() {
     let group = Group::found_without_keys().await;
     let founder = group.at(NodeId(1));
     let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound");
     let endpoint: Endpoint = [free, founder.address].into_iter().collect();
-    let mut link = Link::new(founder.handle().gate().clone(), None, endpoint);
-    let mut ask =
-        async || link.call(PATIENCE, |mut c| async move { c.join(v1::JoinRequest::default()).await }).await;
-    match ask().await {
+    let new_link = || Link::new(founder.handle().gate().clone(), Some(NodeId(1)), endpoint.clone());
+    let ask = async |link: &mut Link| {
+        link.call(PATIENCE, |mut c| async move { c.join(v1::JoinRequest::default()).await }).await
+    };
+    let mut link = new_link();
+    match ask(&mut link).await {
         Err(CallError::Unreachable { address, was_connected: false, .. }) => assert_eq!(address, free),
         other => panic!("somebody answered on a free port: {other:?}"),
     }
-    ask().await.expect("the other address answers");
+    ask(&mut link).await.expect("the other address answers");
+    ask(&mut new_link()).await.expect("a new link does not try the dead address");
 }
 
 #[tokio::test(flavor = "multi_thread")]
