@@ -142,6 +142,18 @@ impl Cluster {
         }
     }
 
+    /// Whether the renewals of `node` have ceased; see [`Cluster::is_silent_in`].
+    #[must_use]
+    pub fn is_silent(&self, node: NodeId) -> bool {
+        self.is_silent_in(&self.snapshot().state, node)
+    }
+
+    /// Whether the renewals of `node` have ceased. Never if this node is not an elector in `state`.
+    #[must_use]
+    pub fn is_silent_in(&self, state: &ClusterState, node: NodeId) -> bool {
+        matches!(self.absence_in(state, node), Some(Absence::Silent(_)))
+    }
+
     /// Why peers and this node refuse each other, if they do.
     #[must_use]
     pub fn trouble(&self) -> Option<Fact> {

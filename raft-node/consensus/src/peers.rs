@@ -190,7 +190,7 @@ impl Peers {
     async fn await_silence(&self, node: NodeId) {
         loop {
             sleep(self.connections.timeout(SILENT_TIMEOUT)).await;
-            if matches!(self.cluster.absence(node), Some(Absence::Silent(_))) {
+            if self.cluster.is_silent(node) {
                 return;
             }
         }

@@ -8,7 +8,6 @@ use farm_auth::invitation::VALID_FOR;
 use farm_consensus::Endpoint;
 use farm_core::access::AccessChange;
 use farm_core::command::Body;
-use farm_core::condition::Absence;
 use farm_core::id::{FeatureLevel, NodeId};
 use farm_core::keyring::{KeyChange, NodeKey, SecretUse};
 use farm_core::model::Role;
@@ -79,7 +78,7 @@ async fn shut_out(handles: &Handles, node: NodeId) -> Result<v1::Done, Status> {
     // A node that still responds gives up the leadership and, if the others need it, its vote. Otherwise their leases would end.
     let is_unneeded = || {
         let (state, role) = (&cluster.snapshot().state, cluster.role());
-        let stays = |id| id != node && !matches!(cluster.absence_in(state, id), Some(Absence::Silent(_)));
+        let stays = |id| id != node && !cluster.is_silent_in(state, id);
         let votes = role.voters.iter().filter(|id| stays(**id)).count();
         role.leader.is_some_and(|leader| leader != node)
             && state.electors.majority(stays)

@@ -149,8 +149,7 @@ fn local_conditions(health: &Health, now: BootTime) -> Vec<v1::Condition> {
     }
     found.extend(health.sources.iter().flat_map(|source| source()));
     found.extend(lost_networks(health, &snapshot.state, now));
-    let (role, is_silent) =
-        (health.cluster.role(), |id| matches!(health.cluster.absence(id), Some(Absence::Silent(_))));
+    let (role, is_silent) = (health.cluster.role(), |id| health.cluster.is_silent(id));
     if role.leader.is_some() {
         found.extend(foresight::not_voting(&snapshot.state, &role.voters, is_silent));
     }
@@ -210,9 +209,7 @@ fn missing_voters(health: &Health) -> BTreeSet<NodeId> {
     let mut voters = health.cluster.role().voters;
     let all = voters.len();
     if voters.contains(&health.cluster.me()) {
-        voters.retain(|id| {
-            *id != health.cluster.me() && matches!(health.cluster.absence(*id), Some(Absence::Silent(_)))
-        });
+        voters.retain(|id| *id != health.cluster.me() && health.cluster.is_silent(*id));
     }
     if voters.len() * 2 >= all { voters } else { BTreeSet::new() }
 }

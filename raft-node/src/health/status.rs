@@ -25,8 +25,7 @@ pub(crate) type NodeReports = BTreeMap<NodeId, v1::LookResponse>;
 
 /// Queries all nodes concurrently, except those that are known to be unreachable.
 pub(super) async fn fetch_reports(health: &Health, state: &ClusterState) -> NodeReports {
-    let silent = |id: &NodeId| matches!(health.cluster.absence(*id), Some(Absence::Silent(_)));
-    health.peers.looks(state.nodes.keys().copied().filter(|id| !silent(id))).await
+    health.peers.looks(state.nodes.keys().copied().filter(|id| !health.cluster.is_silent(*id))).await
 }
 
 /// Builds the status. The state is read before the nodes are queried, so their reports reflect every change that it shows as

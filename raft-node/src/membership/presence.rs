@@ -6,7 +6,6 @@ use std::time::Duration;
 use farm_consensus::{Cluster, Proposer};
 use farm_core::code::EventCode;
 use farm_core::command::Body;
-use farm_core::condition::Absence;
 use farm_core::id::NodeId;
 use farm_core::model::{Membership, Node, Role};
 use farm_core::state::Snapshot;
@@ -177,7 +176,7 @@ impl Presence {
             n.role == Role::Server
                 && n.id != self.cluster.me()
                 && state.takes_part(n)
-                && !matches!(self.cluster.absence_in(state, n.id), Some(Absence::Silent(_)))
+                && !self.cluster.is_silent_in(state, n.id)
         };
         (own.role == Role::Witness || self.lease.is_valid()) && state.nodes.values().any(successor)
     }
@@ -214,8 +213,7 @@ impl Presence {
         loop {
             let now = state.borrow_and_update().clone();
             let voters = role.borrow_and_update().voters.clone();
-            let silent =
-                |id: NodeId| matches!(self.cluster.absence_in(&now.state, id), Some(Absence::Silent(_)));
+            let silent = |id: NodeId| self.cluster.is_silent_in(&now.state, id);
             let votes =
                 voters.contains(&self.cluster.me()) || now.state.electors.all().contains(&self.cluster.me());
             if !votes || now.state.fit_to_vote(silent).contains(&self.cluster.me()) {

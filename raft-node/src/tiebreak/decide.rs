@@ -10,7 +10,6 @@ use std::time::Duration;
 use farm_auth::random;
 use farm_consensus::TakeOver;
 use farm_core::code::EventCode;
-use farm_core::condition::Absence;
 use farm_core::id::{Decided, NodeId};
 use farm_core::lease::Timing;
 use farm_core::model::Role;
@@ -183,8 +182,7 @@ impl TieBreaker {
     /// does not renew may still grant leases.
     fn report_missed(&self, peer: Option<NodeId>, before: Missed) -> Missed {
         let snapshot = self.cluster.snapshot();
-        let silent =
-            |id: &NodeId| matches!(self.cluster.absence_in(&snapshot.state, *id), Some(Absence::Silent(_)));
+        let silent = |id: &NodeId| self.cluster.is_silent_in(&snapshot.state, *id);
         let together = *self.status.phase.borrow() == Phase::Together;
         let waits = together && !self.lease.is_valid();
         let Some(peer) = peer.filter(silent).filter(|_| waits) else { return Missed::default() };

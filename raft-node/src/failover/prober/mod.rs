@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use farm_common::flow::PROBE_ID;
 use farm_consensus::Cluster;
-use farm_core::condition::Absence;
 use farm_core::id::NodeId;
 use farm_core::lease::Timing;
 use farm_core::model::Mode;
@@ -155,8 +154,7 @@ impl Prober {
     /// servers, and the source MAC of an answer identifies the server.
     fn send_probes(&mut self) {
         let (context, snapshot) = (self.context.clone(), self.context.cluster.snapshot());
-        let is_silent = |id| matches!(context.cluster.absence(id), Some(Absence::Silent(_)));
-        let is_asked = |id| context.answers_probes(id) && !is_silent(id);
+        let is_asked = |id| context.answers_probes(id) && !context.cluster.is_silent(id);
         self.targets = targets(&snapshot.state, context.cluster.me());
         let there: BTreeSet<(NodeId, Place)> =
             self.targets.keys().flat_map(|(node, path)| path.places().map(|place| (*node, place))).collect();

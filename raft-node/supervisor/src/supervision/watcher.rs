@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use farm_core::condition::Absence;
 use farm_core::model::{ModuleName, Readiness};
 use farm_core::resource::Verdict;
 use farm_core::{Fact, fact};
@@ -176,7 +175,7 @@ impl Checker {
         let runs = if module.has_clients() || module.standby.is_some() {
             module.assignment.iter().filter_map(|bucket| bucket.current).any(is_open)
         } else {
-            let responds = |node| !matches!(cluster.absence_in(state, node), Some(Absence::Silent(_)));
+            let responds = |node| !cluster.is_silent_in(state, node);
             state.nodes.keys().any(|node| is_open(*node) && responds(*node))
         };
         if runs {
