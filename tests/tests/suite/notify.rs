@@ -136,13 +136,14 @@ fn a_death_is_told_once_with_its_story_and_so_is_the_return() -> Result<()> {
     let told = format!("RED: {victim}");
     let of_it = mail.taken().iter().filter(|mail| mail.contains(&told)).count();
     ensure!(of_it == 1, "{:#?}", mail.taken());
-    // The program on the sending node received the same message.
-    let mut written = String::new();
-    for file in std::fs::read_dir(directory.path())? {
-        written += &std::fs::read_to_string(file?.path())?;
-    }
-    ensure!(written.contains("node_silent") && written.contains("GREEN again"), "{written}");
-    Ok(())
+    // The channels send at the same time, so the program may finish after the mail has arrived.
+    shell::await_value("the program on the sending node has received the same messages", LIMIT, || {
+        let mut written = String::new();
+        for file in std::fs::read_dir(directory.path())? {
+            written += &std::fs::read_to_string(file?.path())?;
+        }
+        Ok(written.split_once(&told).is_some_and(|(_, later)| later.contains("GREEN again")).then_some(()))
+    })
 }
 
 #[test]
