@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use farm_lab::topology::mac_text;
@@ -24,6 +25,8 @@ const TALKS: u16 = 40;
 const FIRST_NEW_PORT: u16 = 22_000;
 /// How often the new one tells it.
 const TIMES: usize = 3;
+/// All repetitions of an announcement are over after this time.
+const REPEATED_FOR: Duration = Duration::from_secs(5);
 /// Echo requests after the change. None of them may be forwarded.
 const PINGS: &str = "20";
 
@@ -61,6 +64,33 @@ fn a_host_that_sends_to_a_server_without_buckets_learns_of_its_death() -> Result
     farm.power_off(idle)?;
     shell::await_value("the client knows another node", LIMIT, || {
         Ok((!knows(&farm, FIRST_VIP, idle)?).then_some(()))
+    })
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_host_learns_that_it_cannot_reach_a_follower() -> Result<()> {
+    told_of_unreached("told-unreached", 3, |farm| Ok(farm.others(farm.leader()?)[0]))
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_host_learns_that_it_cannot_reach_the_leader() -> Result<()> {
+    told_of_unreached("told-unreached-3", 3, Farm::leader)?;
+    told_of_unreached("told-unreached-2", 2, Farm::leader)
+}
+
+/// The second network keeps the victim in the cluster. No filter has seen a request, so only a broadcast helps the client.
+fn told_of_unreached(prefix: &str, nodes: u8, victim: fn(&Farm) -> Result<Place>) -> Result<()> {
+    let farm = Farm::of(prefix, nodes, |spec| spec.second_network().mode(Mode::Directed))?;
+    let victim = victim(&farm)?;
+    farm.await_shared_by(&farm.nodes().collect::<Vec<_>>())?;
+    // A repeated announcement of the farm's start would hide a missing one.
+    std::thread::sleep(REPEATED_FOR);
+    remember(&farm, FIRST_VIP, victim)?;
+    farm.cut_from(victim, Network::Lan)?;
+    shell::await_value(&format!("the client knows another node than {victim}"), LIMIT, || {
+        Ok((!knows(&farm, FIRST_VIP, victim)?).then_some(()))
     })
 }
 

@@ -20,6 +20,7 @@ use crate::electors::{Change, Seal, VOTERS_MAX};
 use crate::id::NodeId;
 use crate::lease::Timing;
 use crate::model::{Membership, Module, Node, Pending, Readiness, Role};
+use crate::reach::Reachability;
 use crate::routed::LINGER;
 use crate::state::ClusterState;
 use crate::tiebreak::TieBreak;
@@ -29,6 +30,8 @@ use crate::time::BootTime;
 const RAFT_RENEWALS: u64 = 20;
 /// Renewals after which a leader without contact to a majority of the electors offers to step down (fast: 500 ms).
 const DEAF_RENEWALS: u64 = 20;
+/// Renewals after which a leader that clients cannot reach steps down (fast: 300 ms). It has moved its buckets by then.
+const UNREACHED_RENEWALS: u64 = 12;
 
 impl Controller {
     pub(super) fn follow_withdrawals(&mut self, now: BootTime, state: &ClusterState) {
@@ -86,6 +89,7 @@ impl View<'_> {
             .or_else(|| self.learn())
             .or_else(|| self.set_voters())
             .or_else(|| self.hand_over())
+            .or_else(|| self.yield_to_reached())
             .or_else(|| self.give_up())
     }
 
@@ -188,6 +192,21 @@ impl View<'_> {
         let any = || self.heirs().next().filter(|_| goes || restarts);
         let next = (may || restarts).then(|| heir().or_else(any)).flatten();
         next.map(|n| Effect::TransferLeader(n.id))
+    }
+
+    /// The leader announces the virtual IPs in place of a failed server, so clients must reach it. It first finishes
+    /// pending failovers, because its successor would begin their waits again.
+    fn yield_to_reached(&self) -> Option<Effect> {
+        let Controller { me, presence, digest, in_flight, .. } = self.controller;
+        let unreached_for = self.now.since(presence.reachability_since(*me)?);
+        let is_due = presence.reachability(*me) == Reachability::Unreached
+            && unreached_for >= self.renewals(UNREACHED_RENEWALS);
+        if !is_due || *in_flight || !digest.pending.is_empty() {
+            return None;
+        }
+        let mut heirs = self.heirs().filter(|n| n.role == Role::Server && self.is_ready(n.id));
+        let heir = heirs.find(|n| presence.is_better(n.id, *me, self.now, self.timing));
+        heir.map(|n| Effect::TransferLeader(n.id))
     }
 
     /// The other voters that respond and are not departing. A restarting node would hand the leadership straight back.

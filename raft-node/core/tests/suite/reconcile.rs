@@ -103,6 +103,29 @@ fn the_lead_does_not_go_to_and_fro_while_a_server_restarts() {
     assert_eq!((world.leader(), world.leaderships()), (NodeId(1), before + 2));
 }
 
+/// Only the leader announces the virtual IPs in place of a failed server.
+#[test]
+fn a_leader_that_clients_cannot_reach_moves_its_buckets_and_then_hands_over_once() {
+    for (servers, witness) in [(2, false), (2, true), (3, false), (5, false)] {
+        let mut world = World::new(servers, 12);
+        world.service_add();
+        if witness {
+            world.join_as(Role::Witness);
+        }
+        world.run(5_000);
+        let (first, before) = (world.leader(), world.leaderships());
+        world.servers.get_mut(&first).unwrap().unplugged = true;
+        world.run(250);
+        assert_eq!((world.leader(), world.accepting().get(&first)), (first, None), "{}", world.tail());
+        world.run(150);
+        assert!(world.leader() != first && !world.is_led_by_a_witness(), "{}", world.tail());
+
+        world.servers.values_mut().for_each(|server| server.unplugged = true);
+        world.run(5_000);
+        assert_eq!(world.leaderships(), before + 1, "no server is better\n{}", world.tail());
+    }
+}
+
 fn is_even(world: &World) -> bool {
     let shares: Vec<usize> = world.accepting().values().copied().collect();
     let servers = world.state().nodes.into_values().filter(|n| n.role == Role::Server).count();
