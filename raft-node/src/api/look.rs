@@ -17,7 +17,7 @@ use farm_traffic::HostView;
 use farm_wire::Wire;
 
 use crate::failover::prober::ProbeResults;
-use crate::health::{TrafficHistory, slow_paths};
+use crate::health::{TrafficHistory, slow_paths, unheard};
 use crate::membership::keys::SavedRoster;
 use crate::operations::console::Console;
 use crate::operations::notify::Notified;
@@ -89,6 +89,7 @@ impl SelfReport {
             traffic: self.traffic.recent(),
             certificate: self.console.certificate_warning(),
             slow_paths: slow_paths::own(&self.cluster, &self.lease),
+            leased: unheard::leased(&self.cluster),
         }
     }
 }

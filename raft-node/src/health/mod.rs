@@ -17,6 +17,7 @@ mod services;
 pub(crate) mod slow_paths;
 pub mod status;
 mod traffic;
+pub(crate) mod unheard;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -18,7 +18,7 @@ use farm_traffic::no_filter;
 use farm_wire::{Wire, maintenance_to_wire};
 
 use super::reach::{self, Reached};
-use super::{Health, applications, mirrors, recommendations, restarts, services, slow_paths};
+use super::{Health, applications, mirrors, recommendations, restarts, services, slow_paths, unheard};
 
 /// Each node's response to the peer call `Look`.
 pub(crate) type NodeReports = BTreeMap<NodeId, v1::LookResponse>;
@@ -33,9 +33,11 @@ pub(super) async fn fetch_reports(health: &Health, state: &ClusterState) -> Node
 pub(super) async fn of(health: &Health) -> (v1::StatusResponse, NodeReports) {
     let snapshot = health.cluster.snapshot();
     let state = &snapshot.state;
+    let absent = super::conditions::absent(health, state);
     let reports = fetch_reports(health, state).await;
     let reach = reach::judged(state, &reports);
-    let conditions = all_conditions(health, state, &reports, &reach);
+    let mut conditions = all_conditions(health, state, &reports, &reach);
+    unheard::correct(&mut conditions, health, state, &absent, &reports);
     let role = health.cluster.role();
     let mut status = v1::StatusResponse {
         cluster: state.cluster.0.to_vec().into(),

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use farm_lab::app::App;
-use farm_lab::{Mode, Network, Place, Status, shell};
+use farm_lab::{Mode, Network, Place, Status, WEB_MODULE, shell};
 use farm_tests::farm::{Farm, LIMIT};
 use farm_tests::load::Load;
 
@@ -113,5 +113,32 @@ fn a_dead_switch_moves_nothing() -> Result<()> {
     switch("up")?;
     farm.await_status(ALL[0], "it is over", LIMIT, |s| !is_told(s))?;
     ensure!(farm.status(ALL[0])?.epoch == epoch, "something moved");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
+fn followers_that_cannot_reach_each_other_report_no_outage() -> Result<()> {
+    let farm = Farm::of("reach-bridge", 3, |spec| spec.mode(Mode::Directed))?;
+    let leader = farm.leader()?;
+    let followers = farm.others(leader);
+    // As the only owner, it is what a standby or the primary of a mirror is.
+    let (asked, owner) = (followers[0], followers[1]);
+    for idle in [leader, asked] {
+        farm.farmctl(leader, &["module", "weight", WEB_MODULE, &idle.to_string(), "0"])?;
+    }
+    farm.await_shared_by(&[owner])?;
+    farm.block(&[(asked, owner), (owner, asked)])?;
+    let name = owner.to_string();
+    let expected = format!("{owner} has a lease and reaches {leader}, but not {asked}");
+    let status = farm.await_status(asked, &expected, LIMIT, |status| {
+        says(status, "peer_port_closed", &name).is_some_and(|cause| cause.starts_with(&expected))
+    })?;
+    ensure!(status.conditions.len() == 1, "{:#?}", status.conditions);
+    let why = farm.farmctl(asked, &["why"])?;
+    ensure!(!why.contains("not served"), "{why}");
+
+    farm.power_off(owner)?;
+    farm.await_status(asked, "a failure is still one", LIMIT, |s| says(s, "node_silent", &name).is_some())?;
     Ok(())
 }
