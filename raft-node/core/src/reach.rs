@@ -116,10 +116,11 @@ impl Asked {
 }
 
 impl<Link: Ord + Copy> Asker<Link> {
-    /// A request leaves for `node`.
-    pub fn ask(&mut self, node: NodeId, link: Link) {
+    /// A request leaves for `node`. Returns whether no earlier one is unanswered.
+    pub fn ask(&mut self, node: NodeId, link: Link) -> bool {
         let asked = self.asked.entry((node, link)).or_default();
         asked.unanswered = asked.unanswered.saturating_add(1);
+        asked.unanswered == 1
     }
 
     /// `node` answered.
@@ -254,13 +255,13 @@ mod tests {
         assert_eq!(asker.missing().collect::<Vec<_>>(), [((one, 0), true)]);
         let mut limited = asker.clone();
         limited.answered(one, 0);
-        (0..=PATIENCE).for_each(|_| limited.ask(one, 0));
+        (0..=PATIENCE).for_each(|_| _ = limited.ask(one, 0));
         assert_eq!(
             reach(&limited),
             Reach::default(),
             "it answers some requests: it is given more, and not praised"
         );
-        (0..PATIENCE).for_each(|_| limited.ask(one, 0));
+        (0..PATIENCE).for_each(|_| _ = limited.ask(one, 0));
         assert!(reach(&limited).lost.contains(&one));
         asker.slept();
         assert_eq!(reach(&asker), says(&[1], &[], &[]));
@@ -270,7 +271,7 @@ mod tests {
         assert_eq!(reach(&asker), says(&[1], &[], &[2]));
         asker.rest(one, 0);
         assert_eq!(reach(&asker), says(&[], &[], &[2]), "nothing is known of it now");
-        (0..=GRACE).for_each(|_| asker.ask(one, 0));
+        (0..=GRACE).for_each(|_| _ = asker.ask(one, 0));
         assert_eq!(reach(&asker), says(&[], &[1], &[2]), "it was reached before it rested");
         asker.answered(one, 0);
         asker.keep(|id, _| id == one);
@@ -288,11 +289,11 @@ mod tests {
         };
         for _fault in 0..5 {
             answer(&mut asker, FORGIVEN + 1);
-            (0..=PATIENCE).for_each(|_| asker.ask(one, 0));
+            (0..=PATIENCE).for_each(|_| _ = asker.ask(one, 0));
             assert_eq!(asker.reach(false), says(&[], &[1], &[]));
         }
         answer(&mut asker, 2);
-        (0..=PATIENCE).for_each(|_| asker.ask(one, 0));
+        (0..=PATIENCE).for_each(|_| _ = asker.ask(one, 0));
         assert_eq!(asker.reach(false), Reach::default(), "it was lost a moment ago");
     }
 
@@ -305,7 +306,7 @@ mod tests {
             asker.answered(NodeId(1), 0);
         }
         asker.answered(NodeId(1), 1);
-        (0..=PATIENCE).for_each(|_| asker.ask(NodeId(1), 1));
+        (0..=PATIENCE).for_each(|_| _ = asker.ask(NodeId(1), 1));
         assert_eq!(asker.reach(false), says(&[], &[1], &[]));
         assert_eq!(asker.missing().collect::<Vec<_>>(), [((NodeId(1), 1), true)]);
     }

@@ -9,6 +9,7 @@ use farm_core::reach::{Reach, Reachability, judge};
 use farm_core::state::ClusterState;
 use farm_core::{Fact, fact};
 use farm_proto::v1;
+use farm_telemetry::journal::now_ms;
 use farm_wire::{Wire, fact_from_wire};
 
 use super::status::{NodeReports, condition};
@@ -97,7 +98,8 @@ fn network_down(reports: &NodeReports, lost: &BTreeSet<NodeId>) -> v1::Condition
          each server keeps its clients",
         links = missed.links
     );
-    condition(ConditionCode::ServiceNetworkDown, &missed.links, missed.since, cause, "farmctl doctor".into())
+    // One server may have been cut off long before the others lost each other.
+    condition(ConditionCode::ServiceNetworkDown, &missed.links, missed.latest, cause, "farmctl doctor".into())
 }
 
 fn doctor(node: &str) -> String {
@@ -108,6 +110,8 @@ fn doctor(node: &str) -> String {
 struct FailedProbes {
     links: Fact,
     since: u64,
+    /// When the last of these probes began to fail.
+    latest: u64,
 }
 
 impl FailedProbes {
@@ -125,9 +129,11 @@ impl FailedProbes {
         } else {
             Fact::all_of(links)
         };
+        let times = || missed.iter().map(|u| u.since_ms);
         Self {
             links,
-            since: missed.iter().map(|u| u.since_ms).min().unwrap_or_else(farm_telemetry::journal::now_ms),
+            since: times().min().unwrap_or_else(now_ms),
+            latest: times().max().unwrap_or_else(now_ms),
         }
     }
 }

@@ -1,10 +1,13 @@
 //! Only reachable servers get clients. The servers probe each other over the clients' path.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use anyhow::{Result, ensure};
 use farm_lab::app::App;
 use farm_lab::{Mode, Network, Place, Status, WEB_MODULE, shell};
 use farm_tests::farm::{Farm, LIMIT};
 use farm_tests::load::Load;
+use serde_json::Value;
 
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 
@@ -97,23 +100,87 @@ fn a_server_that_drops_one_of_two_virtual_ips_gives_up_its_clients() -> Result<(
 fn a_dead_switch_moves_nothing() -> Result<()> {
     let farm = farm("reach-switch", Mode::Directed)?;
     let epoch = farm.await_shared_by(&ALL)?.epoch;
-    let switch = |state| {
-        shell::run(farm.command(Place::Switch, "ip")?.args([
-            "link",
-            "set",
-            "dev",
-            Network::Lan.bridge(),
-            state,
-        ]))
-    };
-    switch("down")?;
-    let is_told = |s: &Status| s.conditions.iter().any(|c| c.code == "service_network_down");
-    farm.await_status(ALL[0], "all have lost the switch", LIMIT, is_told)?;
+    switch_off(&farm)?;
     ensure!(farm.status(ALL[0])?.epoch == epoch, "something moved");
-    switch("up")?;
-    farm.await_status(ALL[0], "it is over", LIMIT, |s| !is_told(s))?;
+    switch_on(&farm)?;
     ensure!(farm.status(ALL[0])?.epoch == epoch, "something moved");
     Ok(())
+}
+
+fn is_network_down(status: &Status) -> bool {
+    status.conditions.iter().any(|c| c.code == "service_network_down")
+}
+
+/// Stops the switch of the service network until Farm reports that. Every server keeps its carrier.
+fn switch_off(farm: &Farm) -> Result<()> {
+    farm.namespace(Place::Switch).ip(&format!("link set dev {} down\n", Network::Lan.bridge()))?;
+    farm.await_status(ALL[0], "all have lost the switch", LIMIT, is_network_down).map(drop)
+}
+
+fn switch_on(farm: &Farm) -> Result<()> {
+    farm.namespace(Place::Switch).ip(&format!("link set dev {} up\n", Network::Lan.bridge()))?;
+    farm.await_status(ALL[0], "it is over", LIMIT, |status| !is_network_down(status)).map(drop)
+}
+
+/// P7. Each relapse delays the detection, and one server has been cut off for longer than the others.
+#[test]
+#[ignore = "slow"]
+fn the_record_of_a_dead_switch_begins_with_its_failure_whatever_failed_before() -> Result<()> {
+    let farm = farm("reach-record", Mode::Directed)?;
+    // Not until they share the clients again: each relapse doubles the wait for buckets, too.
+    let await_reached = || {
+        let are_reached = |s: &Status| s.conditions.iter().all(|c| c.code != "node_unreached");
+        farm.await_status(ALL[0], "all are reached", LIMIT, are_reached)
+    };
+    for _relapse in 0..4 {
+        switch_off(&farm)?;
+        switch_on(&farm)?;
+        await_reached()?;
+    }
+    farm.cut_from(ALL[2], Network::Lan)?;
+    farm.await_status(ALL[0], "node3 is cut off", LIMIT, |s| says(s, "node_unreached", "node3").is_some())?;
+    std::thread::sleep(Duration::from_secs(3));
+
+    let began = UNIX_EPOCH.elapsed()?;
+    switch_off(&farm)?;
+    let outage = |has_ended: bool| {
+        shell::await_value("why tells of the outage", LIMIT, || {
+            let told: Value = farm.farmctl_json(ALL[0], &["why"])?;
+            let mut gaps = told["incident"]["interruptions"].as_array().into_iter().flatten();
+            let is_it =
+                |gap: &&Value| gap["unserved_permille"] == 1000 && (gap["ended_ms"] != 0) == has_ended;
+            Ok(gaps.rfind(is_it).and_then(|gap| gap["began_ms"].as_u64()).map(Duration::from_millis))
+        })
+    };
+    outage(false)?;
+    // The leader records what it has observed twice.
+    std::thread::sleep(Duration::from_secs(2));
+    farm.heal(ALL[2])?;
+    switch_on(&farm)?;
+    await_reached()?;
+    let error = outage(true)?.abs_diff(began);
+    ensure!(error <= Duration::from_secs(1), "the recorded start is wrong by {error:?}");
+    Ok(())
+}
+
+/// Two servers cannot tell by probes which of them has lost the network. The manual recommends this check.
+#[test]
+#[ignore = "slow"]
+fn a_check_of_the_router_moves_the_clients_of_two_servers_away_from_a_dead_switch_port() -> Result<()> {
+    let farm = Farm::of("reach-two", 2, |spec| spec.second_network().mode(Mode::Directed))?;
+    let app = App::small(1)?;
+    let check = "\n[[check]]\nname = \"router\"\nping = \"10.77.0.1\"\naction = \"wait\"\n";
+    app.edit("module.toml", |text| format!("{text}{check}"))?;
+    app.run(&farm)?;
+    let leader = farm.leader()?;
+    let port = Network::Lan.port(leader);
+    let rules = format!(
+        "table bridge dead {{ chain forward {{ type filter hook forward priority 0; iifname {port} drop; oifname {port} drop; }}\n}}\n"
+    );
+    shell::feed(farm.command(Place::Switch, "nft")?.args(["-f", "-"]), &rules)?;
+    app.await_served_by(&farm, &farm.others(leader))?;
+    shell::run(farm.command(Place::Switch, "nft")?.arg("delete table bridge dead"))?;
+    app.await_served_by(&farm, &ALL[..2])
 }
 
 #[test]

@@ -50,7 +50,7 @@ struct Prober {
     links: Vec<Option<LinkInfo>>,
     /// Whether a link has changed since `links` was read.
     changed: bool,
-    /// Since when a server does not answer, as Unix time in ms.
+    /// When the oldest unanswered probe of a server was sent, as Unix time in ms.
     since: BTreeMap<(NodeId, Place), u64>,
     rounds: u64,
     published: Option<Reach>,
@@ -159,6 +159,7 @@ impl Prober {
         let there: BTreeSet<(NodeId, Place)> =
             self.targets.keys().flat_map(|(node, path)| path.places().map(|place| (*node, place))).collect();
         self.asker.keep(|node, place| there.contains(&(node, place)));
+        self.since.retain(|key, _| there.contains(key));
         self.rounds += 1;
         let (mut flooded, mut asked, mut due) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
         // A filter that does not have the newest table yet may not know the virtual IP.
@@ -193,7 +194,9 @@ impl Prober {
             }
             // A link counts as probed once per round, however many virtual IPs it has: any answer shows that it works.
             for place in [whole, one].into_iter().filter(|place| asked.insert((*node, *place))) {
-                self.asker.ask(*node, place);
+                if self.asker.ask(*node, place) {
+                    self.since.insert((*node, place), now_ms());
+                }
             }
             match target.mode {
                 Mode::Directed | Mode::Routed => due.push(((Some(*node), *path), target.from, target.mac)),
@@ -235,10 +238,6 @@ impl Prober {
             .map(|(node, (link, _))| (*node, *link))
             .collect();
         missing.retain(|(node, (link, vip)), _| vip.is_none() || !links.contains(&(*node, *link)));
-        self.since.retain(|key, _| missing.contains_key(key));
-        for key in missing.keys() {
-            self.since.entry(*key).or_insert_with(now_ms);
-        }
         let name = |(node, (link, _)): &(NodeId, Place)| {
             let there = self.targets.iter().find(|((id, path), _)| (id, path.link) == (node, *link));
             there.map_or_else(String::new, |(_, target)| target.link.clone())
