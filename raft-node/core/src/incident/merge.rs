@@ -23,6 +23,8 @@ pub(super) const PRECISION: u64 = 1_000;
 pub(super) const CLOCK_ERROR: u64 = 200;
 /// An hour: the longest time from a fault to its condition, for example after four starts that hang.
 pub(super) const REACH: u64 = 3_600_000;
+/// A quorum moves the buckets of a node within this many ms of the end of its lease, even after an election.
+const FAILOVER: u64 = 5_000;
 /// A request or a change is shown with a fault that follows within this many ms.
 const LEAD: u64 = 60_000;
 /// The number of recent incidents that an entry can join. It keeps the pass linear.
@@ -392,10 +394,19 @@ impl<'r> Incident<'r> {
     }
 
     /// Whether other nodes have taken the clients of the node that recorded `view`. A move alone does not prove that, because
-    /// the log may work while leases do not.
+    /// the log may work while leases do not. Nor does a late one that came only when that node had its quorum again.
     fn has_replaced(&self, view: &Period<'r>, losses: &[&Period<'r>]) -> bool {
+        let (node, began) = (&view.entry.node, view.entry.at.0);
+        let loss =
+            losses.iter().rfind(|loss| loss.entry.node == *node && loss.entry.at.0 <= began + PRECISION);
+        let is_late = |moved: &Entry| {
+            let has_returned = |end: &Entry| end.at.0 <= moved.at.0 + PRECISION;
+            loss.is_some_and(|loss| {
+                loss.entry.at.0 + FAILOVER < moved.at.0 && loss.end.is_some_and(has_returned)
+            })
+        };
         let mut moves = self.events.iter().filter(|event| event.kind == BucketsMoved);
-        moves.any(|event| event.subjects().any(|name| name == view.entry.node))
+        moves.any(|event| event.subjects().any(|name| name == node) && !is_late(event))
             && !view.lacks_any_quorum(losses)
     }
 

@@ -604,7 +604,7 @@ fn the_report_of_a_leader_without_a_quorum_ends_with_that_outage() {
 
 #[test]
 fn a_move_does_not_hide_an_outage_in_which_no_node_had_a_lease() {
-    for moved in [20_400, 40_000] {
+    for moved in [20_400, 30_000] {
         // A further node without a lease, and the time of that. The last one is no elector.
         for (other, (lost, regained), is_outage) in [
             ("node2", (19_900, 39_900), true),
@@ -623,6 +623,22 @@ fn a_move_does_not_hide_an_outage_in_which_no_node_had_a_lease() {
             let expected = Vec::from_iter(is_outage.then_some((1000, 20_000, Some(40_000))));
             assert_eq!(journals.interruptions(), expected, "{moved} {other} {lost} {regained}");
         }
+    }
+}
+
+/// The other daemons were killed, so they have recorded nothing. The application of node1 has failed meanwhile.
+#[test]
+fn a_move_after_the_return_of_the_quorum_does_not_hide_the_outage() {
+    for (regained, moved, is_outage) in
+        [(40_000, 40_600, true), (40_000, 39_900, true), (40_000, 30_000, false), (23_000, 22_500, false)]
+    {
+        let mut journals = Journals::default();
+        journals.add("node1-loses-quorum", 20_000, &[]);
+        journals.add("taken", moved, &["node1", "shop"]);
+        journals.note(regained, ["node1", "lease_regained", "node1"], "it has a lease again");
+        journals.note(regained + 700, ["node1", "service_resumed", "shop"], "shop is served again");
+        let expected = Vec::from_iter(is_outage.then_some((1000, 20_000, Some(regained + 700))));
+        assert_eq!(journals.interruptions(), expected, "{regained} {moved}");
     }
 }
 
