@@ -188,9 +188,8 @@ impl View<'_> {
         // Finish pending failovers first.
         let mut pending = self.controller.digest.pending.iter();
         let may = (goes || own.role == Role::Witness) && pending.all(|p| self.evidence(p).is_some());
-        let heir = || self.heirs().find(|n| n.role == Role::Server && self.is_ready(n.id));
         let any = || self.heirs().next().filter(|_| goes || restarts);
-        let next = (may || restarts).then(|| heir().or_else(any)).flatten();
+        let next = (may || restarts).then(|| self.ready_servers().next().or_else(any)).flatten();
         next.map(|n| Effect::TransferLeader(n.id))
     }
 
@@ -204,8 +203,7 @@ impl View<'_> {
         if !is_due || *in_flight || !digest.pending.is_empty() {
             return None;
         }
-        let mut heirs = self.heirs().filter(|n| n.role == Role::Server && self.is_ready(n.id));
-        let heir = heirs.find(|n| presence.is_better(n.id, *me, self.now, self.timing));
+        let heir = self.ready_servers().find(|n| presence.is_better(n.id, *me, self.now, self.timing));
         heir.map(|n| Effect::TransferLeader(n.id))
     }
 
@@ -215,6 +213,11 @@ impl View<'_> {
         let nodes = others.filter_map(|id| self.state.nodes.get(id));
         let stays = |n: &&Node| self.state.takes_part(n) && self.state.restarting(n.id).is_none();
         nodes.filter(move |n| stays(n) && !self.is_silent(n.id))
+    }
+
+    /// The preferred heirs.
+    fn ready_servers(&self) -> impl Iterator<Item = &Node> {
+        self.heirs().filter(|n| n.role == Role::Server && self.is_ready(n.id))
     }
 
     /// A leader without renewals from a majority of the electors cannot detect failures, even if Raft still works over
