@@ -17,6 +17,7 @@ use farm_lab::{
     shell,
 };
 use serde::Deserialize;
+use serde_json::Value;
 
 /// The web service of every lab.
 pub const WEB: SocketAddr = SocketAddr::new(FIRST_VIP, WEB_PORT);
@@ -385,6 +386,28 @@ impl Farm {
         let mac = mac_text(self.learnt_mac(FIRST_VIP)?.0);
         let entry = format!("neigh replace {FIRST_VIP} dev eth0 lladdr {mac} nud permanent\n");
         self.namespace(Place::Client).ip(&entry)
+    }
+
+    /// Sets the switch of `network` "down" or "up". Every server keeps its carrier.
+    ///
+    /// # Errors
+    /// The lab lacks that network.
+    pub fn set_switch(&self, network: Network, state: &str) -> Result<()> {
+        self.namespace(Place::Switch).ip(&format!("link set dev {} {state}\n", network.bridge()))
+    }
+
+    /// Waits until `command` on `node` shows an incident with an outage of all clients. Returns its start as Unix time.
+    ///
+    /// # Errors
+    /// It shows none in time.
+    pub fn await_outage(&self, node: Place, command: &[&str], has_ended: bool) -> Result<Duration> {
+        shell::await_value("the outage is in the record", LIMIT, || {
+            let told: Value = self.farmctl_json(node, command)?;
+            let mut gaps = told["incident"]["interruptions"].as_array().into_iter().flatten();
+            let is_it =
+                |gap: &&Value| gap["unserved_permille"] == 1000 && (gap["ended_ms"] != 0) == has_ended;
+            Ok(gaps.rfind(is_it).and_then(|gap| gap["began_ms"].as_u64()).map(Duration::from_millis))
+        })
     }
 
     /// Adds a service to the web module.

@@ -62,9 +62,7 @@ fn a_host_that_sends_to_a_server_without_buckets_learns_of_its_death() -> Result
     farm.await_shared_by(&farm.others(idle))?;
     remember(&farm, FIRST_VIP, idle)?;
     farm.power_off(idle)?;
-    shell::await_value("the client knows another node", LIMIT, || {
-        Ok((!knows(&farm, FIRST_VIP, idle)?).then_some(()))
-    })
+    await_other_mac(&farm, FIRST_VIP, idle)
 }
 
 #[test]
@@ -89,9 +87,7 @@ fn told_of_unreached(prefix: &str, nodes: u8, victim: fn(&Farm) -> Result<Place>
     std::thread::sleep(REPEATED_FOR);
     remember(&farm, FIRST_VIP, victim)?;
     farm.cut_from(victim, Network::Lan)?;
-    shell::await_value(&format!("the client knows another node than {victim}"), LIMIT, || {
-        Ok((!knows(&farm, FIRST_VIP, victim)?).then_some(()))
-    })
+    await_other_mac(&farm, FIRST_VIP, victim)
 }
 
 #[test]
@@ -243,6 +239,12 @@ fn knows(farm: &Farm, vip: IpAddr, node: Place) -> Result<bool> {
     Ok(shown.contains(&mac_text(mac(node)?.0)))
 }
 
+fn await_other_mac(farm: &Farm, vip: IpAddr, node: Place) -> Result<()> {
+    shell::await_value(&format!("the client has replaced the first MAC of {node}"), LIMIT, || {
+        Ok((!knows(farm, vip, node)?).then_some(()))
+    })
+}
+
 /// Gives the client an entry for which no filter has seen a request.
 fn remember(farm: &Farm, vip: IpAddr, node: Place) -> Result<()> {
     let mac = mac_text(mac(node)?.0);
@@ -306,9 +308,7 @@ fn readdressed(prefix: &str, vip: IpAddr) -> Result<()> {
     let told = farm.await_event(two, "link_changed", known)?;
     ensure!(told.text.contains(&mac_text(OTHER_MAC)), "{told:?}");
     farm.await_event(Place::Node(1), "node_updated", known_here)?;
-    shell::await_value("the client knows the new MAC, or another node", LIMIT, || {
-        Ok((!knows(&farm, vip, two)?).then_some(()))
-    })?;
+    await_other_mac(&farm, vip, two)?;
     talking.await_rounds(100)?;
     drop(talking.stop()?);
     // New connections enter at another node, which forwards them to the new MAC.

@@ -93,11 +93,6 @@ fn shut(farm: &Farm, node: Place, rule: &str) -> Result<()> {
     nft(farm, node, &format!("table inet shut {{\n chain in {{ {chain}\n {rule}\n }}\n}}\n"))
 }
 
-fn switch(farm: &Farm, network: Network, state: &str) -> Result<()> {
-    let args = ["link", "set", "dev", network.bridge(), state];
-    shell::run(farm.command(Place::Switch, "ip")?.args(args)).map(drop)
-}
-
 #[test]
 fn what_people_do_on_purpose_is_no_failure() -> Result<()> {
     let maintenance = Incident {
@@ -217,7 +212,7 @@ const NETWORKS: &[Incident] = &[
     },
     Incident {
         name: "the switch of clients is dead",
-        begin: |farm| switch(farm, Network::Lan, "down"),
+        begin: |farm| farm.set_switch(Network::Lan, "down"),
         asked: ONE,
         colour: "red",
         code: "service_network_down",
@@ -225,11 +220,11 @@ const NETWORKS: &[Incident] = &[
         cause: "no server reaches another one on eth0",
         why: "",
         next: "no other server reaches this one",
-        end: End::Mend(|farm| switch(farm, Network::Lan, "up")),
+        end: End::Mend(|farm| farm.set_switch(Network::Lan, "up")),
     },
     Incident {
         name: "the switch of one of two cluster networks is dead",
-        begin: |farm| switch(farm, Network::Second, "down"),
+        begin: |farm| farm.set_switch(Network::Second, "down"),
         asked: TWO,
         colour: "yellow",
         code: "network_lost",
@@ -237,7 +232,7 @@ const NETWORKS: &[Incident] = &[
         cause: "cannot reach each other on the network second",
         why: "",
         next: "second",
-        end: End::Mend(|farm| switch(farm, Network::Second, "up")),
+        end: End::Mend(|farm| farm.set_switch(Network::Second, "up")),
     },
     Incident {
         name: "a server is cut off, and asked itself",

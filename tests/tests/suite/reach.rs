@@ -7,7 +7,6 @@ use farm_lab::app::App;
 use farm_lab::{Mode, Network, Place, Status, WEB_MODULE, shell};
 use farm_tests::farm::{Farm, LIMIT};
 use farm_tests::load::Load;
-use serde_json::Value;
 
 const ALL: [Place; 3] = [Place::Node(1), Place::Node(2), Place::Node(3)];
 
@@ -111,14 +110,14 @@ fn is_network_down(status: &Status) -> bool {
     status.conditions.iter().any(|c| c.code == "service_network_down")
 }
 
-/// Stops the switch of the service network until Farm reports that. Every server keeps its carrier.
+/// Stops the switch of the service network until Farm reports that.
 fn switch_off(farm: &Farm) -> Result<()> {
-    farm.namespace(Place::Switch).ip(&format!("link set dev {} down\n", Network::Lan.bridge()))?;
+    farm.set_switch(Network::Lan, "down")?;
     farm.await_status(ALL[0], "all have lost the switch", LIMIT, is_network_down).map(drop)
 }
 
 fn switch_on(farm: &Farm) -> Result<()> {
-    farm.namespace(Place::Switch).ip(&format!("link set dev {} up\n", Network::Lan.bridge()))?;
+    farm.set_switch(Network::Lan, "up")?;
     farm.await_status(ALL[0], "it is over", LIMIT, |status| !is_network_down(status)).map(drop)
 }
 
@@ -143,22 +142,13 @@ fn the_record_of_a_dead_switch_begins_with_its_failure_whatever_failed_before() 
 
     let began = UNIX_EPOCH.elapsed()?;
     switch_off(&farm)?;
-    let outage = |has_ended: bool| {
-        shell::await_value("why tells of the outage", LIMIT, || {
-            let told: Value = farm.farmctl_json(ALL[0], &["why"])?;
-            let mut gaps = told["incident"]["interruptions"].as_array().into_iter().flatten();
-            let is_it =
-                |gap: &&Value| gap["unserved_permille"] == 1000 && (gap["ended_ms"] != 0) == has_ended;
-            Ok(gaps.rfind(is_it).and_then(|gap| gap["began_ms"].as_u64()).map(Duration::from_millis))
-        })
-    };
-    outage(false)?;
+    farm.await_outage(ALL[0], &["why"], false)?;
     // The leader records what it has observed twice.
     std::thread::sleep(Duration::from_secs(2));
     farm.heal(ALL[2])?;
     switch_on(&farm)?;
     await_reached()?;
-    let error = outage(true)?.abs_diff(began);
+    let error = farm.await_outage(ALL[0], &["why"], true)?.abs_diff(began);
     ensure!(error <= Duration::from_secs(1), "the recorded start is wrong by {error:?}");
     Ok(())
 }

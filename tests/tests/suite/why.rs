@@ -151,34 +151,21 @@ fn the_view_of_an_isolated_server_is_not_taken_for_an_outage() -> Result<()> {
 fn an_outage_without_an_event_is_recorded_and_outlasts_the_daemon() -> Result<()> {
     let farm = Farm::of("why-switch", 3, |spec| spec.second_network().mode(Mode::Directed))?;
     farm.await_status(ALL[0], "all is well", LIMIT, |s| s.at_rest() && s.colour == "green")?;
-    let switch = |state: &str| -> Result<()> {
-        let args = ["link", "set", "dev", Network::Lan.bridge(), state];
-        shell::run(farm.command(Place::Switch, "ip")?.args(args)).map(drop)
-    };
-    let await_outage = |command: &[&str], has_ended: bool| {
-        shell::await_value("the outage is in the record", LIMIT, || {
-            let told: Value = farm.farmctl_json(ALL[0], command)?;
-            let is_outage =
-                |gap: &Value| gap["unserved_permille"] == 1000 && (gap["ended_ms"] != 0) == has_ended;
-            let gaps = told["incident"]["interruptions"].as_array();
-            Ok(gaps.is_some_and(|gaps| gaps.iter().any(is_outage)).then_some(()))
-        })
-    };
-    switch("down")?;
-    await_outage(&["why"], false)?;
-    await_outage(&["cluster", "status"], false)?;
+    farm.set_switch(Network::Lan, "down")?;
+    farm.await_outage(ALL[0], &["why"], false)?;
+    farm.await_outage(ALL[0], &["cluster", "status"], false)?;
     // The loss of a network may cause an election.
     let leader = shell::await_value("the leader has written it", LIMIT, || {
         let leader = farm.leader()?;
         let record = std::fs::read_to_string(farm.directory(leader)?.join("data/incidents.jsonl"))?;
         Ok(record.contains("service_network_down").then_some(leader))
     })?;
-    switch("up")?;
+    farm.set_switch(Network::Lan, "up")?;
     farm.await_status(ALL[0], "it is over", LIMIT, |s| s.at_rest() && s.colour == "green")?;
     farm.terminate_farmd(leader)?;
     farm.start_farmd(leader)?;
     farm.await_owned_by(&ALL)?;
-    await_outage(&["why", "eth0"], true)
+    farm.await_outage(ALL[0], &["why", "eth0"], true).map(drop)
 }
 
 /// A server that rejoins gets a new id, and keeps its record.
