@@ -287,6 +287,9 @@ fn clients(incident: &Incident<'_>, interruptions: &[Interruption], known: &Know
         interruptions.iter().partition(|gap| gap.permille >= ALL_CLIENTS);
     let is_over = whole.is_empty() && partial.iter().all(|gap| gap.to.is_some());
     let failover = if is_over { failover(incident) } else { None };
+    let mut rests: Vec<Interruption> = partial.into_iter().filter_map(|gap| after(gap, &whole)).collect();
+    rests.sort_by_key(|gap| gap.from);
+    let partial = Vec::from_iter(&rests);
     let all =
         Fact::sequence([unserved(&whole, known), unserved(&partial, known), failover].into_iter().flatten());
     if !all.is_empty() {
@@ -296,6 +299,13 @@ fn clients(incident: &Incident<'_>, interruptions: &[Interruption], known: &Know
     } else {
         fact!("clients_unaffected", "no interruption is recorded")
     }
+}
+
+/// What is left of a `share` after the `outages` of all clients during which it began, so that no time counts twice.
+fn after(share: &Interruption, outages: &[&Interruption]) -> Option<Interruption> {
+    let covering = outages.iter().filter(|outage| outage.module == share.module && outage.from <= share.from);
+    let from = covering.filter_map(|outage| outage.to).fold(share.from, UnixTime::max);
+    share.to.is_none_or(|to| from <= to).then(|| Interruption { from, ..share.clone() })
 }
 
 /// `gaps` are in order. Several nodes may have recorded the same time, which counts once.

@@ -354,6 +354,21 @@ fn a_share_that_has_changed_is_an_upper_bound() {
     }
 }
 
+/// The application fails while the farm has no quorum, and the fault is confirmed afterwards.
+#[test]
+fn the_time_of_an_outage_does_not_count_for_a_share_too() {
+    let mut journals = Journals { has_buckets: true, ..Journals::default() };
+    journals.note(10_000, ["node1", "service_stopped", "web"], "no node serves web");
+    journals.note(20_000, ["node1", "service_resumed", "web"], "web is served again");
+    journals.observe(22_500);
+    journals.open(13_000, ["no_listener", "web", "node1"], "nothing listens on node1", "");
+    [23_000, 23_500, 25_000].into_iter().for_each(|now| journals.observe(now));
+    journals.open.clear();
+    journals.observe(25_500);
+    let clients = journals.ask(&Question::default(), 30_000).expect("an incident").clients.text;
+    assert_eq!(clients, "web not served for 10.000 s; 33% of the clients of web not served for 5.000 s");
+}
+
 #[test]
 fn a_leader_that_loses_its_lease_records_no_exact_end() {
     let mut journals = Journals { has_buckets: true, ..Journals::default() };
