@@ -157,6 +157,15 @@ impl<Link: Ord + Copy> Asker<Link> {
         over.map(|(at, asked)| (*at, asked.has_answered))
     }
 
+    /// The targets and links whose answer is outstanding, and that have answered without a rest until then.
+    pub fn unanswered(&self) -> impl Iterator<Item = (NodeId, Link)> {
+        let awaited = self
+            .asked
+            .iter()
+            .filter(|(_, asked)| asked.unanswered > 0 && asked.has_answered && !asked.rested);
+        awaited.map(|(at, _)| *at)
+    }
+
     /// What to tell the others.
     #[must_use]
     pub fn reach(&self, down: bool) -> Reach {

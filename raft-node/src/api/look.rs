@@ -78,6 +78,7 @@ impl SelfReport {
             draining: self.host.drains.left().iter().map(sockets).collect(),
             reach: probes.reach,
             unreached: probes.unreached,
+            unanswered_since: probes.unanswered_since,
             coded_service_down: farm_wire::coded(&probes.down),
             service_down: probes.down.text,
             disk: pressure(&self.disk).into(),

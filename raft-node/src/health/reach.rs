@@ -98,8 +98,7 @@ fn network_down(reports: &NodeReports, lost: &BTreeSet<NodeId>) -> v1::Condition
          each server keeps its clients",
         links = missed.links
     );
-    // One server may have been cut off long before the others lost each other.
-    condition(ConditionCode::ServiceNetworkDown, &missed.links, missed.latest, cause, "farmctl doctor".into())
+    condition(ConditionCode::ServiceNetworkDown, &missed.links, missed.since, cause, "farmctl doctor".into())
 }
 
 fn doctor(node: &str) -> String {
@@ -110,8 +109,6 @@ fn doctor(node: &str) -> String {
 struct FailedProbes {
     links: Fact,
     since: u64,
-    /// When the last of these probes began to fail.
-    latest: u64,
 }
 
 impl FailedProbes {
@@ -129,11 +126,12 @@ impl FailedProbes {
         } else {
             Fact::all_of(links)
         };
-        let times = || missed.iter().map(|u| u.since_ms);
-        Self {
-            links,
-            since: times().min().unwrap_or_else(now_ms),
-            latest: times().max().unwrap_or_else(now_ms),
-        }
+        // The latest loss counts, because a server that was cut off earlier has missed all others since then.
+        let losses = reports
+            .values()
+            .flat_map(|report| nodes.iter().filter_map(|id| report.unanswered_since.get(&id.0)));
+        // Probes that were never answered have no such time, and older versions report none.
+        let since = losses.copied().max().or_else(|| missed.iter().map(|u| u.since_ms).min());
+        Self { links, since: since.unwrap_or_else(now_ms) }
     }
 }

@@ -121,11 +121,25 @@ fn switch_on(farm: &Farm) -> Result<()> {
     farm.await_status(ALL[0], "it is over", LIMIT, |status| !is_network_down(status)).map(drop)
 }
 
-/// P7. Each relapse delays the detection, and one server has been cut off for longer than the others.
 #[test]
 #[ignore = "slow"]
-fn the_record_of_a_dead_switch_begins_with_its_failure_whatever_failed_before() -> Result<()> {
-    let farm = farm("reach-record", Mode::Directed)?;
+fn the_record_of_a_dead_switch_does_not_begin_with_an_earlier_loss_of_carrier() -> Result<()> {
+    dead_switch_is_dated("reach-record", "down")
+}
+
+/// That server misses the others long before they miss each other.
+#[test]
+#[ignore = "slow"]
+fn the_record_of_a_dead_switch_does_not_begin_with_an_earlier_dead_port() -> Result<()> {
+    dead_switch_is_dated("reach-record-port", "nomaster")
+}
+
+/// P7. Each relapse delays the detection. Before the switch fails, `ip link set` applies `fault` to the port of one server.
+fn dead_switch_is_dated(prefix: &str, fault: &str) -> Result<()> {
+    let farm = farm(prefix, Mode::Directed)?;
+    let set_port = |setting: &str| {
+        farm.namespace(Place::Switch).ip(&format!("link set dev {} {setting}\n", Network::Lan.port(ALL[2])))
+    };
     // Not until they share the clients again: each relapse doubles the wait for buckets, too.
     let await_reached = || {
         let are_reached = |s: &Status| s.conditions.iter().all(|c| c.code != "node_unreached");
@@ -136,7 +150,7 @@ fn the_record_of_a_dead_switch_begins_with_its_failure_whatever_failed_before() 
         switch_on(&farm)?;
         await_reached()?;
     }
-    farm.cut_from(ALL[2], Network::Lan)?;
+    set_port(fault)?;
     farm.await_status(ALL[0], "node3 is cut off", LIMIT, |s| says(s, "node_unreached", "node3").is_some())?;
     std::thread::sleep(Duration::from_secs(3));
 
@@ -145,7 +159,7 @@ fn the_record_of_a_dead_switch_begins_with_its_failure_whatever_failed_before() 
     farm.await_outage(ALL[0], &["why"], false)?;
     // The leader records what it has observed twice.
     std::thread::sleep(Duration::from_secs(2));
-    farm.heal(ALL[2])?;
+    set_port(&format!("master {} up", Network::Lan.bridge()))?;
     switch_on(&farm)?;
     await_reached()?;
     let error = farm.await_outage(ALL[0], &["why"], true)?.abs_diff(began);

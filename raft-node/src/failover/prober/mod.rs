@@ -4,7 +4,7 @@
 mod results;
 mod targets;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
@@ -249,7 +249,17 @@ impl Prober {
             since_ms: self.since[key],
             vip: key.1.1.map_or_else(String::new, |vip| vip.to_string()),
         });
-        let report = ProbeReport { reach: Some(reach.to_wire()), unreached: unreached.collect(), down };
+        let mut unanswered_since = HashMap::new();
+        for key in self.asker.unanswered() {
+            let oldest = unanswered_since.entry(key.0.0).or_insert(u64::MAX);
+            *oldest = self.since[&key].min(*oldest);
+        }
+        let report = ProbeReport {
+            reach: Some(reach.to_wire()),
+            unreached: unreached.collect(),
+            unanswered_since,
+            down,
+        };
         self.context.results.put(report);
         if self.published.as_ref() != Some(&reach) {
             self.context.lease.give(Order::Reach(reach.clone()));

@@ -1,5 +1,6 @@
 //! Which servers this one reaches as a client would.
 
+use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use farm_core::Fact;
@@ -23,6 +24,8 @@ pub struct ProbeReport {
     pub reach: Option<v1::Reach>,
     /// The servers that do not answer, and on which link.
     pub unreached: Vec<v1::Unreached>,
+    /// When the oldest unanswered probe of each server was sent, as Unix time in ms. The server may not count as lost yet.
+    pub unanswered_since: HashMap<u64, u64>,
     /// What is wrong with its own service network, or empty.
     pub down: Fact,
 }
