@@ -10,7 +10,7 @@ pub mod layout;
 pub mod plan;
 pub mod recovery;
 pub mod stage;
-mod stalls;
+pub mod stalls;
 pub mod standby;
 mod wire;
 

@@ -15,7 +15,7 @@ mod troubles;
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread::{scope, sleep};
 use std::time::Duration;
@@ -23,6 +23,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use crate::judge::Verdict;
+use crate::real::{join, stalls};
 use crate::report::save_logs;
 use episode::Episode;
 use judge::Rulings;
@@ -44,9 +45,8 @@ pub fn run(seeds: &Range<u64>, farms: u32, folder: &Path) -> Result<Verdict> {
                 sleep(STAGGER * farm);
                 let taken = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
                 for seed in taken.take_while(|seed| seeds.contains(seed)) {
-                    let episode = Episode::of(seed);
-                    let rulings = examine(&episode, &folder.join(format!("seed-{seed}")));
-                    if sender.send(Outcome { episode, rulings }).is_err() {
+                    if sender.send(outcome(Episode::of(seed), &folder.join(format!("seed-{seed}")))).is_err()
+                    {
                         return;
                     }
                 }
@@ -62,6 +62,21 @@ pub fn run(seeds: &Range<u64>, farms: u32, folder: &Path) -> Result<Verdict> {
     })?;
     println!("\n{summary}Reports: {}/seed-*", folder.display());
     Ok(summary.verdict())
+}
+
+/// Examines one episode, and measures the stalls of the machine meanwhile.
+fn outcome(episode: Episode, folder: &Path) -> Outcome {
+    let stop = AtomicBool::new(false);
+    let (rulings, stalls) = scope(|scope| {
+        let stalls = scope.spawn(|| stalls::watch(&stop));
+        let rulings = examine(&episode, folder);
+        stop.store(true, Ordering::Relaxed);
+        (rulings, join(stalls))
+    });
+    match stalls {
+        Ok(stalls) => Outcome { episode, rulings, stalls },
+        Err(error) => Outcome { episode, rulings: Err(error), stalls: Vec::new() },
+    }
 }
 
 /// Plays and judges one episode, and writes its history and the logs into `folder`.

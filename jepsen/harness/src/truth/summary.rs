@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::episode::Episode;
 use super::judge::{Aspect, Rulings};
 use crate::judge::Verdict;
+use crate::real::history::Period;
 
 /// The goal: the injected cause is named first in this share of the episodes, in percent.
 const CAUSE_GOAL: usize = 90;
@@ -16,6 +17,8 @@ const CAUSE_GOAL: usize = 90;
 pub struct Outcome {
     pub episode: Episode,
     pub rulings: Result<Rulings>,
+    /// A stall of the machine may explain a miss, but excuses none.
+    pub stalls: Vec<Period>,
 }
 
 impl Outcome {
@@ -37,7 +40,11 @@ impl fmt::Display for Outcome {
         if misses.is_empty() {
             return write!(f, "ok   {}", self.episode);
         }
-        write!(f, "miss {}\n  {}\n  Repeat: {}", self.episode, misses.join("\n  "), self.episode.command())
+        writeln!(f, "miss {}\n  {}", self.episode, misses.join("\n  "))?;
+        if let Some(longest) = self.stalls.iter().map(|stall| stall.length().as_millis()).max() {
+            writeln!(f, "  Stalls of the machine: {}, of up to {longest} ms", self.stalls.len())?;
+        }
+        write!(f, "  Repeat: {}", self.episode.command())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use farm_lab::witness::BootTime;
 use farm_lab::{Mode, Place};
 use serde_json::{Value, json};
 
@@ -11,6 +12,7 @@ use super::judge::{Aspect, judge};
 use super::summary::{Outcome, Summary};
 use super::troubles::Scope;
 use crate::judge::Verdict;
+use crate::real::history::Period;
 
 const GROUPS: [Group; 3] = [Group::Operator, Group::Application, Group::Host];
 
@@ -276,12 +278,27 @@ fn seeds_repeat_their_episodes_and_reach_every_trouble() {
 }
 
 #[test]
+fn a_miss_names_the_stalls_of_the_machine() {
+    let stall = |ms: u64| Period { from: BootTime(0), until: BootTime(ms * 1_000_000) };
+    let rulings = Ok([(Aspect::Colour, Err("green".into()))].into());
+    let told = Outcome { episode: last_server(), rulings, stalls: vec![stall(640), stall(120)] }.to_string();
+    assert!(
+        told.starts_with("miss ") && told.contains("Stalls of the machine: 2, of up to 640 ms"),
+        "{told}"
+    );
+}
+
+#[test]
 fn a_run_allows_one_wrong_cause_in_ten_and_no_wrong_colour() {
     let verdict = |aspect: Aspect, wrong: usize| {
         let mut summary = Summary::default();
         for number in 0..10 {
             let ruling = if number < wrong { Err(String::new()) } else { Ok(()) };
-            summary.add(Outcome { episode: last_server(), rulings: Ok([(aspect, ruling)].into()) });
+            summary.add(Outcome {
+                episode: last_server(),
+                rulings: Ok([(aspect, ruling)].into()),
+                stalls: Vec::new(),
+            });
         }
         summary.verdict()
     };
