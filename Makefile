@@ -107,7 +107,7 @@ soak: build-chaos ## the same for HOURS hours, which is 2, with the release buil
 	released=$$(scripts/released.sh) && FARM_BIN_DIR=$(CURDIR)/target/release $(CHAOS) run --released "$$released/farmd" \
 		--minutes $$((60 * $(HOURS))) $(FIRST_SEED) $(if $(RESUME),--resume $(RESUME))
 
-# Optimised daemons, because five farms of debug builds overload two cores.
+# Optimised daemons, because several farms of debug builds overload two cores.
 truth: build-chaos ## whether the status is true in EPISODES generated incidents, which is 100
 	$(CARGO) build --locked --release $(BINARIES)
 	FARM_BIN_DIR=$(CURDIR)/target/release $(CHAOS) truth --episodes $(EPISODES) $(FIRST_SEED)

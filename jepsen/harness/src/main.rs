@@ -76,7 +76,7 @@ enum Command {
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
         episodes: u64,
         /// The number of farms that run side by side
-        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+        #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
         farms: u32,
     },
     /// Plant each bug in turn, and measure how long it takes to catch it
