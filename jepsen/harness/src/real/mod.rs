@@ -14,6 +14,7 @@ pub mod stalls;
 pub mod standby;
 mod wire;
 
+use std::mem::DropGuard;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{ScopedJoinHandle, scope, sleep};
@@ -60,22 +61,25 @@ pub fn run(stage: &Stage, plan: &Plan) -> Result<History> {
     let leader = recover().context("before the first fault")?;
     let aimed = keep_sending(stage)?;
     let stop = AtomicBool::new(false);
-    let (played, connections, stalls) = scope(|scope| {
-        let (stop, mut rng) = (&stop, fastrand::Rng::with_seed(plan.schedule.seed));
-        let stalls = scope.spawn(|| stalls::watch(stop));
-        for rng in (0..EDITORS).map(|_| rng.fork()) {
-            scope.spawn(move || list.edit(rng, stop));
-        }
-        if let Some(datagrams) = &datagrams {
-            scope.spawn(|| datagrams.send(stop));
-        }
-        let talkers = Place::Client.crowd(Family::of(vip)).take(TALKERS).map(|address| (address, rng.fork()));
-        let talkers =
-            talkers.map(|(address, rng)| scope.spawn(move || talker::talk(farm, address, vip, rng, stop)));
-        let talkers: Vec<_> = talkers.collect();
-        let played = play(stage, plan, leader, recover);
-        stop.store(true, Ordering::Relaxed);
-        (played, talkers.into_iter().flat_map(join).collect(), join(stalls))
+    let ((played, connections), stalls) = stalls::during(|| {
+        scope(|scope| {
+            let (stop, mut rng) = (&stop, fastrand::Rng::with_seed(plan.schedule.seed));
+            let ending = set_on_drop(stop);
+            for rng in (0..EDITORS).map(|_| rng.fork()) {
+                scope.spawn(move || list.edit(rng, stop));
+            }
+            if let Some(datagrams) = &datagrams {
+                scope.spawn(|| datagrams.send(stop));
+            }
+            let talkers =
+                Place::Client.crowd(Family::of(vip)).take(TALKERS).map(|address| (address, rng.fork()));
+            let talkers = talkers
+                .map(|(address, rng)| scope.spawn(move || talker::talk(farm, address, vip, rng, stop)));
+            let talkers: Vec<_> = talkers.collect();
+            let played = play(stage, plan, leader, recover);
+            drop(ending);
+            (played, talkers.into_iter().flat_map(join).collect())
+        })
     });
     aimed.map(RunningSyns::stop).transpose()?;
     let (period, packets) = (Period::since(began), load.stop_without_epochs()?);
@@ -179,4 +183,9 @@ fn inject(
 
 pub fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Sets `stop` on a panic too. Otherwise a scope would wait for ever for the threads that look at it.
+fn set_on_drop(stop: &AtomicBool) -> impl Sized {
+    DropGuard::new(stop, |stop| stop.store(true, Ordering::Relaxed))
 }

@@ -10,15 +10,27 @@ use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
 use super::history::Period;
-use super::join;
+use super::{join, set_on_drop};
 
 pub const TICK: Duration = Duration::from_millis(10);
 /// A fifth of a lease. Shorter waits do a farm no harm.
 const NOTABLE: Duration = Duration::from_millis(100);
 const THIS_THREAD: Pid = Pid::from_raw(0);
 
+/// The result of `work`, and the stalls meanwhile.
+pub fn during<T>(work: impl FnOnce() -> T) -> (T, Result<Vec<Period>>) {
+    let stop = AtomicBool::new(false);
+    scope(|scope| {
+        let stalls = scope.spawn(|| watch(&stop));
+        let ending = set_on_drop(&stop);
+        let result = work();
+        drop(ending);
+        (result, join(stalls))
+    })
+}
+
 /// The stalls until `stop` is set. Each processor has a thread, because a hypervisor may stop only one.
-pub fn watch(stop: &AtomicBool) -> Result<Vec<Period>> {
+fn watch(stop: &AtomicBool) -> Result<Vec<Period>> {
     let allowed = sched_getaffinity(THIS_THREAD)?;
     let processors = (0..CpuSet::count()).filter(|processor| allowed.is_set(*processor) == Ok(true));
     scope(|scope| {
@@ -56,5 +68,16 @@ impl Stalls {
         let since = Period::since(self.awake);
         self.awake = since.until;
         self.found.extend((since.length() >= TICK + NOTABLE).then_some(since));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "the work failed")]
+    fn a_panic_of_the_work_ends_the_measurement() {
+        let ((), _stalls) = during(|| panic!("the work failed"));
     }
 }

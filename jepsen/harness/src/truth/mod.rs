@@ -15,7 +15,7 @@ mod troubles;
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread::{scope, sleep};
 use std::time::Duration;
@@ -23,7 +23,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use crate::judge::Verdict;
-use crate::real::{join, stalls};
+use crate::real::stalls;
 use crate::report::save_logs;
 use episode::Episode;
 use judge::Rulings;
@@ -66,13 +66,7 @@ pub fn run(seeds: &Range<u64>, farms: u32, folder: &Path) -> Result<Verdict> {
 
 /// Examines one episode, and measures the stalls of the machine meanwhile.
 fn outcome(episode: Episode, folder: &Path) -> Outcome {
-    let stop = AtomicBool::new(false);
-    let (rulings, stalls) = scope(|scope| {
-        let stalls = scope.spawn(|| stalls::watch(&stop));
-        let rulings = examine(&episode, folder);
-        stop.store(true, Ordering::Relaxed);
-        (rulings, join(stalls))
-    });
+    let (rulings, stalls) = stalls::during(|| examine(&episode, folder));
     match stalls {
         Ok(stalls) => Outcome { episode, rulings, stalls },
         Err(error) => Outcome { episode, rulings: Err(error), stalls: Vec::new() },
