@@ -19,6 +19,7 @@ pub mod planted;
 pub mod slow_nft;
 pub mod split;
 pub mod talk;
+pub mod threads;
 pub mod transfer;
 pub mod vlan;
 pub mod web;

@@ -14,9 +14,8 @@ pub mod stalls;
 pub mod standby;
 mod wire;
 
-use std::mem::DropGuard;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::thread::{ScopedJoinHandle, scope, sleep};
 use std::time::Duration;
 
@@ -28,6 +27,7 @@ use farm_lab::witness::{BootTime, Kind, RunningSyns, SynStream, acceptances, out
 use farm_lab::{Family, Mode, Place, WEB_PORT};
 use farm_tests::farm::Farm;
 use farm_tests::load::Load;
+use farm_tests::threads::set_on_drop;
 
 use clients::datagrams::Datagrams;
 use clients::list::List;
@@ -183,9 +183,4 @@ fn inject(
 
 pub fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-}
-
-/// Sets `stop` on a panic too. Otherwise a scope would wait for ever for the threads that look at it.
-fn set_on_drop(stop: &AtomicBool) -> impl Sized {
-    DropGuard::new(stop, |stop| stop.store(true, Ordering::Relaxed))
 }

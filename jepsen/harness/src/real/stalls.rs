@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use farm_lab::witness::BootTime;
+use farm_tests::threads::set_on_drop;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
 use super::history::Period;
-use super::{join, set_on_drop};
+use super::join;
 
 pub const TICK: Duration = Duration::from_millis(10);
 /// A fifth of a lease. Shorter waits do a farm no harm.

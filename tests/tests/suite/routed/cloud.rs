@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use farm_lab::{Place, Routing, shell};
 use farm_tests::farm::{Farm, LIMIT};
+use farm_tests::threads::set_on_drop;
 
 use super::{ALL, ONE, SECOND_VIP, apply, await_answering, await_condition, await_none, find, in_subnets};
 
@@ -33,15 +34,6 @@ struct Cloud<'a> {
     /// The nodes that have called `take`, in order.
     takes: Mutex<Vec<Place>>,
     is_over: AtomicBool,
-}
-
-/// Ends the API, also if the test fails.
-struct Ending<'a>(&'a AtomicBool);
-
-impl Drop for Ending<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 impl Cloud<'_> {
@@ -105,7 +97,7 @@ fn the_script_is_repeated_until_the_address_stays_with_its_holder() -> Result<()
         is_over: AtomicBool::new(false),
     };
     scope(|scope| {
-        let _ending = Ending(&cloud.is_over);
+        let _ending = set_on_drop(&cloud.is_over);
         scope.spawn(|| cloud.serve(&listener));
         exercise(&farm, &cloud)
     })
